@@ -1,0 +1,85 @@
+"""What clients see of files. This file imports little, because the Python client uses it, too."""
+
+import msgspec
+
+from node.reach import Reach
+
+
+class CopyView(msgspec.Struct, frozen=True):
+    """How much of a file one node holds.
+
+    Attributes:
+        name: the name of the node.
+        http: the URL at which the node accepts clients.
+        state: `complete`, `fetching`, `no-room`, `on-demand` (it fetches the file when a client asks), `off`
+            (it keeps no files), or `waiting` (it has not heard yet who has the file).
+        chunks: how many chunks of 1 MiB it holds.
+        rate: how many bytes a second it has received on average. 0 unless it is fetching.
+    """
+
+    name: str
+    http: str
+    state: str
+    chunks: int
+    rate: int
+
+
+class TargetView(msgspec.Struct, frozen=True):
+    """What happened when a node sent a file to an outside target. `status` is an HTTP status, or 0 while the
+    node is still sending."""
+
+    target: str
+    status: int
+    message: str
+    duration_ms: int = 0
+
+
+class FileView(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A file. Times are Unix milliseconds.
+
+    Attributes:
+        chunks: how many chunks of 1 MiB the file has.
+        chunks_here: how many of them this node holds.
+        cursor: only in a list. To continue after this file, send it as the parameter `since`.
+        reach: only with `?wait=`. How many nodes hold the whole file.
+        nodes: only with `?spread`. This node first, then each node that is linked with it.
+        chunks_lost: only with `?spread`. How many chunks none of these nodes holds.
+        targets: only with `?spread`, and only on the node that accepted the upload.
+    """
+
+    id: str
+    name: str
+    size: int
+    type: str
+    sha256: str
+    time_stamp: int
+    expires_at: int
+    chunks: int
+    chunks_here: int
+    cursor: str = ""
+    reach: Reach | None = None
+    nodes: list[CopyView] = []
+    chunks_lost: int = 0
+    targets: list[TargetView] = []
+
+
+class FilesView(msgspec.Struct, frozen=True):
+    """The files of a node.
+
+    Attributes:
+        mode: which files the node keeps: `all`, `on-demand` or `off`.
+        trouble: why the node cannot write files; empty if it can.
+        states: how many files are in each state, such as `complete` or `no-room`.
+        no_source: how many files lack chunks that no linked node holds.
+        bytes: the size of all files that the node holds or has promised room for.
+        bytes_max: the limit for `bytes`.
+        totals: counters since the start.
+    """
+
+    mode: str
+    trouble: str
+    states: dict[str, int]
+    no_source: int
+    bytes: int
+    bytes_max: int
+    totals: dict[str, int]

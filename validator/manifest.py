@@ -1,0 +1,114 @@
+"""Define the manifest: the text of a record that stands for a file.
+
+A file is cut into *chunks* of 1 MiB. A *page* is the list of the SHA-256 hashes of 32,768 chunks. The
+manifest names each page by its hash. So the manifest is small, and a node can still check every chunk.
+
+Pages travel between nodes like chunks. They have the numbers after the last chunk.
+"""
+
+import hashlib
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta
+
+from validator.record import Record
+
+FILE_TYPE: Final = "application/vnd.dayfly.file+json"
+"""A record stands for a file if its attribute `type` has this value."""
+
+# Smaller chunks need more requests. With larger ones, a node waits longer before it can pass anything on.
+CHUNK_BYTES: Final = 1024 * 1024
+HASH_BYTES: Final = 32
+PAGE_CHUNKS: Final = CHUNK_BYTES // HASH_BYTES
+
+FILE_NAME_BYTES_MAX: Final = 255
+"""The largest length of the name of a file, in bytes of UTF-8. Most file systems have the same limit."""
+
+MEDIA_TYPE: Final = r"[a-z0-9.+_-]{1,64}/[a-z0-9.+_-]{1,128}"
+"""The form of a media type such as `video/mp4`, as a regular expression."""
+
+_Hash = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+
+
+class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Describes a file. `sha256` is what `sha256sum` prints. A file of one chunk needs no `pages`."""
+
+    name: Annotated[str, Meta(pattern=r"\A[^\x00-\x1f\x7f-\x9f]+\Z", max_length=FILE_NAME_BYTES_MAX)]
+    size: Annotated[int, Meta(ge=0, le=2**63 - 1)]
+    type: Annotated[str, Meta(pattern=rf"\A{MEDIA_TYPE}\Z")]
+    sha256: _Hash
+    pages: tuple[_Hash, ...] = ()
+
+    @property
+    def chunks(self) -> int:
+        """How many chunks the file has. An empty file has one empty chunk."""
+        return max(-(-self.size // CHUNK_BYTES), 1)
+
+    # Any client can post a manifest with the `sha256` of a real file and false pages. If nodes knew the bytes
+    # by `sha256` alone, that manifest would block the real file.
+    @property
+    def content(self) -> bytes:
+        """The hash by which nodes know the bytes of this file. Files with the same bytes share it."""
+        return hashlib.sha256(" ".join(("file", str(self.size), self.sha256, *self.pages)).encode()).digest()
+
+    def text(self) -> str:
+        """Return the manifest as the text of a record."""
+        return msgspec.json.encode(self).decode()
+
+
+_DECODER: Final = msgspec.json.Decoder(Manifest)
+
+
+def parse_manifest(text: str) -> Manifest | None:
+    """Read a manifest from the text of a record. Return None if the text is not a valid manifest."""
+    try:
+        manifest = _DECODER.decode(text)
+    except (ValueError, RecursionError):
+        return None
+    pages = 0 if manifest.chunks == 1 else -(-manifest.chunks // PAGE_CHUNKS)
+    return manifest if len(manifest.pages) == pages else None
+
+
+def manifest_of(record: Record) -> Manifest | None:
+    """Return the manifest in a record. Return None if the record does not stand for a file."""
+    is_marked = FILE_TYPE in record.label and record.attributes.get("type") == FILE_TYPE
+    return parse_manifest(record.raw) if is_marked else None
+
+
+class FileHasher:
+    """Computes the manifest of a file from its bytes.
+
+    Attributes:
+        size: how many bytes were added so far.
+    """
+
+    def __init__(self) -> None:
+        self.size = 0
+        self._whole = hashlib.sha256()
+        self._chunk = hashlib.sha256()
+        self._hashes = bytearray()
+
+    def update(self, data: bytes) -> None:
+        """Add the next bytes of the file."""
+        self._whole.update(data)
+        rest = memoryview(data)
+        while part := rest[: CHUNK_BYTES - self.size % CHUNK_BYTES]:
+            self._chunk.update(part)
+            self.size += len(part)
+            rest = rest[len(part) :]
+            if self.size % CHUNK_BYTES == 0:
+                self._hashes += self._chunk.digest()
+                self._chunk = hashlib.sha256()
+
+    def pages(self) -> list[bytes]:
+        """Return the pages for the bytes that were added so far."""
+        if self.size <= CHUNK_BYTES:
+            return []
+        hashes = bytes(self._hashes) + (self._chunk.digest() if self.size % CHUNK_BYTES else b"")
+        return [hashes[start : start + CHUNK_BYTES] for start in range(0, len(hashes), CHUNK_BYTES)]
+
+    def manifest(self, name: str, type: str) -> Manifest:
+        """Return the manifest for the bytes that were added so far."""
+        pages = tuple(hashlib.sha256(page).hexdigest() for page in self.pages())
+        return Manifest(name, self.size, type, self._whole.hexdigest(), pages)
