@@ -1,0 +1,10 @@
+"""The shelf: keep the bytes of files on the disk, and check each chunk against its hash.
+
+This wing does not decide which files a node keeps. `node/files` does that.
+"""
+
+from storage.files.copy import Copy, Damaged
+from storage.files.shelf import NoRoom, Room, Shelf
+from storage.files.spool import Spool
+
+__all__ = ["Copy", "Damaged", "NoRoom", "Room", "Shelf", "Spool"]

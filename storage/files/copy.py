@@ -1,0 +1,175 @@
+"""Read and write this node's copy of one file. A copy is a folder:
+
+    bytes    the file itself; missing chunks are holes
+    pages    the hashes of its chunks
+    whole    exists when all chunks are safe on the disk
+
+All methods wait for the disk, so call them in threads. Several threads may use one copy.
+"""
+
+import os
+import shutil
+import threading
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from hashlib import sha256
+from pathlib import Path
+
+from storage.data_dir import sync_directory
+from validator.manifest import CHUNK_BYTES, HASH_BYTES, PAGE_CHUNKS, Manifest
+
+BYTES_NAME, PAGES_NAME, WHOLE_NAME = "bytes", "pages", "whole"
+
+# One flush at the end of a large file stops the journal on the same disk for up to 170 ms. With a flush every
+# 8 MiB it stops for up to 16 ms (measured).
+FLUSH_BYTES = 8 * CHUNK_BYTES
+"""After how many written bytes to wait until the disk has saved them."""
+
+
+class Damaged(Exception):
+    """The chunk or page with this `number` is gone from the disk, or no longer matches its hash."""
+
+    def __init__(self, number: int) -> None:
+        super().__init__(f"chunk {number} is damaged")
+        self.number = number
+
+
+class Copy:
+    """The chunks of one file that this node holds. The first write creates the folder."""
+
+    def __init__(self, folder: Path, manifest: Manifest) -> None:
+        self.folder = folder
+        self._manifest = manifest
+        self._checked = bytearray(manifest.chunks + len(manifest.pages))  # 1: was right since the start
+        self._writing = threading.Lock()
+        self._unflushed = 0
+        self._removed = False
+
+    @property
+    def path(self) -> Path:
+        """The path of the file itself."""
+        return self.folder / BYTES_NAME
+
+    def recover(self) -> int | None:
+        """Find out what an earlier run has left. Return None if the copy is whole. Otherwise, return one bit
+        for each chunk and page that is right."""
+        if (self.folder / WHOLE_NAME).exists():
+            return None  # each chunk is checked when it is read
+        bits = 0
+        for number in range(len(self._checked)):
+            with suppress(Damaged, OSError):
+                path, offset, length = self._place(number)
+                with opened(path, os.O_RDONLY) as fd:
+                    is_hole = os.lseek(fd, offset, os.SEEK_DATA) >= offset + length
+                if not is_hole:
+                    self.read_chunk(number)
+                    bits |= 1 << number
+        return bits
+
+    def read_chunk(self, number: int) -> bytes:
+        """Read a chunk or page, and check it. Raises Damaged."""
+        data = _read(*self._place(number))
+        if not self._matches(number, data):
+            self._checked[number] = 0
+            raise Damaged(number)
+        self._checked[number] = 1
+        return data
+
+    def read(self, start: int, stop: int) -> bytes:
+        """Read the bytes from `start` to `stop`, which lie in one chunk. Raises Damaged."""
+        number, offset = divmod(start, CHUNK_BYTES)
+        if self._checked[number] and len(data := _read(self.path, start, stop - start)) == stop - start:
+            return data
+        return self.read_chunk(number)[offset : offset + stop - start]
+
+    def write_chunk(self, number: int, data: bytes) -> bool:
+        """Write a chunk or page. Return False, and write nothing, if it does not match its hash.
+
+        Raises:
+            Damaged: the page with the hash of this chunk is damaged.
+            OSError: the disk refuses, for example because it is full.
+        """
+        if not self._matches(number, data):
+            return False
+        path, offset, _ = self._place(number)
+        with self._writing:
+            if not self._removed:
+                self.folder.mkdir(0o700, parents=True, exist_ok=True)
+            self._unflushed = (self._unflushed + CHUNK_BYTES) % FLUSH_BYTES
+            flush = not self._unflushed
+            write_at(path, offset, data)
+        if flush:
+            save(path)
+        self._checked[number] = 1
+        return True
+
+    def finish(self) -> None:
+        """Wait until the disk has saved all chunks, and mark the copy as whole. Raises OSError."""
+        with self._writing:
+            mark_whole(self.folder)
+            sync_directory(self.folder.parent)
+
+    def remove(self) -> None:
+        """Delete the copy. Later reads and writes fail."""
+        with self._writing:
+            self._removed = True
+            shutil.rmtree(self.folder, ignore_errors=True)
+
+    def _place(self, number: int) -> tuple[Path, int, int]:
+        """Return the path, the offset and the length of a chunk or page."""
+        path, size, chunks = self.path, self._manifest.size, self._manifest.chunks
+        if number >= chunks:
+            path, size, number = self.folder / PAGES_NAME, chunks * HASH_BYTES, number - chunks
+        return path, number * CHUNK_BYTES, min(size - number * CHUNK_BYTES, CHUNK_BYTES)
+
+    def _matches(self, number: int, data: bytes) -> bool:
+        manifest, found = self._manifest, sha256(data).digest()
+        if len(data) != self._place(number)[2]:
+            return False
+        if not manifest.pages:
+            return found.hex() == manifest.sha256
+        if number >= manifest.chunks:
+            return found.hex() == manifest.pages[number - manifest.chunks]
+        page = manifest.chunks + number // PAGE_CHUNKS
+        matches = found == _read(self.folder / PAGES_NAME, number * HASH_BYTES, HASH_BYTES)
+        if not (matches and self._checked[page]):
+            self.read_chunk(page)  # the page itself may be damaged
+        return matches
+
+
+@contextmanager
+def opened(path: Path, flags: int) -> Generator[int]:
+    """Open a file that only this user can read. Do not follow a symbolic link."""
+    fd = os.open(path, flags | os.O_NOFOLLOW, 0o600)
+    try:
+        yield fd
+    finally:
+        os.close(fd)
+
+
+def write_at(path: Path, offset: int, data: bytes) -> None:
+    """Write `data` into a file at this offset. Create the file if needed."""
+    with opened(path, os.O_WRONLY | os.O_CREAT) as fd:
+        done = 0
+        while done < len(data):
+            done += os.pwrite(fd, memoryview(data)[done:], offset + done)
+
+
+def save(path: Path) -> None:
+    """Wait until the disk has saved what was written into a file."""
+    with opened(path, os.O_WRONLY) as fd:
+        os.fdatasync(fd)
+
+
+def mark_whole(folder: Path) -> None:
+    """Wait until the disk has saved the copy in this folder, then note there that it is whole."""
+    for path in folder.iterdir():
+        save(path)
+    write_at(folder / WHOLE_NAME, 0, b"")
+    sync_directory(folder)
+
+
+def _read(path: Path, offset: int, length: int) -> bytes:
+    with suppress(FileNotFoundError), opened(path, os.O_RDONLY) as fd:
+        return os.pread(fd, length, offset)
+    return b""

@@ -1,0 +1,137 @@
+"""The folder in which a node keeps files, and the room that they may take.
+
+Each copy and each upload has a folder of its own, named `KIND-RANDOM`. For a copy, the kind is the hash of
+its content. So no path contains anything that a client has named, and no path is ever used twice.
+"""
+
+import fcntl
+import os
+import secrets
+import shutil
+import tempfile
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from storage.files.copy import opened, write_at
+
+GIB = 1024**3
+
+SHELF_BYTES_MAX = 16 * GIB
+"""The default limit for all files in a data directory, unless a quarter of the free space is less."""
+
+TEMPORARY_BYTES_MAX = GIB
+"""The default limit for all files of a node without a data directory."""
+
+# Nodes tell each other with one bit for each chunk what they hold. For 1 TiB, that takes 128 KiB.
+FILE_BYTES_MAX = 1024 * GIB
+"""The size of the largest file."""
+
+_TEMPORARY_PREFIX = "dayfly-files-"
+_LOCKED_NAME = "locked"
+
+
+class NoRoom(Exception):
+    """A file does not fit. The text names the limit and its value."""
+
+
+@dataclass(slots=True)
+class Room:
+    """The bytes that the shelf has promised to one file, and how many of them are not written yet."""
+
+    size: int = 0
+    empty: int = 0
+
+
+class Shelf:
+    """Hands out folders for files, and grants room before the first byte is written.
+
+    Args:
+        data_dir: None to use a temporary folder, which is made when the first file arrives.
+        bytes_max: the limit for all files together. None for the default.
+
+    Attributes:
+        bytes: the size of all files that have room.
+        trouble: why no file can be written; empty if files can be written.
+    """
+
+    def __init__(self, data_dir: Path | None, bytes_max: int | None) -> None:
+        # On many systems /tmp is in memory, and /var/tmp is not.
+        self._parent = (data_dir or Path(os.environ.get("TMPDIR") or "/var/tmp")).absolute()  # noqa: S108
+        self._folder = None if data_dir is None else self._parent / "files"
+        self._lock: int | None = None
+        self._bytes_max = bytes_max or (TEMPORARY_BYTES_MAX if data_dir is None else None)
+        self._empty = 0
+        self.bytes = 0
+        can_write = os.access(self._parent, os.W_OK | os.X_OK)
+        self.trouble = "" if can_write else f"cannot write to {self._parent}; set --data-dir or TMPDIR"
+
+    @property
+    def bytes_max(self) -> int:
+        """The limit for all files together."""
+        return self._bytes_max or min((self._disk()[0] + self.bytes - self._empty) // 4, SHELF_BYTES_MAX)
+
+    @property
+    def kept_free_bytes(self) -> int:
+        """How much of the disk stays free for the journal and for other programs."""
+        return min(self._disk()[1] // 20, GIB)
+
+    def grant(self, room: Room, size: int) -> None:
+        """Let `room` hold `size` bytes. Raises NoRoom."""
+        more, what = size - room.size, f"there is no room for {size} bytes"
+        if more > 0 and self.bytes + more > self.bytes_max:
+            used = self.bytes - room.size
+            raise NoRoom(f"{what}: --files-max is {self.bytes_max} bytes, and other files take {used}")
+        if size > FILE_BYTES_MAX:
+            raise NoRoom(f"{what}: a file can have at most {FILE_BYTES_MAX} bytes")
+        if self._disk()[0] - self._empty - more < self.kept_free_bytes:
+            raise NoRoom(f"{what}: the disk is nearly full, and {self.kept_free_bytes} bytes must stay free")
+        self.count(room, size, room.size - room.empty)
+
+    def count(self, room: Room, size: int, written: int) -> None:
+        """Note that `room` holds `size` bytes, of which some are written. This checks no limit."""
+        empty = max(size - written, 0)
+        self.bytes += size - room.size
+        self._empty += empty - room.empty
+        room.size, room.empty = size, empty
+
+    def release(self, room: Room) -> None:
+        """Give room back."""
+        self.count(room, 0, 0)
+
+    def new_folder(self, kind: str) -> Path:
+        """Return a path that was never used. The caller creates the folder. Raises OSError."""
+        if self._folder is None:
+            self._folder = Path(tempfile.mkdtemp(prefix=_TEMPORARY_PREFIX, dir=self._parent))
+            self._lock = os.open(self._folder, os.O_RDONLY)
+            fcntl.flock(self._lock, fcntl.LOCK_EX)
+            write_at(self._folder / _LOCKED_NAME, 0, b"")
+        return self._folder / f"{kind}-{secrets.token_hex(16)}"
+
+    def open(self) -> list[tuple[str, Path]]:
+        """Return the folders that an earlier run has left, each with its kind. Without a data directory,
+        delete what killed nodes have left instead. Call this first, in a thread."""
+        if self._folder is not None:
+            return [(path.name.partition("-")[0], path) for path in self._folder.glob("*-" + "[0-9a-f]" * 32)]
+        for folder in self._parent.glob(f"{_TEMPORARY_PREFIX}*"):
+            with suppress(OSError), opened(folder, os.O_RDONLY | os.O_DIRECTORY) as fd:
+                # Without this file, a node has just made the folder, and is about to lock it.
+                if (folder / _LOCKED_NAME).exists():
+                    fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    shutil.rmtree(folder)
+        return []
+
+    def close(self) -> None:
+        """Delete the temporary folder, if there is one."""
+        if self._folder is not None and self._lock is not None:
+            shutil.rmtree(self._folder, ignore_errors=True)
+            os.close(self._lock)
+            self._folder = self._lock = None
+
+    def _disk(self) -> tuple[int, int]:
+        """Return the free and the total bytes of the disk."""
+        for path in (self._folder or self._parent, self._parent):  # `files` may be a volume of its own
+            with suppress(OSError):
+                usage = shutil.disk_usage(path)
+                return usage.free, usage.total
+        return 0, 0
