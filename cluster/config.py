@@ -1,5 +1,6 @@
 """Define the cluster settings of a node, and the limits on what its peers may send."""
 
+import math
 from dataclasses import dataclass
 from typing import Final
 
@@ -39,6 +40,8 @@ class ClusterConfig:
         lan: whether to send beacons to the local network. Otherwise only nodes on this machine get them.
         keys: the cluster keys. Without any, links are not encrypted.
         version: the release that this node runs.
+        keeps_files: whether this node exchanges files with its peers.
+        file_rate: how many bytes of files it may send to them in a second.
     """
 
     cluster: str
@@ -51,3 +54,5 @@ class ClusterConfig:
     lan: bool
     keys: tuple[ClusterKey, ...]
     version: str
+    keeps_files: bool = False
+    file_rate: float = math.inf

@@ -21,6 +21,7 @@ from cluster.discovery.beacon import Beacon
 from cluster.discovery.multicast import Discovery
 from cluster.discovery.other_clusters import OtherClusters
 from cluster.engine.engine import Engine
+from cluster.files.lines import FILES_FEATURE, Lines
 from cluster.keys.cluster_key import ClusterKey
 from cluster.links.connector import LINK_LOG_INTERVAL_S, Connector
 from cluster.links.encryption import LinkSecurity
@@ -36,7 +37,7 @@ from cluster.protocol.compatibility import incompatible, protocol_needed
 from cluster.protocol.desk import Desk
 from cluster.protocol.engine_io import Effect, Input, Now
 from cluster.protocol.messages import PROTOCOL_MAX, Confirm, Hello, IHave, Message, Ping
-from cluster.status import ClusterStatus, LinksView, peer_views
+from cluster.status import ClusterStatus, LinkedPeer, LinksView, peer_views, reachable_url
 from cluster.sync.negentropy import fingerprint
 from eventbus import EventBus, PeerDown, PeerUp
 
@@ -71,12 +72,12 @@ class ClusterService:
         self._desk = MemberDesk(desk, self.engine.members, clock)
         self.links: dict[bytes, Link] = {}
         self.backpressure = Backpressure(lambda: [link.window for link in self.links.values()])
+        self.name = config.name
         self.port = config.port
         self.http = ""
         # Called with the result of `ask` when more or fewer nodes hold the records.
         self.on_counts: Callable[[int], None] = lambda question: None
         self.finished = trio.Event()
-        self._intake = Intake(self._desk, self.feed)
         self._inbox: deque[Input] = deque()
         self._feeding = False
         self._sleep = trio.CancelScope()
@@ -91,6 +92,8 @@ class ClusterService:
         self._leaving = False
         self.security = LinkSecurity(config.cluster, config.keys, lambda: clock().wall_ms)
         self._connector = Connector(self._desk, self._hello, self._judge, self._run_link, self.security)
+        self.lines = Lines(node_id, self._send, self._connector.dial, config.file_rate)
+        self._intake = Intake(self._desk, self.feed, self.lines.received)
         self.discovery = Discovery(*config.group or ("", 0), lan=config.lan, codec=self.security.beacons)
 
     @property
@@ -127,6 +130,14 @@ class ClusterService:
             other_clusters=self._other_clusters.addresses(self._clock().s),
             totals=totals,
         )
+
+    def linked(self) -> list[LinkedPeer]:
+        """Return the peers that are linked now, sorted by name."""
+        hellos = sorted(((link.hello, link.address) for link in self.links.values()), key=lambda h: h[0].name)
+        return [
+            LinkedPeer(h.node_id, h.name, reachable_url(h.http, address), FILES_FEATURE in h.features)
+            for h, address in hellos
+        ]
 
     def addresses(self) -> list[str]:
         """Return the addresses of other nodes, so that this node finds its cluster again after a restart."""
@@ -183,6 +194,10 @@ class ClusterService:
         peers = self.engine.membership.peers
         # In a large cluster, the answer of a peer also counts other nodes.
         return None if held_s is None else [(peers[peer].hello.name, s) for peer, s in held_s.items()]
+
+    def recount(self, content: bytes) -> None:
+        """Tell the nodes that wait for a file that it is now complete here, or no longer complete."""
+        self.feed(io.FileChanged(content))
 
     def forget(self, number: int) -> None:
         """Stop asking other nodes whether they hold some records, because the client no longer waits for the
@@ -325,6 +340,7 @@ class ClusterService:
             self._gone(link, reason)
 
     def _gone(self, link: Link, reason: str) -> None:
+        self.lines.link_down(link.peer)
         self._log_link("peer down", link, reason=reason)
         self._bus.publish(PeerDown(link.peer.hex(), link.hello.name, reason))
 
@@ -374,6 +390,9 @@ class ClusterService:
     async def _run_link(self, link: Link) -> None:
         """Exchange messages with a peer until the link to it ends. An error ends only this link, not the
         node."""
+        if link.ours.line or link.hello.line:
+            await self.lines.run_line(link)
+            return
         # Ask the engine again, because other links may have come up during the handshake.
         refusal = self.engine.refusal(link.hello, dialled=link.dialled, now=self._clock())
         if refusal is not None:
@@ -393,6 +412,7 @@ class ClusterService:
             self._log_link("peer up", link, address=link.address)
             self._bus.publish(PeerUp(link.peer.hex(), link.hello.name))
         self.links[link.peer] = link
+        self.lines.link_up(link)
         reason = "cancelled"
         try:
             self.feed(io.LinkUp(link.hello, link.ours, link.address, link.dialled))
@@ -416,6 +436,8 @@ class ClusterService:
             return "failed", LEAVING
         now = self._clock()
         refusal = incompatible(ours, theirs, now.wall_ms)
+        if ours.line or theirs.line:
+            return refusal or self.lines.refusal(theirs.node_id)
         return refusal or self.engine.refusal(theirs, dialled=dialled, now=now)
 
     def _hello(self, host: str) -> Hello:
@@ -424,7 +446,7 @@ class ClusterService:
         return Hello(
             protocol_needed(self._desk),
             PROTOCOL_MAX,
-            [],
+            [FILES_FEATURE] if self._config.keeps_files else [],
             self.node_id,
             self._incarnation,
             self._config.cluster,

@@ -181,6 +181,8 @@ class Engine:
                 return self._dissemination.outbox_full(event)
             case io.WaitStarted():
                 return self.confirmations.ask(event, self.views.size, now, onward=self.views.partial)
+            case io.FileChanged():
+                return self.confirmations.holdings_changed((event.content,))
             case io.WaitEnded():
                 self.confirmations.forget(event.number)
                 return []

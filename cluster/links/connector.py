@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 import trio
 from cachetools import LRUCache, TTLCache
+from msgspec.structs import replace
 
 from cluster.address import counted_address, format_address
 from cluster.links.encryption import LinkSecurity
@@ -70,10 +71,11 @@ class Connector:
             REFUSALS_MAX, LINK_LOG_INTERVAL_S, timer=trio.current_time
         )
 
-    async def dial(self, address: str) -> DialFailed | None:
+    async def dial(self, address: str, line: str = "") -> DialFailed | None:
         """Connect to the node at `address` and run the link to it until the link ends.
 
-        Returns None after that, or the reason why no link came up.
+        Returns None after that, or the reason why no link came up. With `line`, the connection is for chunks
+        of files (see `Hello`).
         """
         try:
             with trio.fail_after(HANDSHAKE_TIMEOUT_S):
@@ -83,7 +85,7 @@ class Connector:
         except trio.TooSlowError:
             return DialFailed(address, f"no answer within {HANDSHAKE_TIMEOUT_S:.0f} s")
         try:
-            link = await self._introduce(stream, address, dialled=True)
+            link = await self._introduce(stream, address, dialled=True, line=line)
             if isinstance(link, DialFailed):
                 return link
             await self._run_link(link)
@@ -120,7 +122,7 @@ class Connector:
             await trio.aclose_forcefully(stream)
 
     async def _introduce(
-        self, stream: trio.SocketStream, address: str, *, dialled: bool
+        self, stream: trio.SocketStream, address: str, *, dialled: bool, line: str = ""
     ) -> Link | DialFailed:
         """Do the handshake on a new connection. Return the new link, or the reason why there is none.
 
@@ -134,7 +136,7 @@ class Connector:
             except LinkError as error:
                 return DialFailed(address, str(error))
         channel = self._security.channel(dialled=dialled)
-        connection, ours = FrameStream(stream, channel), self._hello(host)
+        connection, ours = FrameStream(stream, channel), replace(self._hello(host), line=line)
         try:
             theirs = await shake_hands(
                 connection, ours, lambda theirs: self._judge(ours, theirs, dialled), dialled=dialled

@@ -12,7 +12,7 @@ from cluster.links.frames import let_others_run
 from cluster.links.link import Link
 from cluster.protocol.desk import Desk
 from cluster.protocol.engine_io import Input, MessageReceived, RecordsReceived
-from cluster.protocol.messages import Message, Page, Push
+from cluster.protocol.messages import Have, Message, OpenLine, Page, Push
 
 ADMIT_RECORDS = 128
 """How many records from a peer to check and store before other tasks may run."""
@@ -30,9 +30,12 @@ class Intake:
     """Handle the messages that peers send: let the node store the records, and tell the engine what has
     arrived."""
 
-    def __init__(self, desk: Desk, feed: Callable[[Input], None]) -> None:
+    def __init__(
+        self, desk: Desk, feed: Callable[[Input], None], about_files: Callable[[bytes, Have | OpenLine], None]
+    ) -> None:
         self._desk = desk
         self._feed = feed
+        self._about_files = about_files
         self.records_total = 0
 
     async def handle(self, link: Link, messages: list[Message]) -> None:
@@ -51,6 +54,8 @@ class Intake:
                     return
                 if isinstance(message, Push | Page):
                     self._admit(link, message, start)
+                elif isinstance(message, Have | OpenLine):
+                    self._about_files(link.peer, message)
                 else:
                     self._feed(MessageReceived(link.peer, message))
 

@@ -52,7 +52,7 @@ class Link:
         self.outbox = Outbox(desk)
         self.window = SendWindow()
         self._received = ReceiveWindow()
-        self._connection = connection
+        self.connection = connection
         self._has_work = trio.Event()
         self._writer_waits = False  # whether the writer task waits for `_has_work`
         self._unsent = b""  # sealed bytes that are not sent yet; they may begin in the middle of a frame
@@ -163,7 +163,7 @@ class Link:
                 try:
                     bye: Bye | None = None
                     while bye is None:
-                        messages = self._without_acks(await self._connection.receive())
+                        messages = self._without_acks(await self.connection.receive())
                         bye = next((m for m in messages if isinstance(m, Bye)), None)
                         # Handle the messages that the peer sent before its `Bye`.
                         await handle(self, messages if bye is None else messages[: messages.index(bye)])
@@ -200,8 +200,8 @@ class Link:
         # Waking nine writer tasks costs more than nine writes (docs/performance.md). So the writer task only
         # sends the rest: what the kernel did not accept at once, or what did not fit into one write.
         if self._writer_waits and not self._has_work.is_set():
-            data = self._connection.seal(self.outbox.next_write())
-            self._unsent = data[send_now(self._connection.stream, data) :]
+            data = self.connection.seal(self.outbox.next_write())
+            self._unsent = data[send_now(self.connection.stream, data) :]
             if self._unsent or self.outbox.queued_bytes:
                 self._has_work.set()
 
@@ -226,9 +226,9 @@ class Link:
             if not (self._unsent or self.outbox.queued_bytes) and self.outbox.gather():
                 await let_others_run()
                 continue
-            self._unsent = self._unsent or self._connection.seal(self.outbox.next_write())
+            self._unsent = self._unsent or self.connection.seal(self.outbox.next_write())
             if self._unsent:
-                await self._connection.write_sealed(self._unsent)
+                await self.connection.write_sealed(self._unsent)
                 self._unsent = b""
             elif self._bye is None or self._last_ping is not None:
                 self._writer_waits = True
@@ -238,7 +238,7 @@ class Link:
                 break
         if self._drain:
             with trio.move_on_after(BYE_TIMEOUT_S):
-                await self._connection.write_sealed(self._connection.seal(encode(self._bye)))
+                await self.connection.write_sealed(self.connection.seal(encode(self._bye)))
                 # Wait until the peer closes its end. If we closed the socket while the peer still sends, the
                 # kernel would reset the connection and throw away what has not arrived (RFC 9293, 3.6.1).
                 await trio.sleep_forever()
@@ -247,6 +247,6 @@ class Link:
         """Tell the peer why the link ends, if that is possible without waiting."""
         # Half of another message was sent, so the peer could not read this one.
         if self._unsent:
-            reset_on_close(self._connection.stream)
+            reset_on_close(self.connection.stream)
         elif self._bye is not None and not self._drain:
-            send_now(self._connection.stream, self._connection.seal(encode(self._bye)))
+            send_now(self.connection.stream, self.connection.seal(encode(self._bye)))

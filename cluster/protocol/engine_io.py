@@ -156,6 +156,13 @@ class WaitStarted:
 
 
 @dataclass(frozen=True, slots=True)
+class FileChanged:
+    """A file has become complete on this node, or is no longer complete. A client may wait for that."""
+
+    content: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class WaitEnded:
     """A client no longer waits until enough nodes hold its records: it got its answer, or it has given up."""
 
@@ -187,6 +194,7 @@ Input = (
     | DialFailed
     | WaitStarted
     | WaitEnded
+    | FileChanged
     | Stopping
     | Tick
 )

@@ -76,6 +76,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     # How many links the sender has; without any, it is accepted even by a node that has enough.
     links: Count = 0
     version: Text = ""  # the release that the sender runs, for people
+    # Empty for a link. On a connection for chunks of files: whether the sender `asks` for them or `answers`.
+    line: Text = ""
 
 
 class Ready(msgspec.Struct, frozen=True, array_like=True):
@@ -298,6 +300,43 @@ class Shuffled(msgspec.Struct, frozen=True, array_like=True):
     path: Path  # the nodes through which the answer must still go; the next one is at the end
 
 
+ContentHash = Annotated[bytes, Meta(min_length=DIGEST_BYTES, max_length=DIGEST_BYTES)]
+
+NEXT_CHUNK = -1
+"""With this number, a node asks the origin of a file for any chunk that the origin gave to nobody yet."""
+
+
+class Have(msgspec.Struct, frozen=True, array_like=True):
+    """Tell a peer what the sender holds of a file. This replaces all that it has told about the file."""
+
+    content: ContentHash
+    state: Annotated[str, Meta(max_length=16)]  # see `cluster/files/spread.py`
+    bits: Annotated[bytes, Meta(max_length=129 * 1024)]  # one for each chunk; empty if the file is complete
+    rate: Count  # how many bytes a second the sender receives
+    has_unsent: bool  # whether the sender is the origin, and has chunks that it gave to nobody yet
+    keeps: bool  # whether the sender keeps its copy until the file ends
+    everywhere: bool  # whether nodes that fetch only on demand should fetch this file
+    asks: bool  # whether the receiver must answer with what it holds
+
+
+class OpenLine(msgspec.Struct, frozen=True, array_like=True):
+    """Ask the peer that has dialled this link to open a connection on which the sender can ask for chunks."""
+
+
+class AskChunk(msgspec.Struct, frozen=True, array_like=True):
+    """Ask a peer for one chunk of a file."""
+
+    content: ContentHash
+    number: Annotated[int, Meta(ge=NEXT_CHUNK, lt=2**32)]
+
+
+class ChunkAnswer(msgspec.Struct, frozen=True, array_like=True):
+    """Answer an `AskChunk`. `data` is None if the sender does not have the chunk."""
+
+    number: Annotated[int, Meta(ge=0, lt=2**32)]
+    data: bytes | None
+
+
 Message = (
     Hello
     | Ready
@@ -320,6 +359,10 @@ Message = (
     | Ack
     | Confirm
     | Held
+    | Have
+    | OpenLine
+    | AskChunk
+    | ChunkAnswer
 )
 """All types of messages between nodes. Add new types only at the end, because an encoded message contains the
 position of its type in this list."""

@@ -1,0 +1,337 @@
+"""Decide which peer to ask for which chunk, and when to tell peers what this node holds.
+
+Tell the swarm what has happened. Then call `decide`, and carry out what it returns. Call it again at
+`deadline_s`. docs/decisions/0015 has the reasons for the rule.
+"""
+
+import math
+from bisect import bisect_left, insort
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from itertools import islice
+from random import Random
+from typing import Final, NamedTuple
+
+from cluster.files.spread import COMPLETE, EVERY_CHUNK, FETCHING, Holding, Spread, lowest
+from cluster.protocol.engine_io import Send
+from cluster.protocol.messages import NEXT_CHUNK, Have
+from validator.manifest import CHUNK_BYTES
+
+# In a simulation of 50 nodes, more requests only made the queues longer.
+CHUNK_REQUESTS_MAX: Final = 8
+"""How many peers this node asks at the same time. It asks each for one chunk."""
+
+FETCHED_FILES_MAX: Final = 4
+"""How many files this node fetches at the same time, besides those that clients read. Small ones go first."""
+
+HAVE_PAUSE_S: Final = 0.01
+"""How many seconds to collect news before peers are told again."""
+
+HAVES_MAX: Final = 256
+"""How many `Have` messages to send before a pause. A new peer needs one for each file."""
+
+HAVE_BYTES_PER_S: Final = 200_000
+"""How many bytes a second the lists of chunks may take on all links, so that they do not delay records."""
+
+PROGRESS_S: Final = 0.5
+"""How often, in seconds, to report progress to peers that do not fetch the file themselves."""
+
+LATE_S_MIN: Final = 0.1
+"""How many seconds a request is open at least before a second peer is asked for the same chunk."""
+
+REST_S_MIN, REST_S_MAX = 0.5, 60.0
+"""For how many seconds a peer is not asked after a failure. Each further failure doubles the time. A wrong
+chunk costs the longest time at once."""
+
+
+class AskPeer(NamedTuple):
+    """Ask a peer for a chunk. Report the result with `answered`, `refused` or `failed`."""
+
+    peer: bytes
+    content: bytes
+    number: int
+
+
+class _Request(NamedTuple):
+    spread: Spread
+    number: int
+    since_s: float
+
+
+@dataclass(slots=True)
+class _Peer:
+    rank: float  # a random number; each node prefers other peers
+    took_s: float = 1.0  # how long its last answer took
+    rest_s: float = 0.0
+    rests_until_s: float = -math.inf
+
+
+@dataclass(slots=True)
+class _News:
+    """Which peer must be told about which file. The inner dicts are sets that keep their order."""
+
+    untold: dict[bytes, dict[Spread, None]] = field(default_factory=dict[bytes, dict[Spread, None]])
+    progressed: dict[Spread, None] = field(default_factory=dict[Spread, None])
+    untold_s: float = -math.inf
+    progressed_s: float = -math.inf
+
+
+class Swarm:
+    """This node's part in bringing files to all nodes.
+
+    Args:
+        wake: is called when `decide` may have something new to return.
+
+    Attributes:
+        spreads: the files that this node knows, by the hash of their content.
+        deadline_s: when to call `decide` again, even if nothing has happened.
+    """
+
+    def __init__(self, rng: Random, wake: Callable[[], None]) -> None:
+        self.spreads: dict[bytes, Spread] = {}
+        self.deadline_s = math.inf
+        self._rng = rng
+        self._wake = wake
+        self._peers: dict[bytes, _Peer] = {}
+        self._requests: dict[bytes, _Request] = {}  # by peer
+        self._queue: list[tuple[int, bytes]] = []  # size and content of files for which peers have chunks
+        self._read: dict[Spread, None] = {}  # files that clients read
+        self._news = _News()
+
+    # --- what the node does -----------------------------------------------------------------------------
+
+    def add(self, content: bytes, chunks: int, pages: int, state: str) -> Spread:
+        """Begin to follow a file. This node holds nothing of it."""
+        spread = self.spreads[content] = Spread(content, chunks, pages, state)
+        self._changed(spread, self._peers)
+        return spread
+
+    def remove(self, spread: Spread) -> None:
+        """Forget a file, because its last record has ended."""
+        del self.spreads[spread.content]
+        self._read.pop(spread, None)
+        self._requeue(spread)
+
+    def hold(self, spread: Spread, state: str, bits: int, *, keeps: bool) -> None:
+        """Say what this node now holds of a file, and what it does with it."""
+        spread.state, spread.bits, spread.keeps = state, bits, keeps
+        spread.unsent &= bits
+        spread.began, spread.rate = None, 0
+        self._changed(spread, self._peers)
+
+    def uploaded(self, spread: Spread) -> None:
+        """Say that a client has brought the whole file to this node."""
+        spread.unsent = ((1 << spread.chunks) - 1) & ~spread.offered
+        self.hold(spread, COMPLETE, EVERY_CHUNK, keeps=True)
+
+    def gained(self, spread: Spread, number: int) -> None:
+        """Say that this node has checked and written a chunk."""
+        is_first = not spread.bits
+        spread.bits |= 1 << number
+        self._news.progressed[spread] = None
+        lacking = [p for p, h in spread.peers.items() if h.state == FETCHING and not h.bits >> number & 1]
+        self._changed(spread, self._peers if is_first else lacking)
+
+    def damaged(self, spread: Spread, number: int) -> None:
+        """Say that a chunk on this node's disk is wrong, so that it is fetched again."""
+        every = (1 << spread.chunks + spread.pages) - 1
+        self.hold(spread, FETCHING, spread.bits & every & ~(1 << number), keeps=spread.keeps)
+
+    def ask_everywhere(self, spread: Spread) -> None:
+        """Ask all nodes to fetch a file, also those that fetch only on demand."""
+        if not spread.everywhere:
+            spread.everywhere = True
+            self._changed(spread, self._peers)
+
+    def reads(self, spread: Spread, reader: object, number: int | None) -> None:
+        """Say which chunk a client reads now. None says that it has stopped."""
+        if number is None:
+            spread.readers.pop(reader, None)
+        else:
+            spread.readers[reader] = number
+        if spread.readers and spread.state == FETCHING and self._knows(spread):
+            self._read[spread] = None
+            self._wake()
+        else:
+            self._read.pop(spread, None)
+
+    # --- what peers do ----------------------------------------------------------------------------------
+
+    def link_up(self, peer: bytes) -> None:
+        """Say that a peer that keeps files is now linked."""
+        self._peers[peer] = _Peer(self._rng.random())
+        if self.spreads:
+            self._news.untold[peer] = dict.fromkeys(self.spreads.values())
+            self._wake()
+
+    def link_down(self, peer: bytes) -> None:
+        """Forget a peer and the request that was open there. Do not report the result of that request."""
+        del self._peers[peer]
+        self._requests.pop(peer, None)
+        self._news.untold.pop(peer, None)
+        for spread in self.spreads.values():
+            spread.peers.pop(peer, None)
+        self._wake()
+
+    def heard(self, peer: bytes, have: Have) -> None:
+        """Note what a peer holds of a file."""
+        spread = self.spreads.get(have.content)
+        # If the record has not arrived yet, this node asks the peer when it does.
+        if spread is None or len(have.bits) > (spread.chunks + spread.pages + 7) // 8:
+            return
+        before = spread.peers.get(peer)
+        bits = EVERY_CHUNK if have.state == COMPLETE else int.from_bytes(have.bits, "little")
+        spread.peers[peer] = Holding(have.state, bits, have.has_unsent, have.keeps, have.rate)
+        self._sent(spread, bits)
+        if have.everywhere:
+            self.ask_everywhere(spread)
+        begins = have.state == FETCHING and (before is None or before.state != FETCHING)
+        self._changed(spread, [peer] if have.asks or begins else [])
+
+    def serve(self, content: bytes, number: int) -> int | None:
+        """Return which chunk to send to a peer that asks for `number`. None if this node has none to send."""
+        spread = self.spreads.get(content)
+        if spread is None:
+            return None
+        if number == NEXT_CHUNK:
+            number = lowest(spread.unsent)
+        if not (0 <= number < spread.chunks + spread.pages and spread.holds(number)):
+            return None
+        self._sent(spread, 1 << number)
+        return number
+
+    def answered(self, peer: bytes, now_s: float) -> None:
+        """Say that a peer has sent the chunk for which it was asked."""
+        spread, _, since_s = self._requests.pop(peer)
+        self._peers[peer].took_s, self._peers[peer].rest_s = now_s - since_s, 0.0
+        if spread.began is not None and now_s > spread.began[0]:
+            chunks = spread.count(spread.bits) - spread.began[1]
+            spread.rate = int(chunks * CHUNK_BYTES / (now_s - spread.began[0]))
+        self._wake()
+
+    def refused(self, peer: bytes, now_s: float) -> None:
+        """Say that a peer does not have the chunk for which it was asked."""
+        spread, number, _ = self._requests[peer]
+        if number == NEXT_CHUNK:  # it has just given out the last one
+            spread.peers[peer] = spread.peers[peer]._replace(has_unsent=False)
+        else:  # its next `Have` says what it has lost
+            self._peers[peer].rests_until_s = now_s + LATE_S_MIN
+        del self._requests[peer]
+        self._wake()
+
+    def failed(self, peer: bytes, now_s: float, *, lied: bool = False) -> None:
+        """Say that a peer has not answered, or has sent a chunk that does not match its hash."""
+        del self._requests[peer]
+        state = self._peers[peer]
+        state.rest_s = REST_S_MAX if lied else min(max(state.rest_s * 2, REST_S_MIN), REST_S_MAX)
+        state.rests_until_s = now_s + state.rest_s
+        self._wake()
+
+    # --- decisions --------------------------------------------------------------------------------------
+
+    def decide(self, now_s: float) -> list[AskPeer | Send]:
+        """Return what this node must do now."""
+        effects: list[AskPeer | Send] = []
+        for spread in self._fetched():
+            effects += self._ask(spread, now_s)
+        effects += self._tell(now_s)
+        news = self._news
+        self.deadline_s = min(
+            now_s + LATE_S_MIN if self._queue else math.inf,
+            news.untold_s if news.untold else math.inf,
+            news.progressed_s if news.progressed else math.inf,
+        )
+        return effects
+
+    def _fetched(self) -> list[Spread]:
+        """Return the files to work on: those that clients read, then the smallest ones."""
+        while True:
+            first = [self.spreads[content] for _, content in self._queue[:FETCHED_FILES_MAX]]
+            if all(map(self._requeue, first)):  # their sources may have left
+                return [spread for spread in dict.fromkeys((*self._read, *first)) if spread.state == FETCHING]
+
+    def _ask(self, spread: Spread, now_s: float) -> list[AskPeer]:
+        asks: list[AskPeer] = []
+        idle = [p for p in spread.peers if p not in self._requests and self._peers[p].rests_until_s <= now_s]
+        idle.sort(key=lambda p: (not spread.peers[p].has_unsent, self._peers[p].rank))
+        requests = [request for request in self._requests.values() if request.spread is spread]
+        unasked = spread.wanted & ~sum({1 << r.number for r in requests if r.number != NEXT_CHUNK})
+        for peer in idle:
+            if len(self._requests) >= CHUNK_REQUESTS_MAX:
+                break
+            number = spread.choose(spread.peers[peer], unasked, self._rng)
+            if number is None:
+                number = self._late(spread, peer, requests, unasked, now_s)
+            if number is not None:
+                spread.began = spread.began or (now_s, spread.count(spread.bits))
+                self._requests[peer] = _Request(spread, number, now_s)
+                requests.append(self._requests[peer])
+                unasked &= EVERY_CHUNK if number == NEXT_CHUNK else ~(1 << number)
+                asks.append(AskPeer(peer, spread.content, number))
+        return asks
+
+    # To ask twice before the end made the whole swarm slower in the simulation.
+    def _late(
+        self, spread: Spread, peer: bytes, requests: list[_Request], unasked: int, now_s: float
+    ) -> int | None:
+        """If all missing chunks are on their way, choose one that another peer should have sent by now."""
+        if unasked.bit_count() > sum(request.number == NEXT_CHUNK for request in requests):
+            return None
+        useful = spread.peers[peer].bits & spread.wanted
+        due_s = now_s - max(2 * self._peers[peer].took_s, LATE_S_MIN)
+        asked_s = {request.number: request.since_s for request in requests}  # the last request for each
+        return next(
+            (n for n, s in asked_s.items() if n != NEXT_CHUNK and s < due_s and useful >> n & 1), None
+        )
+
+    def _tell(self, now_s: float) -> list[Send]:
+        news = self._news
+        if news.progressed and now_s >= news.progressed_s:
+            for peer in self._peers:
+                news.untold.setdefault(peer, {}).update(news.progressed)
+            news.progressed, news.progressed_s = {}, now_s + PROGRESS_S
+        if not news.untold or now_s < news.untold_s:
+            return []
+        haves: list[tuple[bytes, Have]] = []
+        for peer, untold in news.untold.items():
+            for spread in list(islice(untold, HAVES_MAX // len(news.untold))):
+                del untold[spread]
+                if self._knows(spread):
+                    haves.append((peer, _have(spread, asks=peer not in spread.peers)))
+        news.untold = {peer: untold for peer, untold in news.untold.items() if untold}
+        news.untold_s = now_s + HAVE_PAUSE_S + sum(len(have.bits) for _, have in haves) / HAVE_BYTES_PER_S
+        return [Send(peer, have) for peer, have in haves]
+
+    def _sent(self, spread: Spread, bits: int) -> None:
+        """Note that these chunks exist outside of this node."""
+        if spread.unsent:
+            spread.unsent &= ~bits
+            if not spread.unsent:
+                self._changed(spread, self._peers)
+
+    def _changed(self, spread: Spread, tell: Iterable[bytes]) -> None:
+        for peer in tell:
+            self._news.untold.setdefault(peer, {})[spread] = None
+        self._requeue(spread)
+        self._wake()
+
+    def _requeue(self, spread: Spread) -> bool:
+        """Keep a file in the queue if a peer has something that this node wants. Return whether it has."""
+        key = spread.chunks, spread.content
+        place = bisect_left(self._queue, key)
+        if self._queue[place : place + 1] == [key]:
+            del self._queue[place]
+        belongs = self._knows(spread) and spread.state == FETCHING and bool(spread.wanted & spread.offered)
+        if belongs:
+            insort(self._queue, key)
+        return belongs
+
+    def _knows(self, spread: Spread) -> bool:
+        return self.spreads.get(spread.content) is spread
+
+
+def _have(spread: Spread, *, asks: bool) -> Have:
+    bits = max(spread.bits, 0)
+    packed = bits.to_bytes((bits.bit_length() + 7) // 8, "little")
+    flags = bool(spread.unsent), spread.keeps, spread.everywhere, asks
+    return Have(spread.content, spread.state, packed, spread.rate, *flags)
