@@ -172,6 +172,19 @@ class Admission:
                 self._last_ms = news[-1].record.time_stamp
         return submissions
 
+    def foresee(self, posted: PostedRecord, wall_ms: int) -> Submission | None:
+        """Return a refusal if a record would be refused with any new text. Nothing is stored."""
+        (judged,) = self._make((posted,), (wall_ms,), wall_ms)
+        if isinstance(judged, Submission):
+            return judged
+        verdict = self._chain.check(judged, wall_ms)
+        if (
+            verdict.outcome is not Outcome.ACCEPT and verdict.code != "bad-signature"
+        ):  # it is for another text
+            return self._refused(verdict)
+        held = self._store.get(judged.id, wall_ms)
+        return None if held is None else self._held(held, judged)
+
     def retract(self, id: str, signature: str | None, wall_ms: int) -> Submission:
         """Take back every text with this id, here and on all other nodes. This node need not have the text.
 

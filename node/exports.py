@@ -6,6 +6,8 @@ instead.
 
 from cluster.exports import LINK_LIMITS, LinksView, PeerView, counted_address
 from node.admission import PostedRecord, PostResult, Submission
+from node.files.files import File, FileError
+from node.files.uploads import PostedFile, Upload
 from node.logs import log_output
 from node.loop_lag import LagView
 from node.node import JournalView, Node
@@ -19,16 +21,20 @@ __all__ = [
     "LINK_LIMITS",
     "VERSION",
     "Config",
+    "File",
+    "FileError",
     "JournalView",
     "LagView",
     "LinksView",
     "Node",
     "PeerView",
     "PostResult",
+    "PostedFile",
     "PostedRecord",
     "Reach",
     "Submission",
     "TooManyWaiters",
+    "Upload",
     "Waiter",
     "counted_address",
     "log_output",

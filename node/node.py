@@ -27,6 +27,8 @@ from node.admission import Admission, PostedRecord, Submission, is_hidden, is_re
 from node.data.commits import Commits
 from node.data.saved_name import saved_name
 from node.data.saved_peers import SavedPeers
+from node.files.files import Files, files_mode
+from node.files.uploads import UPLOAD_KIND, Uploads
 from node.loop_lag import LoopLag
 from node.new_name import new_name
 from node.settings.config import Config
@@ -34,6 +36,7 @@ from node.settings.signing_keys import read_signature
 from node.version import VERSION
 from node.waiting import Waiters
 from storage import JournalStore, Store, StoreLimits, StoreStatistics, open_store
+from storage.files import Shelf
 from validator import Record, default_chain, key_bound
 
 _log = structlog.get_logger("dayfly.node")
@@ -114,8 +117,11 @@ class Node:
         self.admission = Admission(
             self._store, self._chain, self.bus, config.ttl_ms, lambda: self.cluster.old_peer
         )
+        self._shelf = Shelf(data_dir, config.files_max)
         self.cluster = ClusterService(self._cluster_config(), self.id, self, self.bus, clock)
         self.waiters = Waiters(self.cluster, clock)
+        self.files = Files(config, self._store, self._shelf, self.cluster, self.wall_ms)
+        self.uploads = Uploads(self.files, self.admission, self.wall_ms)
 
     @property
     def boot(self) -> str:
@@ -146,7 +152,9 @@ class Node:
         trio.lowlevel.add_instrument(self.lag)
         try:
             async with trio.open_nursery() as nursery:
+                await nursery.start(self.cluster.lines.run, self.files.copies)
                 await nursery.start(self.cluster.run)
+                nursery.start_soon(self._run_files)
                 nursery.start_soon(self._sweep)
                 nursery.start_soon(self._saved_peers.keep, self.cluster.addresses)
                 task_status.started()
@@ -155,6 +163,7 @@ class Node:
                 nursery.cancel_scope.cancel()
         finally:
             trio.lowlevel.remove_instrument(self.lag)
+            self._shelf.close()
         await self._saved_peers.write(self._last_addresses)
 
     def close(self) -> None:
@@ -164,6 +173,13 @@ class Node:
         """
         self._last_addresses = self.cluster.addresses()
         self.bus.close()
+
+    async def _run_files(self) -> None:
+        """Take over the files and uploads of an earlier run, then look after files until the node stops."""
+        found = await trio.to_thread.run_sync(self._shelf.open)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self.files.run, self.bus, [each for each in found if each[0] != UPLOAD_KIND])
+            await self.uploads.run([folder for kind, folder in found if kind == UPLOAD_KIND])
 
     async def _sweep(self) -> None:
         """Delete records as they expire, a few at a time, until the node stops."""
@@ -337,8 +353,9 @@ class Node:
         return self._store.statistics().records
 
     def has(self, digest: bytes) -> bool:
-        """Return whether this node has the record with this hash (`Record.digest`)."""
-        return self._store.has(digest)
+        """Return whether this node has the record with this hash (`Record.digest`), or all bytes of a file
+        (`Manifest.content`)."""
+        return self._store.has(digest) or self.files.is_whole(digest)
 
     @property
     def has_labels(self) -> bool:
@@ -374,4 +391,6 @@ class Node:
             lan=c.lan,
             keys=c.read_cluster_keys(),
             version=VERSION,
+            keeps_files=files_mode(c, self._shelf) != "off",
+            file_rate=c.file_rate,
         )

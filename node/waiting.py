@@ -151,8 +151,11 @@ class Waiter:
         """End the wait now, even if too few nodes hold the records."""
         self._settled.set()
 
-    def reaches(self) -> dict[bytes, Reach]:
-        """Return how many nodes hold each record now, by the hash of the record."""
+    def reaches(self, *, timed: bool = True) -> dict[bytes, Reach]:
+        """Return how many nodes hold each record now, by the hash of the record.
+
+        `timed` says whether the time counts in the statistics on how fast records travel.
+        """
         took_s = self._waiters.clock().s - self._start_s
         found: dict[bytes, Reach] = {}
         for question, digests in self._questions.items():
@@ -163,7 +166,7 @@ class Waiter:
             peers = [PeerReach(name, round((s - self._start_s) * 1000, 3)) for name, s in named]
             for digest, count in zip(digests, counts, strict=True):
                 found[digest] = Reach(count, of, round(took_s * 1000), scope, peers)
-        if found and all(reach.ok == reach.of for reach in found.values()):
+        if timed and found and all(reach.ok == reach.of for reach in found.values()):
             self._waiters.reach.observe(took_s)
         return found
 

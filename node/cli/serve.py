@@ -165,8 +165,8 @@ async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event) -> tri
         an event that is set when the HTTP server has stopped.
     """
     config, http_stopped = node.config, trio.Event()
-    limits, statistics = fit_to_files(HttpLimits(config.connections_max)), ServerStatistics()
-    feeds = Feeds(node, FeedLimits.within(limits))
+    limits = fit_to_files(HttpLimits(config.connections_max, downloads_max=config.downloads_max))
+    feeds, statistics = Feeds(node, FeedLimits.within(limits)), ServerStatistics()
     nursery.start_soon(feeds.run)
     access = _access(config, statistics)
 

@@ -45,6 +45,10 @@ class Config:
     data_dir: Path | None
     records_max: int
     bytes_max: int
+    files: str
+    files_max: int | None
+    file_rate: float
+    downloads_max: int
     validator: str
     validator_key_file: Path | None
     connections_max: int

@@ -116,6 +116,16 @@ SETTINGS = (
         "Largest number of records on this node. A full node refuses new records."),
     Setting("bytes-max", "512MiB", values.bytes_max, "SIZE",
         "Largest total size of the texts of all records. A full node refuses new records."),
+    Setting("files", "auto", values.choice("auto", "all", "on-demand", "off"), "KIND",
+        "Which files this node keeps: all, on-demand (those that clients ask for) or off. "
+        "auto: all with --data-dir, otherwise on-demand."),
+    Setting("files-max", "auto", values.files_max, "SIZE",
+        "Largest total size of all files on this node. "
+        "auto: a quarter of the free space but at most 16GiB, or 1GiB without --data-dir."),
+    Setting("file-rate", "off", values.file_rate, "SIZE",
+        "How many bytes of files this node sends to other nodes in a second, such as 20MB. off: no limit."),
+    Setting("downloads-max", "256", values.positive, "COUNT",
+        "Largest number of files that clients can download at the same time."),
     Setting("connections-max", "512", values.positive, "COUNT",
         "Largest number of HTTP connections. At most three quarters of them can wait for new records."),
     Setting("validator", "md5", values.choice("md5", "hmac-sha256", "ed25519"), "KIND",

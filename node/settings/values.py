@@ -50,8 +50,9 @@ def duration_s(text: str) -> float:
 
 
 def size_bytes(text: str) -> int:
-    """Turn a size such as `1000`, `64KiB`, `512MiB` or `2GiB` into a number of bytes."""
-    units = {"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
+    """Turn a size such as `1000`, `64KiB`, `20MB` or `2GiB` into a number of bytes."""
+    units = {"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
+    units |= {"kB": 10**3, "MB": 10**6, "GB": 10**9, "TB": 10**12}
     unit = next((u for u in units if text.endswith(u)), "")
     number = text.removesuffix(unit).strip()
     if not (number.isascii() and number.isdigit()) or len(number) > 12:
@@ -174,6 +175,22 @@ def bytes_max(text: str) -> int:
     if size < 1024 * 1024:
         raise ValueError(f"{text!r} is too small; use at least 1MiB, the size of the largest record")
     return size
+
+
+def files_max(text: str) -> int | None:
+    """Turn the value of `--files-max`, for example `50GiB`, into bytes. Return None for `auto`."""
+    size = None if text == "auto" else size_bytes(text)
+    if size == 0:
+        raise ValueError(f"{text!r} leaves no room; to keep no files, use --files off")
+    return size
+
+
+def file_rate(text: str) -> float:
+    """Turn the value of `--file-rate`, for example `20MB` or `20MB/s`, into bytes a second."""
+    rate = math.inf if text == "off" else size_bytes(text.removesuffix("/s"))
+    if rate < 500_000:  # 64 peers must each get 64 KiB in 10 s, or they give up
+        raise ValueError(f"{text!r} is too slow; use at least 500kB")
+    return rate
 
 
 def keys(text: str) -> "tuple[ClusterKey, ...]":

@@ -1,0 +1,292 @@
+"""Decide which files this node keeps a copy of, and move their chunks between the swarm and the disk.
+
+A file gets room only when a peer really has some of it. So a manifest without bytes takes no room.
+"""
+
+import errno
+import math
+import shutil
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import TypeVar, TypeVarTuple
+
+import structlog
+import trio
+
+from cluster.files.spread import COMPLETE, EVERY_CHUNK, FETCHING, NO_ROOM, ON_DEMAND, WAITING, Spread
+from cluster.files.swarm import Swarm
+from storage.files import Copy, Damaged, NoRoom, Room, Shelf
+from validator.manifest import CHUNK_BYTES, Manifest
+
+_log = structlog.get_logger("dayfly.files")
+
+DISK_THREADS_MAX = 8
+"""How many threads read and write files at the same time."""
+
+_Result = TypeVar("_Result")
+_Arguments = TypeVarTuple("_Arguments")
+
+
+@dataclass(slots=True, eq=False)
+class Content:
+    """The bytes for which one or more records stand, and what this node holds of them."""
+
+    manifest: Manifest
+    spread: Spread
+    copy: Copy | None = None
+    room: Room = field(default_factory=Room)
+    ids: set[str] = field(default_factory=set[str])
+    trouble: str = ""  # why there is no room
+    demanded: bool = False  # whether this node has followed the call to fetch the file everywhere
+    users: int = 0
+    used_s: float = -math.inf
+    changed: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
+
+
+class Copies:
+    """All copies of files on this node.
+
+    Args:
+        keep_all: whether to fetch every file. Otherwise, the node fetches a file when a client asks for it.
+        on_whole: is called with the hash of a content that has become complete, or is no longer complete.
+
+    Attributes:
+        recovering: whether the node still looks at what an earlier run has left. It fetches nothing then.
+    """
+
+    def __init__(
+        self, shelf: Shelf, swarm: Swarm, on_whole: Callable[[bytes], None], *, keep_all: bool
+    ) -> None:
+        self.contents: dict[bytes, Content] = {}
+        self.shelf = shelf
+        self.recovering = True
+        self.damaged_total = 0
+        self._swarm = swarm
+        self._on_whole = on_whole
+        self._keep_all = keep_all
+        self._threads = trio.CapacityLimiter(DISK_THREADS_MAX)
+        self._trash: deque[Callable[[], None]] = deque()
+        self._trash_bell = trio.lowlevel.ParkingLot()
+
+    async def on_disk(self, work: Callable[[*_Arguments], _Result], *arguments: *_Arguments) -> _Result:
+        """Run a function that waits for the disk, in a thread."""
+        return await trio.to_thread.run_sync(work, *arguments, limiter=self._threads)
+
+    # --- files come and go ------------------------------------------------------------------------------
+
+    def add(self, id: str, manifest: Manifest) -> Content:
+        """Note that the record with this id stands for a file."""
+        key = manifest.content
+        if key not in self.contents:
+            state = WAITING if self._keep_all else ON_DEMAND
+            spread = self._swarm.add(key, manifest.chunks, len(manifest.pages), state)
+            self.contents[key] = Content(manifest, spread)
+        self.contents[key].ids.add(id)
+        return self.contents[key]
+
+    def remove(self, id: str, content: Content) -> None:
+        """Note that a record has ended. The bytes go with the last record that stands for them."""
+        content.ids.remove(id)
+        content.changed.unpark_all()
+        if not content.ids:
+            del self.contents[content.spread.content]
+            self._swarm.remove(content.spread)
+            self._discard(content)
+            self._on_whole(content.spread.content)
+
+    def uploaded(self, content: Content, folder: Path) -> None:
+        """Take over the whole copy that an upload has left in this folder."""
+        if content.spread.state == COMPLETE:
+            self.delete_folder(folder)
+        else:
+            self._discard(content)
+            content.copy = Copy(folder, content.manifest)
+        self._swarm.uploaded(content.spread)
+        self._changed(content)
+
+    async def recover(self, content: Content, folder: Path) -> None:
+        """Take over the copy that an earlier run has left in this folder."""
+        copy = Copy(folder, content.manifest)
+        bits = await self.on_disk(copy.recover)
+        if not content.ids or content.spread.state == COMPLETE:
+            self.delete(copy.remove)
+            return
+        self._discard(content)
+        content.copy = copy
+        # This may be the only copy, so the node keeps it, even if it had fetched it on demand.
+        state, bits = (COMPLETE, EVERY_CHUNK) if bits is None else (FETCHING, bits)
+        self._swarm.hold(content.spread, state, bits, keeps=True)
+        self._changed(content)
+        await self._finish(content)
+
+    def delete(self, remove: Callable[[], None]) -> None:
+        """Let the sweeper call a function that deletes something from the disk."""
+        self._trash.append(remove)
+        self._trash_bell.unpark()
+
+    def delete_folder(self, folder: Path) -> None:
+        """Let the sweeper delete a folder."""
+        self.delete(partial(shutil.rmtree, folder, ignore_errors=True))
+
+    async def sweep(self) -> None:
+        """Delete what is no longer needed, until this task is cancelled."""
+        while True:
+            while self._trash:
+                await self.on_disk(self._trash.popleft())
+            await self._trash_bell.park()
+
+    # --- room -------------------------------------------------------------------------------------------
+
+    def fetch(self, content: Content) -> None:
+        """Begin to fetch a file, if a peer has some of it and it fits."""
+        spread = content.spread
+        if spread.state in (FETCHING, COMPLETE) or self.recovering or not (spread.offered and content.ids):
+            return
+        try:
+            self.grant(content.room, content.manifest.size)
+            content.copy = content.copy or Copy(self.shelf.new_folder(spread.content.hex()), content.manifest)
+        except (NoRoom, OSError) as error:
+            self._no_room(content, error)
+        else:
+            content.trouble, content.used_s = "", trio.current_time()
+            self._hold(content, FETCHING, spread.bits)
+
+    def grant(self, room: Room, size: int) -> None:
+        """Let `room` hold `size` bytes. If needed, drop copies that were fetched on demand. Raises NoRoom."""
+        lack = self.shelf.bytes + size - room.size - self.shelf.bytes_max
+        if lack > 0 and not self._keep_all:
+            spare = [c for c in self.contents.values() if c.room is not room and _can_go(c)]
+            spare.sort(key=lambda content: content.used_s, reverse=True)
+            enough = sum(content.room.size for content in spare) >= lack
+            while enough and lack > 0:
+                content = spare.pop()
+                lack -= content.room.size
+                self._discard(content)
+                self._hold(content, ON_DEMAND, 0)
+        self.shelf.grant(room, size)
+
+    async def retry(self) -> None:
+        """Go on with the files that had no room, because there may be some now."""
+        for content in [c for c in self.contents.values() if c.spread.state == NO_ROOM]:
+            if self._keep_all or content.copy is not None:
+                self.fetch(content)
+                await self._finish(content)
+                await trio.lowlevel.checkpoint()
+
+    # --- for the lines ----------------------------------------------------------------------------------
+
+    def heard(self, content: bytes) -> None:
+        """React to news about what peers hold of a file."""
+        known = self.contents.get(content)
+        if known is None or self.recovering or not known.spread.offered:
+            return
+        if known.spread.state == WAITING or (known.spread.everywhere and not known.demanded):
+            known.demanded = True
+            self.fetch(known)
+        known.changed.unpark_all()
+
+    async def read_chunk(self, content: bytes, number: int) -> bytes | None:
+        """Read a chunk and check it. Return None if this node no longer has it."""
+        return await self.read(self.contents[content], lambda copy: copy.read_chunk(number), number)
+
+    async def read(self, content: Content, read: Callable[[Copy], bytes], number: int) -> bytes | None:
+        """Read from chunk `number` with `read`. If that fails, fetch the chunk again and return None."""
+        copy = content.copy
+        try:
+            return None if copy is None else await self.on_disk(read, copy)
+        except Damaged as damaged:
+            self._damaged(content, copy, damaged.number)
+        except OSError as error:
+            if error.errno == errno.EIO:  # other errors pass, such as too many open files
+                self._damaged(content, copy, number)
+        return None
+
+    async def write_chunk(self, content: bytes, number: int, data: bytes) -> bool:
+        """Store a chunk that a peer has sent. Return False if it does not match its hash."""
+        known = self.contents.get(content)
+        if known is None or (copy := known.copy) is None or known.spread.bits >> number & 1:
+            return True
+        if number >= known.spread.chunks + known.spread.pages:
+            return False
+        try:
+            is_right = await self.on_disk(copy.write_chunk, number, data)
+        except Damaged as damaged:
+            self._damaged(known, copy, damaged.number)
+        except OSError as error:
+            if known.copy is copy and known.spread.state == FETCHING:
+                self._no_room(known, error)
+        else:
+            if is_right and known.copy is copy:
+                self._swarm.gained(known.spread, number)
+                self._count(known)
+                with trio.CancelScope(shield=True):  # the line may end just now
+                    await self._finish(known)
+            return is_right
+        return True
+
+    async def _finish(self, content: Content) -> None:
+        """If a copy has all its chunks, save it and tell everybody that it is complete."""
+        copy, spread = content.copy, content.spread
+        if copy is None or spread.state != FETCHING or spread.missing:
+            return
+        try:
+            await self.on_disk(copy.finish)
+        except OSError as error:
+            if content.copy is copy and spread.state == FETCHING:
+                self._no_room(content, error)
+        else:
+            if content.copy is copy and not spread.missing:
+                self._hold(content, COMPLETE, EVERY_CHUNK)
+
+    def _damaged(self, content: Content, copy: Copy | None, number: int) -> None:
+        if content.copy is copy and content.spread.bits >> number & 1:
+            if content.spread.state == COMPLETE:
+                _log.warning(
+                    "a file is damaged on the disk; fetching it again", sha256=content.manifest.sha256
+                )
+            self.damaged_total += 1
+            self._swarm.damaged(content.spread, number)
+            self._changed(content)
+
+    def _no_room(self, content: Content, error: NoRoom | OSError) -> None:
+        content.trouble = room_trouble(error)
+        if content.spread.state != NO_ROOM:
+            _log.warning("cannot keep a file", sha256=content.manifest.sha256, reason=content.trouble)
+            self._hold(content, NO_ROOM, content.spread.bits)
+        if content.copy is None:
+            self.shelf.release(content.room)
+
+    def _hold(self, content: Content, state: str, bits: int) -> None:
+        self._swarm.hold(content.spread, state, bits, keeps=self._keep_all or content.spread.keeps)
+        self._changed(content)
+
+    def _changed(self, content: Content) -> None:
+        self._count(content)
+        self._on_whole(content.spread.content)
+
+    def _count(self, content: Content) -> None:
+        if content.copy is not None:
+            written = content.spread.count(content.spread.bits) * CHUNK_BYTES
+            self.shelf.count(content.room, content.manifest.size, written)
+        content.changed.unpark_all()
+
+    def _discard(self, content: Content) -> None:
+        if content.copy is not None:
+            self.delete(content.copy.remove)
+        content.copy = None
+        self.shelf.release(content.room)
+
+
+def room_trouble(error: NoRoom | OSError) -> str:
+    """Say in words why a file cannot be written."""
+    return str(error) if isinstance(error, NoRoom) else f"cannot write to the disk: {error.strerror}"
+
+
+def _can_go(content: Content) -> bool:
+    """Return whether this node may drop its copy: nobody uses it, and a peer keeps the whole file."""
+    if content.copy is None or content.users or content.spread.keeps:
+        return False
+    return any(holding.state == COMPLETE and holding.keeps for holding in content.spread.peers.values())

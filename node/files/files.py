@@ -1,0 +1,330 @@
+"""Follow the records that stand for files, and let the rest of the node read these files.
+
+The store is the truth: a file exists exactly as long as its record does.
+"""
+
+import math
+from collections import Counter
+from collections.abc import AsyncGenerator, Callable, Generator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import trio
+
+from cluster.exports import ClusterService
+from cluster.files.spread import COMPLETE, NO_ROOM, WAITING, Holding
+from eventbus import BusClosed, Event, EventBus, RecordStored, SubscriberLagged
+from node.files.copies import Content, Copies
+from node.files.views import CopyView, FilesView
+from node.settings.config import Config
+from storage import Store
+from storage.files import Copy, Shelf
+from validator import Record, key_bound
+from validator.manifest import CHUNK_BYTES, FILE_TYPE, Manifest, manifest_of
+
+FILES_MAX = 10_000
+"""How many files a node follows. Each takes about 3 KB of memory."""
+
+TOO_MANY_FILES = f"this node has {FILES_MAX} files, which is the maximum; try again when some have expired"
+
+NO_SOURCE_S = 3.0
+"""How many seconds a reader waits for a chunk that no linked node holds."""
+
+STALLED_S = 30.0
+"""How many seconds a reader waits if a peer holds the chunk, but nothing arrives."""
+
+# Each slow client keeps one piece in memory. Large pieces need half the CPU time of small ones (measured).
+PIECES_BYTES, PIECE_BYTES_MIN = 4 * CHUNK_BYTES, 64 * 1024
+"""How many bytes all readers together get at a time, and how many each gets at least."""
+
+RETRY_S = 5.0
+"""How often, in seconds, the node tries again to find room for files."""
+
+
+class FileError(Exception):
+    """A file cannot be read or written. `code` is for programs, and `detail` tells people what to do."""
+
+    def __init__(self, code: str, detail: str) -> None:
+        super().__init__(detail)
+        self.code = code
+        self.detail = detail
+
+
+class File(NamedTuple):
+    """A record that stands for a file, and the manifest in its text."""
+
+    record: Record
+    manifest: Manifest
+
+
+def files_mode(config: Config, shelf: Shelf) -> str:
+    """Return which files a node keeps: `all`, `on-demand` or `off`."""
+    usual = "on-demand" if config.data_dir is None else "all"
+    return "off" if shelf.trouble else usual if config.files == "auto" else config.files
+
+
+class Files:
+    """The files of one node.
+
+    Attributes:
+        mode: which files the node keeps: `all`, `on-demand` or `off`.
+    """
+
+    def __init__(
+        self, config: Config, store: Store, shelf: Shelf, cluster: ClusterService, wall_ms: Callable[[], int]
+    ) -> None:
+        self.mode = files_mode(config, shelf)
+        self._swarm = cluster.lines.swarm
+        self.copies = Copies(shelf, self._swarm, cluster.recount, keep_all=self.mode == "all")
+        self._ttl_ms = config.ttl_ms
+        self._store = store
+        self._cluster = cluster
+        self._wall_ms = wall_ms
+        self._followed: dict[str, tuple[File, Content]] = {}
+        self._left_out = False  # whether the store has files beyond `FILES_MAX`
+        self._first_file = trio.Event()
+        self._readers = 0
+
+    # --- questions --------------------------------------------------------------------------------------
+
+    def get(self, id: str) -> File | None:
+        """Return the file with this id. Return None if there is no such record, or if it is not a file."""
+        record = self._store.get(id, self._wall_ms())
+        old, content = self._followed.get(id, (None, None))
+        if old is not None and record is not None and old.record.key == record.key:
+            return old
+        manifest = None if record is None else manifest_of(record)
+        file = None if record is None or manifest is None else File(record, manifest)
+        # The winner of a conflict may have the same bytes as the loser. Then they stay.
+        if content is not None and (manifest is None or manifest.content != content.spread.content):
+            del self._followed[id]
+            self.copies.remove(id, content)
+        if file is not None and self.full and id not in self._followed:
+            self._left_out = True
+        elif file is not None and self.mode != "off":
+            self._followed[id] = file, self.copies.add(id, file.manifest)
+            self._first_file.set()
+        return file
+
+    def living(self) -> list[File]:
+        """Return all files that this node follows, also those with reserved ids."""
+        wall_ms = self._wall_ms()
+        return [file for file, _ in self._followed.values() if file.record.ends_at(self._ttl_ms) > wall_ms]
+
+    @property
+    def full(self) -> bool:
+        """Whether the node follows as many files as it can."""
+        return len(self._followed) >= FILES_MAX
+
+    def is_whole(self, content: bytes) -> bool:
+        """Return whether this node holds all bytes of a content (`Manifest.content`)."""
+        return content in self._swarm.spreads and self._swarm.spreads[content].state == COMPLETE
+
+    def content(self, file: File) -> Content:
+        """Return what this node holds of a file. Raises FileError if it does not follow the file."""
+        self.check_on()
+        now = self.get(file.record.id)
+        if now is None or (now is not file and now.manifest != file.manifest):
+            raise FileError("not-found", "the file has expired or was taken back")
+        if file.record.id not in self._followed:
+            raise FileError("no-room", TOO_MANY_FILES)
+        return self._followed[file.record.id][1]
+
+    def check_on(self) -> None:
+        """Raise FileError if this node keeps no files."""
+        if self.mode == "off":
+            why = self.copies.shelf.trouble or "it runs with --files off; use another node"
+            raise FileError("files-off", f"this node keeps no files: {why}")
+
+    def path(self, file: File) -> Path | None:
+        """Return where a file is on the disk, or None if it is not complete on this node."""
+        with suppress(FileError):
+            content = self.content(file)
+            if content.copy is not None and content.spread.state == COMPLETE:
+                return content.copy.path
+        return None
+
+    def chunks(self, file: File) -> tuple[int, int]:
+        """Return how many chunks of a file this node holds, and how many no linked node holds."""
+        spread = self._swarm.spreads.get(file.manifest.content)
+        return (0, 0) if spread is None else (spread.count(spread.bits), spread.lost)
+
+    def spread(self, file: File) -> list[CopyView]:
+        """Return how much of a file each node holds: first this node, then those that are linked with it."""
+        spread, cluster = self._swarm.spreads.get(file.manifest.content), self._cluster
+
+        def view(name: str, http: str, holding: Holding) -> CopyView:
+            return CopyView(
+                name, http, holding.state, spread.count(holding.bits) if spread else 0, holding.rate
+            )
+
+        own = Holding("off" if self.mode == "off" else NO_ROOM)
+        if spread is not None:
+            own = Holding(spread.state, spread.bits, rate=spread.rate)
+        told = spread.peers if spread else {}
+        return [view(cluster.name, cluster.http, own)] + [
+            view(peer.name, peer.http, told.get(peer.id, Holding(WAITING if peer.keeps_files else "off")))
+            for peer in cluster.linked()
+        ]
+
+    def view(self) -> FilesView:
+        """Return the state of all files, to be shown to users."""
+        shelf, spreads = self.copies.shelf, [content.spread for _, content in self._followed.values()]
+        states = dict(Counter(spread.state for spread in spreads))
+        no_source = sum(spread.state != COMPLETE and spread.lost > 0 for spread in spreads)
+        totals = self._cluster.lines.totals | {"damaged_chunks": self.copies.damaged_total}
+        return FilesView(self.mode, shelf.trouble, states, no_source, shelf.bytes, shelf.bytes_max, totals)
+
+    # --- reading ----------------------------------------------------------------------------------------
+
+    def fetch(self, file: File) -> None:
+        """Begin to fetch a file, if a peer has it and it fits."""
+        with suppress(FileError):
+            self.copies.fetch(self.content(file))
+
+    def ask_everywhere(self, file: File) -> None:
+        """Ask all nodes to fetch a file, also those that fetch only on demand."""
+        with suppress(FileError):
+            self._swarm.ask_everywhere(self.content(file).spread)
+
+    def work_folder(self) -> Path:
+        """Make an empty folder on the disk of the files. The next start deletes it. Raises OSError."""
+        folder = self.copies.shelf.new_folder("work")
+        folder.mkdir(0o700, parents=True)
+        return folder
+
+    @contextmanager
+    def using(self, file: File) -> Generator[Content]:
+        """Keep the copy of a file during the block, even if other files need room. Raises FileError."""
+        content = self.content(file)
+        content.users += 1
+        self._readers += 1
+        try:
+            yield content
+        finally:
+            self._readers -= 1
+            content.users -= 1
+            content.used_s = trio.current_time()
+
+    async def pieces(self, file: File, start: int, stop: int) -> AsyncGenerator[bytes]:
+        """Yield the bytes of a file from `start` to `stop`. Fetch the chunks that are missing.
+
+        Raises:
+            FileError: the file has ended or does not fit, or no node has the next chunk.
+        """
+        reader = object()
+        with self.using(file) as content:
+            try:
+                while start < stop:
+                    number = start // CHUNK_BYTES
+                    await self._wait_for_chunk(file, reader, number)
+                    size = max(PIECES_BYTES // self._readers, PIECE_BYTES_MIN)
+                    end = min(start + size, stop, (number + 1) * CHUNK_BYTES)
+                    piece = await self.copies.read(content, partial(Copy.read, start=start, stop=end), number)
+                    if piece is not None:
+                        yield piece
+                        start = end
+                    elif content.spread.holds(number):
+                        raise FileError("busy", "the node cannot read the file from its disk; try again")
+            finally:
+                self._swarm.reads(content.spread, reader, None)
+
+    async def _wait_for_chunk(self, file: File, reader: object, number: int) -> None:
+        seen, since_s = None, math.inf
+        while True:
+            content = self.content(file)
+            spread = content.spread
+            if not spread.holds(number):
+                self.copies.fetch(content)
+            self._swarm.reads(spread, reader, number)
+            if spread.holds(number):
+                return
+            if spread.state == NO_ROOM:
+                raise FileError("no-room", content.trouble)
+            if seen != (spread.bits, spread.offered) or self.copies.recovering:
+                seen, since_s = (spread.bits, spread.offered), trio.current_time()
+            waited_s, is_offered = trio.current_time() - since_s, spread.offered >> number & 1
+            if waited_s > (STALLED_S if is_offered else NO_SOURCE_S):
+                why = f"{spread.lost} of {spread.chunks} chunks of this file are on no linked node"
+                raise FileError("no-source", why if spread.lost else "no other node sends this file")
+            if not is_offered and waited_s > NO_SOURCE_S / 3:
+                self._swarm.ask_everywhere(spread)  # the peer of a peer may have it
+            with trio.move_on_after(NO_SOURCE_S / 6):
+                await content.changed.park()
+
+    # --- following the store ----------------------------------------------------------------------------
+
+    async def run(
+        self, bus: EventBus, found: Sequence[tuple[str, Path]], task_status: trio.TaskStatus[None]
+    ) -> None:
+        """Follow the records of the node until this task is cancelled.
+
+        Args:
+            found: the folders that an earlier run has left, each with its kind.
+        """
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.copies.sweep)
+            await nursery.start(self._follow, bus)
+            contents = {key.hex(): content for key, content in self.copies.contents.items()}
+            for kind, folder in found:
+                if kind in contents:
+                    await self.copies.recover(contents[kind], folder)
+                else:
+                    self.copies.delete_folder(folder)
+            self.copies.recovering = False
+            task_status.started()
+            for key in list(self.copies.contents):
+                self.copies.heard(key)
+                await trio.lowlevel.checkpoint()
+            await self._first_file.wait()
+            nursery.start_soon(self._expire)
+            await self._retry()
+
+    async def _follow(self, bus: EventBus, task_status: trio.TaskStatus[None]) -> None:
+        with suppress(BusClosed):
+            while True:
+                with bus.subscribe(RecordStored, wants=self._about_files) as news, suppress(SubscriberLagged):
+                    await self._scan()
+                    task_status.started()
+                    task_status = trio.TASK_STATUS_IGNORED
+                    while True:
+                        for id in [e.record.id for e in await news.receive() if isinstance(e, RecordStored)]:
+                            self.get(id)
+
+    def _about_files(self, events: Sequence[Event]) -> Sequence[Event]:
+        """Choose the new records that are files, or that replace one."""
+        followed = self._followed
+        return [
+            event
+            for event in events
+            if type(event) is RecordStored
+            and (FILE_TYPE in event.record.label or event.record.id in followed)
+        ]
+
+    async def _scan(self) -> None:
+        """Look for files among all records."""
+        self._left_out, after = False, b""
+        for id in list(self._followed):
+            self.get(id)
+        while self._store.statistics().special and (page := self._store.page(after, self._wall_ms(), 500)):
+            for record in page:
+                if FILE_TYPE in record.label:
+                    self.get(record.id)
+            after = page[-1].key
+            await trio.lowlevel.checkpoint()
+
+    async def _expire(self) -> None:
+        while True:
+            await trio.sleep(1)
+            oldest = key_bound(self._wall_ms() - self._ttl_ms + 1)
+            for id in [id for id, (file, _) in self._followed.items() if file.record.key < oldest]:
+                self.get(id)
+
+    async def _retry(self) -> None:
+        while True:
+            await trio.sleep(RETRY_S)
+            await self.copies.retry()
+            if self._left_out and not self.full:
+                await self._scan()

@@ -1,0 +1,277 @@
+"""Accept the bytes of a new file, and post its record when all of them are safe on the disk.
+
+An upload that fails leaves nothing behind. Only a resumable upload waits for its client to return.
+"""
+
+import secrets
+from collections.abc import Callable, Generator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Self
+
+import msgspec
+import trio
+
+from cluster.files.swarm import CHUNK_REQUESTS_MAX, FETCHED_FILES_MAX
+from node.admission import Admission, PostedRecord, PostResult, Submission, is_reserved
+from node.files.copies import room_trouble
+from node.files.files import FILES_MAX, TOO_MANY_FILES, FileError, Files
+from storage.files import NoRoom, Room, Spool
+from storage.files.shelf import FILE_BYTES_MAX
+from validator.manifest import CHUNK_BYTES, FILE_NAME_BYTES_MAX, FILE_TYPE, Manifest
+
+UPLOAD_KIND = "upload"
+"""The names of the folders of uploads begin with this word."""
+
+RESUMABLE_MAX = 256
+"""How many resumable uploads a node remembers."""
+
+RESUMABLE_MS = 3_600_000
+"""How many milliseconds a resumable upload waits for its next byte."""
+
+
+class PostedFile(msgspec.Struct, frozen=True):
+    """What a client says about a file that it uploads. `PostedRecord` explains most fields. `sha256` is the
+    hash that the bytes must have, if the client knows it."""
+
+    name: str
+    type: str
+    id: str | None = None
+    signature: str | None = None
+    attributes: dict[str, str] | None = None
+    ttl: str | int | None = None
+    sha256: str = ""
+
+    def record(self, text: str) -> PostedRecord:
+        """Return the record for this file, with the manifest `text`."""
+        attributes = (self.attributes or {}) | {"type": FILE_TYPE}
+        return PostedRecord(text, self.id, self.signature, attributes, self.ttl)
+
+
+class _Note(msgspec.Struct, frozen=True):
+    """What a node saves of a resumable upload."""
+
+    token: str
+    posted: PostedFile
+    length: int | None
+    details: dict[str, str]
+
+
+class Upload:
+    """One file on its way from a client to this node. Leaving its `with` block deletes what is not published.
+
+    Attributes:
+        length: the size of the file, if the client has told it.
+        token: the secret name of a resumable upload.
+        details: whatever else the caller wants to remember about a resumable upload.
+        ends_ms: when a resumable upload is deleted, in Unix milliseconds.
+        published: the id of the file, once it is published.
+    """
+
+    def __init__(self, uploads: "Uploads", posted: PostedFile, spool: Spool) -> None:
+        self.posted = posted
+        self.length: int | None = None
+        self.token = secrets.token_hex(16)
+        self.details: dict[str, str] = {}
+        self.ends_ms = uploads.wall_ms() + RESUMABLE_MS
+        self.published = ""
+        self.room = Room()
+        self._uploads = uploads
+        self._copies = uploads.files.copies
+        self._spool = spool
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.discard()
+
+    @property
+    def offset(self) -> int:
+        """How many bytes are written."""
+        return self._spool.size
+
+    def expect(self, length: int) -> None:
+        """Get room for the whole file. Raises FileError."""
+        with _disk_errors():
+            self._copies.grant(self.room, length)
+        self.length = length
+
+    async def write(self, data: bytes) -> None:
+        """Write the next bytes of the file. Raises FileError."""
+        size = self.offset + len(data)
+        if self.length is not None and size > self.length:
+            raise FileError(
+                "too-large", f"the upload has more than the {self.length} bytes that you announced"
+            )
+        with _disk_errors():
+            if size > self.room.size:
+                self._copies.grant(self.room, size)
+            await self._copies.on_disk(self._spool.append, data)
+        self._copies.shelf.count(self.room, self.room.size, size)
+        self.ends_ms = self._uploads.wall_ms() + RESUMABLE_MS
+
+    async def make_resumable(self) -> None:
+        """Let the client find this upload by its token, even after a restart. Raises FileError."""
+        note = msgspec.json.encode(_Note(self.token, self.posted, self.length, self.details))
+        with _disk_errors():
+            await self._copies.on_disk(self._spool.save_note, note)
+        self._uploads.remember(self)
+
+    async def publish(self, submit: Callable[[PostedRecord], Submission] | None = None) -> Submission:
+        """Save the file and post its record. If the record is refused, the upload is deleted.
+
+        Args:
+            submit: posts the record. By default, it is posted as the record of a client.
+
+        Raises:
+            FileError: the disk refuses, or the bytes do not have the hash that the client has told.
+        """
+        try:
+            manifest = await self._finish()
+            submission = self._uploads.submit(self.posted, manifest, submit)
+            files, record = self._uploads.files, submission.record
+            if submission.verdict is None and record is not None and (file := files.get(record.id)):
+                self._copies.uploaded(files.content(file), self._spool.folder)
+                self._copies.shelf.release(self.room)
+                self.published = record.id
+            else:
+                self.discard()
+        except FileError:
+            self.discard()
+            raise
+        return submission
+
+    def discard(self) -> None:
+        """Forget the upload, and delete its bytes unless they are published."""
+        self._uploads.resumable.pop(self.token, None)
+        self._copies.shelf.release(self.room)
+        if not self.published:
+            self._copies.delete(self._spool.remove)
+
+    async def _finish(self) -> Manifest:
+        with _disk_errors():
+            while await self._copies.on_disk(self._spool.hash_more):
+                pass
+            manifest = self._spool.manifest(self.posted.name, self.posted.type)
+            if self.posted.sha256 not in ("", manifest.sha256):
+                raise FileError(
+                    "bad-digest", f"the bytes have the SHA-256 {manifest.sha256}; send them again"
+                )
+            await self._copies.on_disk(
+                self._spool.finish, self._copies.shelf.new_folder(manifest.content.hex())
+            )
+        return manifest
+
+
+class Uploads:
+    """All uploads to one node.
+
+    Attributes:
+        resumable: the uploads that a client can go on with, by their tokens.
+        opened: is set when the node has found the uploads of an earlier run.
+    """
+
+    def __init__(self, files: Files, admission: Admission, wall_ms: Callable[[], int]) -> None:
+        self.files = files
+        self.wall_ms = wall_ms
+        self.resumable: dict[str, Upload] = {}
+        self.opened = trio.Event()
+        self._admission = admission
+
+    async def begin(self, posted: PostedFile, length: int | None) -> Upload:
+        """Begin an upload of `length` bytes, or of an unknown size. Raises FileError if it does not fit."""
+        self.files.check_on()
+        await self.opened.wait()
+        self._check_count()
+        with _disk_errors():
+            spool = Spool(self.files.copies.shelf.new_folder(UPLOAD_KIND))
+        with ExitStack() as undo:
+            upload = undo.enter_context(Upload(self, posted, spool))
+            if length is not None:
+                upload.expect(length)
+            with _disk_errors():
+                await self.files.copies.on_disk(spool.create)
+            undo.pop_all()
+        return upload
+
+    def check(self, posted: PostedFile, length: int | None) -> Submission | None:
+        """Return a refusal if the record of a client's file would be refused, whatever its bytes are."""
+        held = None if posted.id is None else self.files.get(posted.id)
+        if held is not None and not is_reserved(held.record) and length in (None, held.manifest.size):
+            return None  # the client may repeat an upload
+        return self._admission.foresee(posted.record("{}"), self.wall_ms())
+
+    def check_room(self, length: int) -> None:
+        """Raise FileError if files of this size together do not fit."""
+        self.files.check_on()
+        with _disk_errors():
+            self.files.copies.grant(room := Room(), length)
+        self.files.copies.shelf.release(room)
+
+    def submit(
+        self, posted: PostedFile, manifest: Manifest, submit: Callable[[PostedRecord], Submission] | None
+    ) -> Submission:
+        """Post the record of a file. If the id already has the same bytes, that is a success."""
+        held = None if posted.id is None else self.files.get(posted.id)
+        if held is not None and held.manifest.content == manifest.content:
+            return Submission(PostResult.EXISTS, held.record)
+        self._check_count()
+        record = posted.record(manifest.text())
+        return submit(record) if submit else self._admission.submit_many((record,), self.wall_ms())[0]
+
+    def limits(self) -> dict[str, int]:
+        """Return the limits for files, to be shown to users."""
+        shelf = self.files.copies.shelf
+        return {
+            "bytes_max": shelf.bytes_max,
+            "kept_free_bytes": shelf.kept_free_bytes,
+            "files_max": FILES_MAX,
+            "file_bytes_max": FILE_BYTES_MAX,
+            "name_bytes_max": FILE_NAME_BYTES_MAX,
+            "chunk_bytes": CHUNK_BYTES,
+            "chunk_requests_max": CHUNK_REQUESTS_MAX,
+            "fetched_files_max": FETCHED_FILES_MAX,
+            "resumable_uploads_max": RESUMABLE_MAX,
+            "resumable_upload_ms": RESUMABLE_MS,
+        }
+
+    def remember(self, upload: Upload) -> None:
+        """Add a resumable upload. Raises FileError if there are too many."""
+        if upload.token not in self.resumable and len(self.resumable) >= RESUMABLE_MAX:
+            finished = next((each for each in self.resumable.values() if each.published), None)
+            if finished is None:
+                raise FileError("busy", f"{RESUMABLE_MAX} uploads are unfinished, which is the maximum")
+            finished.discard()
+        self.resumable[upload.token] = upload
+
+    async def run(self, found: Sequence[Path]) -> None:
+        """Take over the uploads that an earlier run has left in these folders. Then delete uploads whose
+        clients do not return, until this task is cancelled."""
+        copies = self.files.copies
+        for spool in map(Spool, found):
+            try:
+                note = msgspec.json.decode(await copies.on_disk(spool.recover), type=_Note)
+            except ValueError:  # this upload was not resumable
+                copies.delete(spool.remove)
+                continue
+            upload = self.resumable[note.token] = Upload(self, note.posted, spool)
+            upload.token, upload.length, upload.details = note.token, note.length, note.details
+            copies.shelf.count(upload.room, note.length or spool.size, spool.size)
+        self.opened.set()
+        while True:
+            await trio.sleep(60)
+            for upload in [each for each in self.resumable.values() if each.ends_ms <= self.wall_ms()]:
+                upload.discard()
+
+    def _check_count(self) -> None:
+        if self.files.full:
+            raise FileError("no-room", TOO_MANY_FILES)
+
+
+@contextmanager
+def _disk_errors() -> Generator[None]:
+    try:
+        yield
+    except (NoRoom, OSError) as error:
+        raise FileError("no-room", room_trouble(error)) from None
