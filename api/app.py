@@ -11,6 +11,10 @@ from api.access.rules import Access
 from api.dashboard import page
 from api.errors import Problem, internal
 from api.feeds.hub import Feeds
+from api.files import ancestors, tus
+from api.files import routes as file_routes
+from api.files.download import Downloads
+from api.files.receive import Receiver
 from api.http.body import LeanHTTP
 from api.http.exchange import Exchange
 from api.http.limits import HttpLimits
@@ -22,7 +26,7 @@ from api.routes import listing, metrics, original, posting, records, status, str
 from api.routes.docs import REFERENCE_PATHS, add_reference
 from api.statistics import ServerStatistics
 from api.websockets import routes as websocket_routes
-from node.exports import Node
+from node.exports import FileError, Node
 
 _log = structlog.get_logger("dayfly.api")
 
@@ -51,10 +55,14 @@ def create_app(
     app.register_blueprint(records.make_blueprint(node))
     app.register_blueprint(listing.make_blueprint(feeds))
     app.register_blueprint(stream.make_blueprint(feeds))
+    receiver, downloads = Receiver(node, limits), Downloads(node, limits)
+    app.register_blueprint(file_routes.make_blueprint(feeds, receiver, downloads))
+    app.register_blueprint(tus.make_blueprint(receiver))
     app.register_blueprint(status.make_blueprint(feeds, limits, statistics))
     app.register_blueprint(metrics.make_blueprint(feeds, statistics))
     app.register_blueprint(websocket_routes.make_blueprint())
     app.register_blueprint(original.make_blueprint(node))
+    app.register_blueprint(ancestors.make_blueprint(receiver, downloads))
     app.register_blueprint(page.make_blueprint())
     access = access or Access()
     paths = TopicPaths([*(rule.rule for rule in app.url_map.iter_rules()), *REFERENCE_PATHS])
@@ -67,6 +75,7 @@ def create_app(
     # Quart expects a class, but only calls it. So a function that returns an instance works too.
     app.asgi_websocket_class = partial(websocket_routes.LiveWebSocket, feeds, access, topics)  # type: ignore[assignment]
     app.register_error_handler(Problem, _show_problem)
+    app.register_error_handler(FileError, _show_file_error)
     app.register_error_handler(HTTPException, _show_http)
     app.register_error_handler(Exception, _show_bug)
     return app
@@ -86,6 +95,11 @@ def fast_routes(node: Node) -> dict[bytes, Handler]:
 async def _show_problem(problem: Problem) -> Response:
     scope = websocket.scope if has_websocket_context() else request.scope
     return Exchange.of(scope).guard.refuse(problem, scope["path"]).response()
+
+
+async def _show_file_error(error: FileError) -> Response:
+    headers = {"retry-after": "5"} if error.code in ("no-source", "busy") else {}
+    return await _show_problem(Problem(error.code, error.detail, headers))
 
 
 async def _show_http(error: HTTPException) -> Response:

@@ -5,7 +5,7 @@ on the route.
 """
 
 from collections.abc import Container
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -20,6 +20,7 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "bad-json": (400, "The body is not the JSON that this route expects"),
     "bad-request": (400, "The request is not valid"),
     "bad-attribute": (400, "An attribute of the record is not allowed"),
+    "bad-digest": (400, "The bytes do not have the hash that you sent"),
     "bad-id": (400, "This id is not allowed"),
     "bad-signature": (400, "The signature does not match the text"),
     "bad-time": (400, "The time stamp is too far in the future"),
@@ -35,8 +36,13 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "method": (405, "This route does not support this method"),
     "timeout": (408, "The request took too long"),
     "id-conflict": (409, "Another text is stored under this id"),
+    "upload-offset": (409, "The upload is at another position"),
     "retracted": (410, "The text with this id was taken back"),
+    "changed": (412, "The file is not the one that you expect"),
+    "tus-version": (412, "This route speaks tus 1.0.0"),
     "too-large": (413, "The request is too large"),
+    "coded": (415, "This route does not accept this type or encoding"),
+    "bad-range": (416, "The range lies outside of the file"),
     "bad-host": (421, "The node does not answer to this host name"),
     "upgrade-required": (426, "This route needs a WebSocket client"),
     "too-many": (429, "Too many requests from your address"),
@@ -45,8 +51,11 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "not-implemented": (501, "This transfer encoding is not supported"),
     "busy": (503, "The node is overloaded; try again soon"),
     "old-peer": (503, "Another node of the cluster is too old for this request"),
+    "no-source": (503, "No linked node has this part of the file"),
+    "files-off": (503, "This node keeps no files"),
     "bad-version": (505, "This version of HTTP is not supported"),
     "store-full": (507, "The node is full until records expire"),
+    "no-room": (507, "The node has no room for this file"),
     "not-durable": (507, "The node cannot save the record to disk now"),
 }
 """All error codes, each with its HTTP status and a short text for people. A code never changes its meaning.
@@ -78,6 +87,9 @@ _ORIGINAL_MSG_BY_CODE: Final[dict[str, str]] = {
     "unsigned": "Invalid data",
 }
 
+_SITE_ANSWERS: Final = {"too-many": (429, "Too many requests"), "no-room": (413, "File is too big")}
+"""The words with which the old streaming site began some errors, and the status that fits them."""
+
 
 class ProblemView(msgspec.Struct, frozen=True, omit_defaults=True):
     """An error, in the format of RFC 9457. `code` is for programs, and never changes its meaning. `detail`
@@ -98,6 +110,14 @@ class OriginalAnswer(msgspec.Struct, frozen=True):
 
     result: bool
     msg: str
+
+
+class BroadcasterAnswer(msgspec.Struct, frozen=True):
+    """An answer or an error, in the format of the old broadcaster of uploads. `status` is the HTTP status."""
+
+    status: int
+    message: str
+    data: dict[str, Any] | None = None
 
 
 class NtfyProblemView(msgspec.Struct, frozen=True):
@@ -163,7 +183,14 @@ def render(problem: Problem, path: str, ntfy_paths: Container[str] = ()) -> tupl
         number = problem.ntfy or _NTFY_CODES.get(problem.code, problem.status * 100)
         body = msgspec.json.encode(NtfyProblemView(number, number // 100, problem.detail)) + b"\n"
         return number // 100, {**problem.headers, "content-type": "application/json"}, body
-    if path in ORIGINAL_ROUTES:
+    if path.startswith(("/upload/", "/videos/")):
+        status, title = _SITE_ANSWERS.get(problem.code, PROBLEMS[problem.code])
+        headers = {**problem.headers, "content-type": "text/plain; charset=utf-8"}
+        return status, headers, f"{title}\n{problem.detail}\n".encode()
+    if path in ("/broadcast", "/upload"):
+        body = msgspec.json.encode(BroadcasterAnswer(problem.status, problem.detail)) + b"\n"
+        content_type = ORIGINAL_JSON
+    elif path in ORIGINAL_ROUTES:
         msg = _ORIGINAL_MSG_BY_CODE.get(problem.code, TITLE_BY_CODE[problem.code])
         body = msgspec.json.encode(OriginalAnswer(False, msg))
         content_type = ORIGINAL_JSON

@@ -124,8 +124,10 @@ def cors_headers(
         return []
     allow = [(b"access-control-allow-origin", origin), (b"vary", b"Origin")]
     if b"access-control-request-method" in sent:  # the browser asks whether the page may send its request
-        allow.append((b"access-control-allow-methods", b"GET, HEAD, POST, PUT, DELETE"))
+        allow.append((b"access-control-allow-methods", b"GET, HEAD, POST, PUT, PATCH, DELETE"))
         allow.append((b"access-control-allow-headers", sent.get(b"access-control-request-headers", b"*")))
+    else:  # uploads and downloads of files have their state in headers
+        allow.append((b"access-control-expose-headers", b"*"))
     return allow
 
 

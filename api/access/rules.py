@@ -198,7 +198,9 @@ class Access:
             headers = [*headers, *credentials_in(headers, query)]
         problem = problem or self._check_credentials(headers, writes, address, now_s)
         # In ntfy, DELETE takes a notification off the screen, and the record stays.
-        if problem is None and method == "DELETE" and path not in self.ntfy_paths:
+        # An unfinished upload has no record yet.
+        retracts = method == "DELETE" and path not in self.ntfy_paths and not path.startswith("/v1/uploads/")
+        if problem is None and retracts:
             problem = self.check_retract(headers, address)
         if problem is None and writes:
             problem = self._check_rate(address, now_s)

@@ -1,6 +1,7 @@
 """Handle one HTTP request with the web framework Quart.
 
-Read the whole request body, call the function that answers the request, then send the answer.
+Read the whole request body, call the function that answers the request, then send the answer. Only
+the routes for uploads read their bodies themselves (api/files/bodies.py).
 """
 
 from collections.abc import AsyncGenerator, AsyncIterable, Callable
@@ -18,7 +19,9 @@ from api.access.rules import is_writing
 from api.errors import Problem
 from api.http.exchange import CUT, Exchange
 from api.http.fast_path import answer_whole, skips_quart
+from api.http.heads import is_upload
 from api.http.reply import Reply
+from node.exports import FileError
 
 
 class Live(NamedTuple):
@@ -83,7 +86,8 @@ class LeanHTTP(TrioASGIHTTPConnection):
 
         Return None if the client disconnected before the end of the body.
         """
-        body = await self._read_body(receive)
+        is_streamed = is_upload(self.scope["method"].encode(), self.scope["raw_path"])
+        body = b"" if is_streamed else await self._read_body(receive)
         if body is None:
             return None
         guard, path, address = Exchange.of(self.scope).guard, self.scope["path"], client_address(self.scope)
@@ -165,6 +169,8 @@ class LeanHTTP(TrioASGIHTTPConnection):
                         del piece  # do not keep a text that may be taken back
             if not sending.cancel_called:
                 await send({"type": "http.response.body", "body": b"", "more_body": False})
+        except* FileError:
+            pass  # the connection closes before the end, so the client sees that its file is not whole
         finally:
             live.over(was_cut)
 

@@ -95,7 +95,7 @@ class ClientConnection:
 
     async def _serve(self, client: tuple[str, int]) -> None:
         is_https, server = self._stream is not self._transport, self._transport.socket.getsockname()[:2]
-        tasks = ConnectionTasks(self._guard, lambda: self._http.finished)
+        tasks = ConnectionTasks(self._guard, lambda: self._http.finished, lambda: self._http.invite_body())
         with self._life:
             async with tasks:
                 self._http = GuardedH11(self._guard, self._app, tasks, is_https, client, server, self._handle)

@@ -59,6 +59,7 @@ class Exchange(NamedTuple):
         guard: the limits and counters of the HTTP server.
         receive: returns the next message from the client.
         is_over: returns whether the connection has ended.
+        invite_body: tells a client that waits for `100 Continue` to send its upload.
     """
 
     guard: Guard
@@ -66,6 +67,7 @@ class Exchange(NamedTuple):
     # ASGI's disconnect message is less clear: it is also sent if the client has stopped sending, but still
     # reads.
     is_over: Callable[[], bool]
+    invite_body: Callable[[], Awaitable[None]]
 
     @classmethod
     def of(cls, scope: HTTPScope | WebsocketScope) -> "Exchange":
@@ -129,13 +131,16 @@ def _payload_bytes(event: ASGIReceiveEvent) -> int:
 class ConnectionTasks(TaskGroup):
     """The tasks that handle the requests of one connection.
 
-    `is_over` returns whether the connection has ended.
+    `Exchange` explains the arguments.
     """
 
-    def __init__(self, guard: Guard, is_over: Callable[[], bool]) -> None:
+    def __init__(
+        self, guard: Guard, is_over: Callable[[], bool], invite_body: Callable[[], Awaitable[None]]
+    ) -> None:
         super().__init__()
         self._guard = guard
         self._is_over = is_over
+        self._invite_body = invite_body
 
     async def spawn_app(
         self,
@@ -148,7 +153,7 @@ class ConnectionTasks(TaskGroup):
         of the client to it."""
         inbox = Inbox()
         extensions = cast("dict[str, dict[str, object]]", scope)["extensions"]
-        extensions[_EXTENSION] = Exchange(self._guard, inbox.receive, self._is_over)
+        extensions[_EXTENSION] = Exchange(self._guard, inbox.receive, self._is_over, self._invite_body)
         assert self._nursery is not None  # the connection enters the task group before it reads
         self._nursery.start_soon(_run_app, app, scope, inbox.receive, send)
         return inbox.put

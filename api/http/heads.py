@@ -1,10 +1,20 @@
 """Check the first line and the headers of a request, before any other code handles the request."""
 
+import re
+from urllib.parse import unquote_to_bytes
+
 import h11
 
 from api.access.rules import Headers
 from api.errors import Problem
 from api.http.limits import HttpLimits
+
+_UPLOAD_PATH = re.compile(rb"/(v1/files|v1/uploads|upload|broadcast)([/?]|$)")
+
+
+def is_upload(method: bytes, target: bytes) -> bool:
+    """Return whether a request brings a file. Such a body can have any size, and its route reads it."""
+    return method in (b"POST", b"PUT", b"PATCH") and _UPLOAD_PATH.match(unquote_to_bytes(target)) is not None
 
 
 def check_head(request: h11.Request, headers: Headers, limits: HttpLimits) -> Problem | None:
@@ -26,7 +36,8 @@ def check_head(request: h11.Request, headers: Headers, limits: HttpLimits) -> Pr
     values = dict(headers)
     if b"transfer-encoding" in values and (b"content-length" in values or request.http_version == b"1.0"):
         return Problem("bad-request", "Transfer-Encoding cannot be used with Content-Length or HTTP/1.0")
-    if (size := int(values.get(b"content-length", 0))) > limits.body_bytes_max:  # h11 allows only digits
+    size = int(values.get(b"content-length", 0))  # h11 allows only digits
+    if size > limits.body_bytes_max and not is_upload(request.method, request.target):
         return Problem("too-large", f"the body has {size} bytes; at most {limits.body_bytes_max} are allowed")
     if is_websocket(request, headers) and not _is_valid_handshake(request, headers, values):
         return Problem("bad-request", "the WebSocket handshake is not valid (RFC 6455 section 4.2.1)")

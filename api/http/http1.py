@@ -23,7 +23,7 @@ from api.errors import Problem
 from api.http.exchange import ConnectionTasks, GuardedHTTPStream, GuardedWSStream
 from api.http.fast_path import answer_small, fast_body_bytes
 from api.http.guard import Guard
-from api.http.heads import check_head, head_too_large, is_websocket
+from api.http.heads import check_head, head_too_large, is_upload, is_websocket
 from api.http.reply import Reply
 
 # A larger part is sent in a write of its own, so that it need not be copied.
@@ -104,6 +104,11 @@ class GuardedH11(H11Protocol):
     async def stop_awaiting_body(self) -> None:
         """Stop waiting for the body of a small request, and let the web framework handle the request."""
         await self._handle_events()
+
+    async def invite_body(self) -> None:
+        """If the client waits for permission to send its body (`Expect: 100-continue`), give it."""
+        if self.connection.they_are_waiting_for_100_continue:
+            await self._send_h11_event(h11.InformationalResponse(status_code=100, headers=[]))
 
     async def hang_up(self) -> None:
         """Tell the application that the client will send no more data."""
@@ -188,8 +193,8 @@ class GuardedH11(H11Protocol):
         elif is_fast:
             reply = await answer_small(guard, path, headers, self._take_body(), self._address)
         else:
-            if self.connection.they_are_waiting_for_100_continue:
-                await self._send_h11_event(h11.InformationalResponse(status_code=100, headers=[]))
+            if not is_upload(request.method, request.target):  # that route first checks whether the file fits
+                await self.invite_body()
             await self._create_stream(request)
             return
         await self._send_reply(reply, request)

@@ -44,6 +44,22 @@ class HttpLimits:
     body_timeout_s: float = 15.0
     """How many seconds a request body may take to arrive. If it takes longer, the answer is 408."""
 
+    # Each keeps about 3 MiB in memory, and more at once do not make a disk faster.
+    uploads_max: int = 8
+    """How many files clients may upload at the same time. If there are more, the answer is 429."""
+
+    uploads_per_address_max: int = 4
+
+    # A program that writes into a pipe, such as tar, may pause for a while.
+    upload_timeout_s: float = 30.0
+    """How many seconds 64 KiB of a file may take to arrive. The whole upload has no time limit."""
+
+    # Half of all connections, so that clients can still post.
+    downloads_max: int = 256
+    """How many files clients may download at the same time. If there are more, the answer is 429."""
+
+    downloads_per_address_max: int = 32
+
     handshake_timeout_s: float = 5.0
     """How many seconds the TLS handshake may take. It needs two round trips, which take a second over a
     satellite."""

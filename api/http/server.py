@@ -35,9 +35,9 @@ from api.statistics import ServerStatistics
 BACKLOG: Final = 1024
 """How many new connections may wait until the server accepts them."""
 
-FILES_RESERVED: Final = 64
-"""How many open files to reserve for everything except HTTP connections, for example for links to other
-nodes."""
+FILES_RESERVED: Final = 256
+"""How many open files to reserve for everything except HTTP connections, for example for up to three
+connections to each of 64 other nodes."""
 
 _log: structlog.stdlib.BoundLogger = structlog.get_logger("api.http.server")
 

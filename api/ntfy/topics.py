@@ -12,8 +12,8 @@ NAME: Final = r"[-_A-Za-z0-9]{1,64}"
 
 _NAME: Final = re.compile(NAME)
 
-LATER: Final = frozenset({"broadcast", "upload", "videos", "testpage", "play", "file", "files"})
-"""Names that later releases need for routes of their own. So they are no topics from the beginning."""
+FILE_ROUTES: Final = frozenset({"broadcast", "upload", "videos", "testpage", "play", "file", "files"})
+"""Names that are kept for the routes of files and videos. They are never topics."""
 
 WITHOUT_V1: Final = frozenset({"records", "node", "peers", "stream", "ws"})
 """Names that are no topics, because people may forget the `/v1` of a route. `DELETE /records/door` would
@@ -37,7 +37,7 @@ class TopicPaths:
 
     def __init__(self, routes: Iterable[str]) -> None:
         self.own_names = frozenset(route.split("/")[1] for route in routes)
-        self.reserved = self.own_names | LATER | WITHOUT_V1
+        self.reserved = self.own_names | FILE_ROUTES | WITHOUT_V1
 
     def __contains__(self, path: object) -> bool:
         first = str(path)[1:].partition("/")[0]
@@ -49,7 +49,8 @@ def is_name(text: str) -> bool:
     return _NAME.fullmatch(text) is not None
 
 
-_POSTING_GET = re.compile(r"/[^/]+/(?:publish|send|trigger)")
+# `/videos/send` reads the file `send`, so it needs the credentials for reading.
+_POSTING_GET = re.compile(rf"/(?!(?:{'|'.join(sorted(FILE_ROUTES))})/)[^/]+/(?:publish|send|trigger)")
 
 
 def posts_by_get(path: str) -> bool:

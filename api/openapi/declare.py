@@ -16,6 +16,7 @@ Shape = Any
 """The type of a request body, an answer or a message: a Python type, or a JSON Schema as a dict."""
 
 TEXT: Final[Shape] = {"type": "string"}
+BYTES: Final[Shape] = {"type": "string", "format": "binary"}
 
 ANYWHERE: Final = (
     *("bad-request", "bad-host", "head-too-large", "bad-version", "not-implemented"),

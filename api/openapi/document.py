@@ -16,7 +16,7 @@ import msgspec
 
 from api.access.rules import OPEN_PATHS, Credentials, is_writing
 from api.errors import PROBLEM_JSON, STATUS_BY_CODE, TITLE_BY_CODE, NtfyProblemView, ProblemView
-from api.openapi.declare import ACCESS, ANYWHERE, JSON, Operation, ResponseDoc, Shape
+from api.openapi.declare import ACCESS, ANYWHERE, JSON, PLAIN, TEXT, Operation, ResponseDoc, Shape
 
 HEAD_STATUSES: Final = frozenset({400, 431, 501, 505})
 """HTTP statuses of errors that are sent before the server knows the route. They always have the format
@@ -228,7 +228,7 @@ def _error(declared: Operation, status: int, codes: list[str], schemas: _Schemas
     if declared.refusal is None or status in HEAD_STATUSES:
         content[PROBLEM_JSON] = {"schema": {"allOf": [schemas.of(ProblemView), narrowed]}}
     if declared.refusal is not None:
-        content[JSON] = {"schema": schemas.of(declared.refusal)}
+        content[PLAIN if declared.refusal is TEXT else JSON] = {"schema": schemas.of(declared.refusal)}
     titles = "; ".join(f"`{code}`: {TITLE_BY_CODE[code]}" for code in codes)
     shown: JsonObject = {"description": f"{HTTPStatus(status).phrase}. {titles}.", "content": content}
     if status in _ERROR_HEADERS:

@@ -3,9 +3,10 @@
 A list is a page of JSON, or NDJSON: one record on each line.
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, closing
 from dataclasses import replace
+from typing import NamedTuple
 
 import msgspec
 import trio
@@ -62,6 +63,27 @@ class PageView(msgspec.Struct, frozen=True, omit_defaults=True):
     retracted: list[str] = []
 
 
+class ListKind(NamedTuple):
+    """What a list contains, and how clients see it.
+
+    Attributes:
+        view: describes one record. It gets the node, the record, its cursor and its source.
+        page: makes a page from the fields of `PageView`.
+    """
+
+    view: Callable[[Node, Record, str, str], msgspec.Struct]
+    page: Callable[..., msgspec.Struct]
+    only_files: bool = False
+
+
+class _Page(NamedTuple):
+    views: list[msgspec.Struct]
+    next: str
+    more: bool
+    reset: bool
+    retracted: list[str]
+
+
 _LIMIT = Parameter(
     "limit",
     "query",
@@ -74,17 +96,17 @@ _SEARCH = Parameter(
     "Send only records with this text in their id, title or text. Upper and lower case are the same.",
     {"type": "string", "maxLength": SEARCH_CHARS_MAX},
 )
+LIST_PARAMETERS = (SINCE_PARAMETER, BEFORE_PARAMETER, PREFIX_PARAMETER, _SEARCH, _LIMIT, WAIT_FOR_RECORDS)
 _list = operation(
     ResponseDoc(200, "A page, or one `RecordView` on each line.", {JSON: PageView, NDJSON: TEXT}, LISTED),
     NOT_MODIFIED,
-    parameters=(SINCE_PARAMETER, BEFORE_PARAMETER, PREFIX_PARAMETER, _SEARCH, _LIMIT, WAIT_FOR_RECORDS),
+    parameters=LIST_PARAMETERS,
     example="curl '{node}/v1/records?search=hello&before=now&limit=20'",
 )
 
 
 def make_blueprint(feeds: Feeds) -> Blueprint:
     """Make the route that lists records."""
-    node = feeds.node
     routes = Blueprint("listing", __name__)
     turn = trio.Lock()
 
@@ -94,23 +116,31 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
         """List records in the order in which they arrived at this node, or find some of them.
 
         The answer is a page of JSON, or NDJSON if the client asks for that."""
-        kind = NDJSON if request.accept_mimetypes.best_match([JSON, NDJSON]) == NDJSON else JSON
-        limit = parse_limit(request.args.get("limit"), *_LIMITS[kind])
-        listing = Listing(feeds, _selection(feeds, withdrawals=kind == JSON), turn)
-        wait = request.args.get("wait")
-        wait_s = parse_wait_s("wait", wait) if wait else 0.0
-        if wait_s:
-            await listing.wait_for_record(wait_s)
-        headers = _headers(node, listing.selection.position, kind)
-        if not wait_s and (unchanged := not_modified(headers)):
-            return unchanged
-        if kind == JSON:
-            return json_response(await listing.page(limit), headers)
-        response = Response(listing.lines(limit), 200, headers)
-        response.timeout = None
-        return response
+        return await answer_list(feeds, turn, ListKind(record_view, PageView))
 
     return routes
+
+
+async def answer_list(feeds: Feeds, turn: trio.Lock, of: ListKind) -> Response:
+    """Answer the current request with a list. `Selection.records` explains `turn`."""
+    kind = NDJSON if request.accept_mimetypes.best_match([JSON, NDJSON]) == NDJSON else JSON
+    limit = parse_limit(request.args.get("limit"), *_LIMITS[kind])
+    selection = replace(_selection(feeds, withdrawals=kind == JSON), only_files=of.only_files)
+    listing = Listing(feeds, selection, turn, of)
+    wait = request.args.get("wait")
+    wait_s = parse_wait_s("wait", wait) if wait else 0.0
+    if wait_s:
+        await listing.wait_for_record(wait_s)
+    headers = _headers(feeds.node, listing.selection.position, kind)
+    if of.only_files:
+        del headers["etag"]  # this list also changes when a chunk arrives
+    elif not wait_s and (unchanged := not_modified(headers)):
+        return unchanged
+    if kind == JSON:
+        return json_response(of.page(*await listing.page(limit)), headers)
+    response = Response(listing.lines(limit), 200, headers)
+    response.timeout = None
+    return response
 
 
 def _selection(feeds: Feeds, *, withdrawals: bool) -> Selection:
@@ -142,16 +172,17 @@ class Listing:
         turn: all lists of the node share this lock. See `Selection.records`.
     """
 
-    def __init__(self, feeds: Feeds, selection: Selection, turn: trio.Lock) -> None:
+    def __init__(self, feeds: Feeds, selection: Selection, turn: trio.Lock, of: ListKind) -> None:
+        self._of = of
         self.selection = selection
         self._feeds = feeds
         self._node = feeds.node
         self._turn = turn
 
-    async def page(self, limit: int) -> PageView:
+    async def page(self, limit: int) -> _Page:
         """Return a page of up to `limit` records."""
         position, size, more = self.selection.position, 0, False
-        records, retracted = list[RecordView](), list[str]()
+        records, retracted = list[msgspec.Struct](), list[str]()
         seq = position.after_seq if position.before_seq is None else position.before_seq
         async with aclosing(self.selection.records(self._node, self._turn)) as found:
             async for next_seq, record in found:
@@ -163,9 +194,9 @@ class Listing:
                         retracted.append(record.id)
                     else:
                         records.append(self._view(next_seq, record))
-                        size += records[-1].size
+                        size += len(record.raw.encode())
                 seq = next_seq
-        return PageView(records, self._cursor(seq), more, position.reset, retracted)
+        return _Page(records, self._cursor(seq), more, position.reset, retracted)
 
     async def lines(self, limit: int) -> AsyncIterator[bytes]:
         """Yield the records as NDJSON: one record on each line."""
@@ -217,8 +248,8 @@ class Listing:
         self.selection = replace(self.selection, position=position)
         return page.more
 
-    def _view(self, seq: int, record: Record) -> RecordView:
-        return record_view(self._node, record, self._cursor(seq), self._feeds.source(seq))
+    def _view(self, seq: int, record: Record) -> msgspec.Struct:
+        return self._of.view(self._node, record, self._cursor(seq), self._feeds.source(seq))
 
     def _cursor(self, seq: int) -> str:
         return make_cursor(self._node.boot, seq, self.selection.position.floor_ms)

@@ -27,6 +27,7 @@ Source = Callable[[Node], Iterator[Metric]]
 it to `SOURCES`."""
 
 PEER_STATES = ("up", "suspect", "member", "lost")
+FILE_STATES = ("complete", "fetching", "waiting", "on-demand", "no-room")
 
 
 def make_blueprint(feeds: Feeds, statistics: ServerStatistics) -> Blueprint:
@@ -142,6 +143,23 @@ def _cluster(node: Node) -> Iterator[Metric]:
     yield skew
 
 
+def _files(node: Node) -> Iterator[Metric]:
+    files = node.files.view()
+    totals, states = files.totals, {state: files.states.get(state, 0) for state in FILE_STATES}
+    moved = {"in": totals["bytes_in"], "out": totals["bytes_out"]}
+    bad = {
+        "disk": totals["damaged_chunks"],
+        "peer": totals["wrong_chunks"],
+        "line": totals["failed_requests"],
+    }
+    yield metric("dayfly_files", "Files, by what this node does with them.", states, "state")
+    yield metric("dayfly_files_no_source", "Files with chunks that no linked node holds.", files.no_source)
+    yield metric("dayfly_files_bytes", "Size of all files that have room on this node.", files.bytes)
+    yield metric("dayfly_files_bytes_max", "How large all files together may be.", files.bytes_max)
+    yield metric("dayfly_chunk_bytes_total", "Bytes of files exchanged with peers.", moved, "dir")
+    yield metric("dayfly_chunk_errors_total", "Chunks that had to be fetched again.", bad, "cause")
+
+
 def _waiters(node: Node) -> Iterator[Metric]:
     waiters, reach = node.waiters, node.waiters.reach
     buckets = list(zip(map(str, (*reach.bounds, "+Inf")), accumulate(reach.counts), strict=True))
@@ -174,4 +192,4 @@ def _feeds(counts: FeedStatistics) -> Iterator[Metric]:
     yield metric("dayfly_feed_records_total", "Records sent to clients of feeds.", records, "kind")
 
 
-SOURCES: tuple[Source, ...] = (_node, _store, _admission, _cluster, _waiters)
+SOURCES: tuple[Source, ...] = (_node, _store, _admission, _cluster, _files, _waiters)

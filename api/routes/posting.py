@@ -78,14 +78,14 @@ class Wait(NamedTuple):
     timeout_s: float
 
 
-def requested_wait() -> Wait | None:
+def requested_wait(timeout: str = WAIT_TIMEOUT_DEFAULT) -> Wait | None:
     """Read the query parameters `wait` and `timeout`, with which a client waits until other nodes hold its
     record.
 
     Return None if `wait` is missing. Raises Problem if a parameter is not valid.
     """
     nodes = request.args.get("wait")
-    timeout_s = parse_wait_s("timeout", request.args.get("timeout", WAIT_TIMEOUT_DEFAULT))
+    timeout_s = parse_wait_s("timeout", request.args.get("timeout", timeout))
     return None if nodes is None else Wait(parse_nodes(nodes), timeout_s)
 
 
@@ -142,7 +142,7 @@ async def _settle(node: Node, act: Callable[[], Submission], wait: Wait | None) 
     Args:
         act: does the work and returns the answer of the node.
     """
-    with _begin_wait(node, 1, wait) as waiter:
+    with begin_wait(node, 1, wait) as waiter:
         view, record = _receipt(node, act())
         if waiter is not None:
             waiter.ask([record.digest])
@@ -158,7 +158,7 @@ def submit(node: Node, posted: PostedRecord) -> tuple[Record, bool]:
 
     Raises Problem if the record is refused.
     """
-    return _accepted(node, node.submit_many((posted,))[0])
+    return accepted(node, node.submit_many((posted,))[0])
 
 
 async def wait_until_saved(node: Node, record: Record) -> None:
@@ -172,7 +172,8 @@ async def wait_until_saved(node: Node, record: Record) -> None:
         raise _not_saved(trouble)
 
 
-def _accepted(node: Node, submission: Submission) -> tuple[Record, bool]:
+def accepted(node: Node, submission: Submission) -> tuple[Record, bool]:
+    """Return the record that the node has stored, and whether it is new. Raises Problem if it was refused."""
     record, verdict = submission.record, submission.verdict
     if verdict is not None:
         free_at = node.ends_at(record) if record is not None and record.withdrawn else 0
@@ -189,7 +190,7 @@ def _not_saved(trouble: str) -> Problem:
     )
 
 
-def _begin_wait(node: Node, records_max: int, wait: Wait | None) -> AbstractContextManager[Waiter | None]:
+def begin_wait(node: Node, records_max: int, wait: Wait | None) -> AbstractContextManager[Waiter | None]:
     """Prepare to wait until other nodes hold the records that will be stored next.
 
     Raises Problem if too many clients are waiting already. Nothing is stored then.
@@ -216,7 +217,7 @@ async def _post_batch(node: Node, body: bytes, wait: Wait | None) -> bytes:
     # which saves 0.5 to 1 of the 14 µs that a record takes (measured).
     pieces: list[bytes | list[Receipt]] = []
     number = 0
-    with _begin_wait(node, len(lines), wait) as waiter:
+    with begin_wait(node, len(lines), wait) as waiter:
         for start in range(0, len(lines), slice_lines):
             if start:
                 # Peers may be too slow (cluster/links/flow_control.py).
@@ -266,7 +267,7 @@ def receipt_or_refusal(node: Node, submission: Submission, id: str) -> Receipt:
 
 def _receipt(node: Node, submission: Submission) -> tuple[ReceiptView, Record]:
     """Return the receipt for one record. Raises Problem if it was refused."""
-    record, is_new = _accepted(node, submission)
+    record, is_new = accepted(node, submission)
     (view,) = _receipt_views(node, (record,), stored=is_new)
     if record.withdrawn:
         # With its signature, anybody could take the id back again later.

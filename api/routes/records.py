@@ -1,5 +1,7 @@
 """`/v1/records`: post records, get one record by its id, or take one back."""
 
+from functools import partial
+
 from quart import Blueprint, Response, request
 from werkzeug.routing import BaseConverter
 
@@ -28,9 +30,9 @@ from api.routes.posting import (
     retract_one,
 )
 from node.exports import Node, PostedRecord
-from validator import ID_BYTES_MAX
+from validator import ID_BYTES_MAX, Record
 
-_ID = Parameter(
+ID = Parameter(
     "id",
     "path",
     f"Id of the record, percent-encoded: up to {ID_BYTES_MAX} bytes of UTF-8 without control characters.",
@@ -70,11 +72,12 @@ _put = operation(
     ResponseDoc(200, "The node already held this record.", {JSON: ReceiptView}, _LOCATION),
     *_STORED,
     problems=LABELLED_RECORD,
-    parameters=(_ID, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
+    parameters=(ID, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
     body={PLAIN: _TEXT},
     example="date | curl -T - {node}/v1/records/clock/now",
 )
-_delete = operation(
+retract_operation = partial(
+    operation,
     ResponseDoc(200, "The text is taken back.", {JSON: ReceiptView}),
     ResponseDoc(202, "Taken back, but so far on fewer nodes than asked for.", {JSON: ReceiptView}),
     problems=(
@@ -87,14 +90,13 @@ _delete = operation(
         "store-full",
         "not-durable",
     ),
-    parameters=(_ID, WAIT_FOR_NODES, TIMEOUT, _SIGNATURE),
-    example="curl -X DELETE {node}/v1/records/alerts/door",
+    parameters=(ID, WAIT_FOR_NODES, TIMEOUT, _SIGNATURE),
 )
 _get = operation(
     ResponseDoc(200, "The record.", {JSON: RecordView}, _TAG_AND_LIFE),
     NOT_MODIFIED,
     problems=("bad-id", "not-found", "retracted"),
-    parameters=(_ID,),
+    parameters=(ID,),
     example="curl {node}/v1/records/clock/now",
 )
 
@@ -141,28 +143,39 @@ def make_blueprint(node: Node) -> Blueprint:
         return (await post_one(node, posted_text(await body_bytes(), id), wait)).response()
 
     @routes.delete("/v1/records/<any_id:id>")
-    @_delete
+    @retract_operation(example="curl -X DELETE {node}/v1/records/alerts/door")
     async def retract_record(id: str) -> Response:
         """Take back the text with this id, on all nodes.
 
         You can safely repeat the request. The node need not hold the record: then `held` is false, and other
         nodes delete the text if they have it. Whoever has read the text still has it."""
-        check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
-        signature = parse_attributes(request.headers).get("signature")
-        return (await retract_one(node, id, signature, requested_wait())).response()
+        return await answer_retract(node, id)
 
     @routes.get("/v1/records/<any_id:id>")
     @_get
     async def get_record(id: str) -> Response:
         """Get the record with this id."""
-        check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
-        record = node.get(id)
-        if record is None:
-            if (withdrawal := node.withdrawal(id)) is not None:
-                detail = "the text with this id was taken back"
-                raise Problem("retracted", detail, expires_at=node.ends_at(withdrawal))
-            raise Problem("not-found", "there is no record with this id, or it has expired")
+        record = visible_record(node, id)
         headers = {"etag": f'"{record.digest.hex()}"', "cache-control": "no-cache", "content-type": JSON}
         return not_modified(headers) or json_response(record_view(node, record), headers)
 
     return routes
+
+
+async def answer_retract(node: Node, id: str) -> Response:
+    """Take back the record with the id from the path of the current request."""
+    check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
+    signature = parse_attributes(request.headers).get("signature")
+    return (await retract_one(node, id, signature, requested_wait())).response()
+
+
+def visible_record(node: Node, id: str) -> Record:
+    """Return the record with the id from the path of the current request. Raises Problem if there is none."""
+    check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
+    record = node.get(id)
+    if record is None:
+        if (withdrawal := node.withdrawal(id)) is not None:
+            detail = "the text with this id was taken back"
+            raise Problem("retracted", detail, expires_at=node.ends_at(withdrawal))
+        raise Problem("not-found", "there is no record with this id, or it has expired")
+    return record

@@ -11,6 +11,7 @@ import trio
 from api.feeds.cursor import Position
 from node.exports import Node
 from validator import Record
+from validator.manifest import manifest_of
 
 PIECE_RECORDS = 500
 """How many records to look at before other tasks run."""
@@ -31,12 +32,14 @@ class Selection:
             `str.casefold`.
         withdrawals: whether the client also wants withdrawals, which are records without text. It gets those
             that it may not know yet, whatever it searches for.
+        only_files: whether the client wants only records that stand for files.
     """
 
     position: Position
     prefix: str = ""
     search: str = ""
     withdrawals: bool = False
+    only_files: bool = False
 
     async def records(self, node: Node, turn: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
         """Yield the records that the client wants, with their numbers.
@@ -79,7 +82,8 @@ class Selection:
                 continue
             title = record.attributes.get("title", "") if record.label else ""
             text = f"{record.id}\n{title}\n{record.raw}" if search else ""
-            if search in text.casefold() if len(text) <= PIECE_CHARS else await _is_in(search, text):
+            matches = search in text.casefold() if len(text) <= PIECE_CHARS else await _is_in(search, text)
+            if matches and (not self.only_files or manifest_of(record)):
                 found.append((last_seq, record))
             chars += len(record.raw)
             if chars > PIECE_CHARS:

@@ -21,6 +21,7 @@ from node.exports import (
     Node,
     PeerView,
 )
+from node.files.views import FilesView
 from validator import (
     ATTRIBUTES_MAX,
     FUTURE_MS_MAX,
@@ -68,6 +69,7 @@ class LimitsView(msgspec.Struct, frozen=True):
     beacon_dials_per_s: float
     handshake_timeout_s: float
     peer_write_timeout_s: float
+    files: dict[str, int]
     http: HttpLimits
     feeds: FeedLimits
 
@@ -99,6 +101,7 @@ class NodeView(msgspec.Struct, frozen=True):
     bytes: int
     oldest_time_stamp: int | None
     journal: JournalView | None
+    files: FilesView
     admission: dict[str, int]
     gossip: dict[str, int | float]
     loop_lag: LagView
@@ -198,6 +201,7 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics) -
         bytes=store.bytes,
         oldest_time_stamp=None if store.next_end_ms is None else store.next_end_ms - node.config.ttl_ms,
         journal=node.journal,
+        files=node.files.view(),
         admission={**node.admission.totals},
         gossip=status.totals,
         loop_lag=node.lag.view(),
@@ -226,6 +230,7 @@ def _limits_view(feeds: Feeds, limits: HttpLimits) -> LimitsView:
         wait_timeout_s_max=WAIT_TIMEOUT_S_MAX,
         waiting_records_max=AWAITED_RECORDS_MAX,
         **LINK_LIMITS,
+        files=feeds.node.uploads.limits(),
         http=limits,
         feeds=feeds.limits,
     )

@@ -13,7 +13,7 @@ from api import Access, Credentials, Feeds
 from api.http.body import LiveResponse
 from api.ntfy.posting import Sent
 from api.ntfy.reading import KEEP_ALIVE_S, TOPICS_MAX, TopicFeeds
-from api.ntfy.topics import LATER, TopicPaths
+from api.ntfy.topics import FILE_ROUTES, TopicPaths
 from tests.api.live import Lines, Live, live, make_node
 from tests.api.rawhttp import Answer, frame
 
@@ -151,7 +151,7 @@ async def test_records_and_messages_are_the_same_thing() -> None:
 
 
 ERRORS = {
-    **{f"POST /{name}": 40010 for name in LATER},
+    **{f"POST /{name}": 40010 for name in {"file", "files"}},
     "GET /files/json": 40010,
     "GET /a,play/auth": 40010,
     "POST /a.b": 40009,
@@ -187,7 +187,7 @@ async def test_the_names_of_routes_are_no_topics() -> None:
     async with live() as node:
         paths = node.access.ntfy_paths
         assert isinstance(paths, TopicPaths)
-        assert paths.own_names == {
+        assert paths.own_names - FILE_ROUTES == {
             *("", "v1", "docs", "openapi.json", "static", "metrics"),
             *("healthz", "readyz", "status", "websocket", "postNewData", "listAllRecentData"),
         }

@@ -1,0 +1,121 @@
+"""Read a request body of any size, piece by piece. While nobody reads, TCP makes the client wait."""
+
+from collections.abc import Awaitable, Callable
+from typing import Final, NamedTuple
+
+import trio
+from werkzeug.http import parse_options_header
+
+from api.errors import Problem
+from api.http.exchange import Exchange
+from validator.manifest import CHUNK_BYTES
+
+Read = Callable[[], Awaitable[bytes]]
+"""Returns the next bytes of a file, or no bytes at its end."""
+
+UPLOAD_BYTES_MIN: Final = 64 * 1024
+"""How many bytes of an upload must arrive within `HttpLimits.upload_timeout_s`."""
+
+COLLECT_S: Final = 0.2
+"""How many seconds to collect small pieces before they are written together."""
+
+FORM_PARTS_MAX: Final = 100
+FORM_TEXT_BYTES_MAX: Final = 64 * 1024
+"""The largest length of the headers of a part of a form, and of a field that is not a file."""
+
+
+class StreamedBody:
+    """The body of one request."""
+
+    def __init__(self, exchange: Exchange) -> None:
+        self._exchange = exchange
+        self._timeout_s = exchange.guard.limits.upload_timeout_s
+        self._ended = False
+        self._owed, self._left_s = UPLOAD_BYTES_MIN, self._timeout_s
+
+    async def read(self) -> bytes:
+        """Return up to about 1 MiB, or no bytes at the end. Raises Problem if the client stops before."""
+        await self._exchange.invite_body()
+        pieces, size, began_s = list[bytes](), 0, trio.current_time()
+        with trio.move_on_after(max(self._left_s, 0)) as waiting:
+            while not self._ended and size < CHUNK_BYTES:
+                message = await self._exchange.receive()
+                if message["type"] != "http.request":
+                    break
+                if message["body"] and not size:
+                    waiting.relative_deadline = COLLECT_S
+                pieces.append(message["body"])
+                size += len(message["body"])
+                self._ended = not message["more_body"]
+        self._owed, self._left_s = self._owed - size, self._left_s - (trio.current_time() - began_s)
+        if self._owed <= 0 or self._ended:
+            self._owed, self._left_s = UPLOAD_BYTES_MIN, self._timeout_s
+        elif self._left_s <= 0:
+            least = f"{UPLOAD_BYTES_MIN} bytes in {self._timeout_s:g} seconds"
+            raise Problem("timeout", f"the upload is too slow; send at least {least}")
+        elif not size:
+            raise Problem("bad-request", "the connection ended before the body was complete")
+        return b"".join(pieces)
+
+
+class FormFile(NamedTuple):
+    """What a form says about a file in it."""
+
+    name: str
+    type: str
+
+
+# Werkzeug has such a parser. It adds a byte to a file if a piece of the body ends inside the last boundary.
+class Form:
+    """Finds the files in a body of the type `multipart/form-data` (RFC 7578)."""
+
+    def __init__(self, read: Read, boundary: str) -> None:
+        if not (boundary.isascii() and 0 < len(boundary) <= 200):
+            raise Problem("bad-request", "the Content-Type of the form names no boundary")
+        self._read = read
+        self._delimiter = b"\r\n--" + boundary.encode()
+        self._buffer = b"\r\n"  # the first boundary has no line break before it
+        self._parts = 0
+
+    async def next_file(self) -> FormFile | None:
+        """Go to the next file, and skip other fields. Return None at the end of the form."""
+        while self._parts <= FORM_PARTS_MAX:
+            self._parts += 1
+            await self._text_until(self._delimiter)
+            while len(self._buffer) < len(b"--"):
+                await self._more()
+            if self._buffer.startswith(b"--"):
+                return None
+            head = (await self._text_until(b"\r\n\r\n")).decode(errors="replace")
+            lines = [line.partition(":") for line in head.split("\r\n")]
+            headers = {name.lower(): value.strip() for name, _, value in lines}
+            if name := parse_options_header(headers.get("content-disposition", "")[:2048])[1].get("filename"):
+                return FormFile(name, headers.get("content-type", ""))
+        raise Problem("too-large", f"the form has too many parts; at most {FORM_PARTS_MAX} are allowed")
+
+    async def read(self) -> bytes:
+        """Return the next bytes of the current file, or no bytes at its end."""
+        while (end := self._buffer.find(self._delimiter)) < 0:
+            end = len(self._buffer) - len(self._delimiter)  # the rest may be the beginning of the delimiter
+            if end > 0:
+                break
+            await self._more()
+        data, self._buffer = self._buffer[:end], self._buffer[end:]
+        return data
+
+    async def _text_until(self, mark: bytes) -> bytes:
+        while (end := self._buffer.find(mark, 0, FORM_TEXT_BYTES_MAX)) < 0:
+            if len(self._buffer) >= FORM_TEXT_BYTES_MAX:
+                most = FORM_TEXT_BYTES_MAX
+                raise Problem(
+                    "bad-request", f"a field of the form has no file name and more than {most} bytes"
+                )
+            await self._more()
+        text, self._buffer = self._buffer[:end], self._buffer[end + len(mark) :]
+        return text
+
+    async def _more(self) -> None:
+        data = await self._read()
+        if not data:
+            raise Problem("bad-request", "the form ends before its last boundary")
+        self._buffer += data

@@ -1,0 +1,126 @@
+"""Send a file to a client. This works on every node, even before the file has arrived there.
+
+Strangers upload these files, and browsers get them from the same origin as the dashboard. So a browser must
+never run what is in them.
+"""
+
+import re
+from base64 import b64encode
+from contextlib import ExitStack, aclosing
+from typing import Final
+from urllib.parse import quote
+
+from quart import Response, request
+
+from api.errors import Problem
+from api.files.ranges import requested_range
+from api.files.slots import Slots
+from api.http.body import Live, LiveResponse, client_address
+from api.http.limits import HttpLimits
+from api.http.reply import not_modified
+from api.openapi.declare import BYTES, NOT_MODIFIED, TEXT, Parameter, ResponseDoc
+from api.routes.records import visible_record
+from node.exports import File, FileError, Node
+from validator.manifest import Manifest
+
+_SHOWN = re.compile(r"image/(png|apng|jpeg|gif|webp|avif|bmp)|(audio|video)/[a-z0-9.-]+|text/plain")
+"""The types that a browser may show. It can only save all others."""
+
+# With `sandbox`, the browser's own player does not play.
+_SHOWN_POLICY = "default-src 'none'; img-src 'self'; media-src 'self'; style-src 'unsafe-inline'"
+_SAVED_POLICY = "sandbox; default-src 'none'"
+
+_HASH_HEADERS = {"ETag": "SHA-256 of the file.", "Repr-Digest": "The same hash, as RFC 9530 writes it."}
+DOWNLOAD_ANSWERS: Final = (
+    ResponseDoc(200, "The file.", {"*/*": BYTES}),
+    ResponseDoc(206, "The requested range of the file.", {"*/*": BYTES}, _HASH_HEADERS),
+    NOT_MODIFIED,
+    ResponseDoc(307, "This node cannot keep the file.", {}, {"Location": "The file on another node."}),
+)
+DOWNLOAD_PROBLEMS: Final = (
+    *("bad-id", "not-found", "retracted", "changed", "bad-range", "no-source", "no-room", "files-off"),
+)
+RANGE: Final = Parameter("Range", "header", "One range of bytes, such as `bytes=0-1023`.", TEXT)
+
+
+def visible_file(node: Node, id: str) -> File:
+    """Return the file with the id from the path of the current request. Raises Problem if there is none."""
+    visible_record(node, id)
+    file = node.files.get(id)
+    if file is None:
+        raise Problem("not-found", "the record with this id is not a file; get it from /v1/records")
+    return file
+
+
+class Downloads:
+    """All downloads from one node."""
+
+    def __init__(self, node: Node, limits: HttpLimits) -> None:
+        self._files = node.files
+        self._slots = Slots(
+            "downloads", limits.downloads_max, limits.downloads_per_address_max, "--downloads-max"
+        )
+
+    async def answer(self, file: File) -> Response:
+        """Answer the current GET or HEAD request with a file. Raises Problem or FileError."""
+        headers, size = _headers(file.manifest), file.manifest.size
+        if request.if_match and not request.if_match.contains(file.manifest.sha256):
+            raise Problem("changed", f"If-Match names another file; this one has the ETag {headers['etag']}")
+        if unchanged := not_modified(headers):
+            return unchanged
+        address, part = client_address(request.scope), None
+        if request.method == "GET":
+            sent = request.headers
+            part = requested_range(sent.get("range"), sent.get("if-range"), headers["etag"], size)
+        start, stop = (0, size) if part is None else (part.start, part.stop)
+        if request.method == "GET":
+            with self._slots.one(address):
+                if elsewhere := await self._wait_for_byte(file, start):
+                    return elsewhere
+
+        def begin() -> Live:
+            slot = ExitStack()
+            slot.enter_context(self._slots.one(address))
+            return Live(self._files.pieces(file, start, stop), lambda _cut: slot.close())
+
+        response = LiveResponse(headers, begin)
+        response.headers["content-length"] = str(stop - start)
+        if part is not None:
+            response.status_code = 206
+            response.headers["content-range"] = f"bytes {start}-{stop - 1}/{size}"
+        return response
+
+    # Once the headers are sent, the only way to report an error is to cut the connection.
+    async def _wait_for_byte(self, file: File, start: int) -> Response | None:
+        """Wait until the first byte is here. If this node cannot keep the file, return a redirection."""
+        try:
+            async with aclosing(
+                self._files.pieces(file, start, min(start + 1, file.manifest.size))
+            ) as pieces:
+                await anext(pieces, None)
+        except FileError as error:
+            # A node that keeps no files does not hear who has them. Any other node can fetch them.
+            state = {"no-room": "complete", "files-off": "waiting"}.get(error.code)
+            url = next((c.http for c in self._files.spread(file)[1:] if c.state == state and c.http), "")
+            if not url:
+                raise
+            return Response(b"", 307, {"location": url + quote(request.scope["raw_path"], "/%")})
+        return None
+
+
+def _headers(manifest: Manifest) -> dict[str, str]:
+    is_shown = _SHOWN.fullmatch(manifest.type) is not None
+    type = manifest.type + "; charset=utf-8" * (manifest.type == "text/plain")
+    name = re.split(r"[/\\]", manifest.name)[-1]  # a client may have posted the manifest itself
+    plain = re.sub(r"[^A-Za-z0-9 ._-]", "_", name)
+    names = f"filename=\"{plain}\"; filename*=UTF-8''{quote(name, '')}"  # RFC 6266
+    return {
+        "content-type": type if is_shown else "application/octet-stream",
+        "content-disposition": f"{'inline' if is_shown else 'attachment'}; {names}",
+        "content-security-policy": _SHOWN_POLICY if is_shown else _SAVED_POLICY,
+        "x-content-type-options": "nosniff",
+        "etag": f'"{manifest.sha256}"',
+        "repr-digest": f"sha-256=:{b64encode(bytes.fromhex(manifest.sha256)).decode()}:",
+        "accept-ranges": "bytes",
+        "cache-control": "private, no-cache",  # the file may be taken back
+    }

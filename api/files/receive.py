@@ -1,0 +1,173 @@
+"""Receive the files in a request, and tell the client what became of them.
+
+Whatever can be refused before the first byte is refused then, so that nobody sends gigabytes in vain.
+"""
+
+import mimetypes
+import re
+from base64 import b64decode
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import PurePosixPath
+from typing import Final, NamedTuple
+from urllib.parse import quote
+
+from msgspec.structs import replace
+from quart import request
+
+from api.errors import Problem
+from api.files.bodies import Form, Read, StreamedBody
+from api.files.slots import Slots
+from api.http.body import client_address
+from api.http.exchange import Exchange
+from api.http.limits import HttpLimits
+from api.http.reply import media_type
+from api.openapi.declare import LABELLED_RECORD
+from api.routes.parse import check_utf8, parse_attributes
+from api.routes.posting import Wait, accepted, begin_wait, wait_until_saved
+from node.exports import File, Node, PostedFile, Reach, Upload
+from node.files.views import FileView
+from validator.label import CONTROL
+from validator.manifest import FILE_NAME_BYTES_MAX, MEDIA_TYPE
+
+FORM: Final = "multipart/form-data"
+OCTETS: Final = "application/octet-stream"
+
+FILE_TIMEOUT_DEFAULT: Final = "60s"
+"""How long a client waits by default until other nodes hold its file."""
+
+UPLOAD_PROBLEMS: Final = (*LABELLED_RECORD, "bad-digest", "coded", "no-room", "files-off")
+
+_NO_TYPES = (OCTETS, "application/x-www-form-urlencoded")
+"""Clients send these types if they know no better one."""
+
+_MORE_TYPES = {
+    ".webp": "image/webp",
+    ".mkv": "video/x-matroska",
+    ".m4v": "video/mp4",
+    ".m4a": "audio/mp4",
+    ".ogg": "audio/ogg",
+    ".flac": "audio/flac",
+    ".log": "text/plain",
+}
+"""Types that Python 3.11 does not know."""
+
+
+class ReceivedFile(NamedTuple):
+    """A file that a client has uploaded. It is not new if the node had the same bytes under this id."""
+
+    file: File
+    is_new: bool
+
+
+class Receiver:
+    """Receives all uploads to one node."""
+
+    def __init__(self, node: Node, limits: HttpLimits) -> None:
+        self.node = node
+        self._slots = Slots("uploads", limits.uploads_max, limits.uploads_per_address_max)
+
+    async def receive(self, id: str | None) -> list[ReceivedFile]:
+        """Store the body of the current request as a file. If it is a form, store each file in it.
+
+        Raises:
+            Problem, FileError: a file was refused. Files before it in the same form stay.
+        """
+        with self.body() as read:
+            if request.mimetype != FORM:
+                posted = replace(posted_file(id, "", request.content_type or ""), sha256=_digest())
+                return [await self._store(posted, request.content_length, read)]
+            self.node.uploads.check_room(request.content_length or 0)
+            form, received = Form(read, request.mimetype_params.get("boundary", "")), list[ReceivedFile]()
+            while part := await form.next_file():
+                received.append(await self._store(posted_file(id, *part), None, form.read))
+        if not received:
+            raise Problem("bad-request", "the form contains no file; send one with curl -F file=@FILE")
+        return received
+
+    @contextmanager
+    def body(self) -> Generator[Read]:
+        """Hold a slot for an upload, and provide the function that reads the body of the current request."""
+        if request.headers.get("content-encoding", "identity").lower() != "identity":
+            raise Problem("coded", "a node does not unpack uploads; send the file without Content-Encoding")
+        if "content-range" in request.headers:  # RFC 9110 section 14.5
+            raise Problem("bad-request", "send the whole file; to go on after a break, use /v1/uploads")
+        with self._slots.one(client_address(request.scope)):
+            yield StreamedBody(Exchange.of(request.scope)).read
+
+    async def begin(self, posted: PostedFile, length: int | None) -> Upload:
+        """Begin an upload. Raises Problem or FileError if it is clear already that it must fail."""
+        if refusal := self.node.uploads.check(posted, length):
+            accepted(self.node, refusal)
+        return await self.node.uploads.begin(posted, length)
+
+    async def publish(self, upload: Upload) -> ReceivedFile:
+        """End an upload: post the record of the file, and wait until both are on the disk."""
+        record, is_new = accepted(self.node, await upload.publish())
+        await wait_until_saved(self.node, record)
+        file = self.node.files.get(record.id)
+        if file is None or file.record.raw != record.raw:
+            raise Problem("id-conflict", "another record has just taken this id; use another id")
+        return ReceivedFile(file, is_new)
+
+    async def wait_for_nodes(self, file: File, wait: Wait) -> tuple[Reach, bool]:
+        """Wait until other nodes hold all bytes of a file. Return how many do, and if that is enough."""
+        node, content = self.node, file.manifest.content
+        node.files.ask_everywhere(file)
+        able = node.cluster.status().size - sum(not peer.keeps_files for peer in node.cluster.linked())
+        with begin_wait(node, 1, Wait(min(wait.nodes or able, able), wait.timeout_s)) as waiter:
+            assert waiter is not None
+            waiter.ask([content])
+            await waiter.wait()
+            reach = waiter.reaches(timed=False)[content]
+        of = min(reach.of, able)
+        return replace(reach, of=of), reach.ok >= (wait.nodes or of)
+
+    async def _store(self, posted: PostedFile, length: int | None, read: Read) -> ReceivedFile:
+        with await self.begin(posted, length) as upload:
+            while data := await read():
+                await upload.write(data)
+            return await self.publish(upload)
+
+
+def posted_file(id: str | None, name: str, type: str) -> PostedFile:
+    """Return what the current request says about a file. `name` and `type` may be empty. Raises Problem."""
+    check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
+    check_utf8(request.query_string, "bad-request", "query")
+    attributes = parse_attributes(request.headers)
+    signature = attributes.pop("signature", None)
+    name = re.split(r"[/\\]", request.args.get("name") or name or id or "")[-1]
+    if CONTROL.search(name) or len(name.encode()) > FILE_NAME_BYTES_MAX:
+        rule = f"at most {FILE_NAME_BYTES_MAX} bytes and no control characters"
+        raise Problem("bad-request", f"the name of the file is not allowed; it may have {rule}")
+    type = media_type(attributes.pop("type", type))
+    # A client that signs the manifest must know what is in it, so its type stays as it is.
+    if not re.fullmatch(MEDIA_TYPE, type) or (type in _NO_TYPES and signature is None):
+        suffix = PurePosixPath(name).suffix.lower()
+        type = _MORE_TYPES.get(suffix) or mimetypes.types_map.get(suffix, OCTETS).lower()
+    name = name if name.strip(".") else "file"
+    return PostedFile(name, type, id, signature, attributes, request.args.get("ttl"))
+
+
+def file_view(node: Node, file: File) -> FileView:
+    """Describe a file for clients."""
+    record, m = file
+    times = record.time_stamp, node.ends_at(record)
+    return FileView(record.id, m.name, m.size, m.type, m.sha256, *times, m.chunks, node.files.chunks(file)[0])
+
+
+def file_path(id: str) -> str:
+    """Return the path of the URL of a file."""
+    return f"/v1/files/{quote(id, safe='')}"
+
+
+def _digest() -> str:
+    """Return the SHA-256 that the client has told for the body (RFC 9530), or an empty text."""
+    headers = ",".join(request.headers.getlist("repr-digest") + request.headers.getlist("content-digest"))
+    told = set(re.findall(r"sha-256=([^,; ]*)", headers))
+    if not told:
+        return ""
+    value = told.pop()
+    if told or not re.fullmatch(r":[A-Za-z0-9+/]{43}=:", value):
+        raise Problem("bad-digest", "send one SHA-256, like this: `Repr-Digest: sha-256=:BASE64:`")
+    return b64decode(value.strip(":")).hex()

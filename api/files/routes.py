@@ -1,0 +1,177 @@
+"""`/v1/files`: upload a file, download it, see how far it has spread, list files, or take one back."""
+
+import msgspec
+import trio
+from msgspec.structs import replace
+from quart import Blueprint, Response, request
+
+from api.errors import Problem
+from api.feeds.hub import Feeds
+from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, visible_file
+from api.files.receive import (
+    FILE_TIMEOUT_DEFAULT,
+    FORM,
+    OCTETS,
+    UPLOAD_PROBLEMS,
+    Receiver,
+    file_path,
+    file_view,
+)
+from api.http.reply import json_response
+from api.openapi.declare import BYTES, JSON, NDJSON, TEXT, Parameter, ResponseDoc, operation
+from api.routes.listing import LIST_PARAMETERS, ListKind, answer_list
+from api.routes.parse import ATTRIBUTE, TIMEOUT, TTL, WAIT_FOR_NODES
+from api.routes.posting import Wait, requested_wait
+from api.routes.records import ID, answer_retract, retract_operation
+from node.exports import File, Node
+from node.files.views import FileView
+from validator import Record
+from validator.manifest import manifest_of
+
+
+class FilePageView(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A page of files. The other fields are those of a page of records (`PageView`)."""
+
+    files: list[FileView]
+    next: str
+    more: bool
+    reset: bool
+    retracted: list[str] = []
+
+
+NEW_ID = Parameter("id", "query", "Id of the file. By default, the node makes one.", ID.schema)
+UPLOAD_PARAMETERS = (
+    Parameter("name", "query", "Name of the file. By default, the last part of its id.", TEXT),
+    TTL,
+    ATTRIBUTE,
+    WAIT_FOR_NODES._replace(
+        text="Ask all nodes to fetch the file, and wait until `all` or this many have it."
+    ),
+    TIMEOUT._replace(
+        text=f"How long to wait for nodes: at most {FILE_TIMEOUT_DEFAULT}, which is the default."
+    ),
+)
+FORM_BODY = {FORM: {"type": "object", "properties": {"file": BYTES}, "required": ["file"]}}
+
+_STORED = tuple(
+    ResponseDoc(status, text, {JSON: FileView, NDJSON: TEXT}, {"Location": "Path of the (first) file."})
+    for status, text in (
+        (200, "The node already held this file."),
+        (201, "The file is stored. For a form with several files: one `FileView` on each line."),
+        (202, "Stored, but so far on fewer nodes than asked for."),
+    )
+)
+_post = operation(
+    *_STORED,
+    problems=UPLOAD_PROBLEMS,
+    parameters=(NEW_ID, *UPLOAD_PARAMETERS),
+    body={OCTETS: BYTES, **FORM_BODY},
+    example="echo hello | curl -F 'file=@-;filename=hello.txt' {node}/v1/files",
+)
+_put = operation(
+    *_STORED,
+    problems=UPLOAD_PROBLEMS,
+    parameters=(ID, *UPLOAD_PARAMETERS),
+    body={OCTETS: BYTES},
+    example="echo hello | curl -T - {node}/v1/files/hello.txt",
+)
+_get = operation(
+    ResponseDoc(200, "The file. With `?spread`: its description.", {"*/*": BYTES, JSON: FileView}),
+    *DOWNLOAD_ANSWERS[1:],
+    problems=DOWNLOAD_PROBLEMS,
+    parameters=(ID, RANGE, Parameter("spread", "query", "Show how much of the file each node holds.", TEXT)),
+    example="curl {node}/v1/files/hello.txt",
+)
+_get_blob = operation(
+    *DOWNLOAD_ANSWERS,
+    problems=DOWNLOAD_PROBLEMS,
+    parameters=(Parameter("sha256", "path", "What `sha256sum` prints for the file.", TEXT), RANGE),
+)
+_list = operation(
+    ResponseDoc(200, "A page, or one `FileView` on each line.", {JSON: FilePageView, NDJSON: TEXT}),
+    parameters=LIST_PARAMETERS,
+    example="curl {node}/v1/files",
+)
+
+
+def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Blueprint:
+    """Make the routes for files."""
+    node, routes, turn = feeds.node, Blueprint("files", __name__), trio.Lock()
+
+    @routes.post("/v1/files")
+    @_post
+    async def post_file() -> Response:
+        """Upload a file of any size, or all files in a form."""
+        return await _answer_upload(receiver, request.args.get("id"))
+
+    @routes.put("/v1/files/<any_id:id>")
+    @_put
+    async def put_file(id: str) -> Response:
+        """Upload a file under this id.
+
+        You can safely repeat the request."""
+        return await _answer_upload(receiver, id)
+
+    @routes.get("/v1/files/<any_id:id>")
+    @_get
+    async def get_file(id: str) -> Response:
+        """Download a file, or a range of it.
+
+        If the file has not arrived at this node yet, the node fetches the requested part first."""
+        file = visible_file(node, id)
+        return _answer_spread(node, file) if "spread" in request.args else await downloads.answer(file)
+
+    @routes.get("/v1/files")
+    @_list
+    async def list_files() -> Response:
+        """List files in the order in which they arrived at this node."""
+        return await answer_list(feeds, turn, ListKind(_listed, FilePageView, only_files=True))
+
+    @routes.delete("/v1/files/<any_id:id>")
+    @retract_operation(example="curl -X DELETE {node}/v1/files/old.txt")
+    async def retract_file(id: str) -> Response:
+        """Take back a file. All nodes delete it, and downloads of it end.
+
+        Clients that have downloaded the file still have it."""
+        return await answer_retract(node, id)
+
+    @routes.get("/v1/blobs/<sha256>")
+    @_get_blob
+    async def get_blob(sha256: str) -> Response:
+        """Download the file that has this SHA-256."""
+        files = [f for f in node.files.living() if f.manifest.sha256 == sha256 and node.get(f.record.id)]
+        if not files:
+            raise Problem("not-found", "this node knows no file with this SHA-256")
+        # A manifest can claim any hash, but then no node has its chunks.
+        return await downloads.answer(min(files, key=lambda file: node.files.chunks(file)[1]))
+
+    return routes
+
+
+async def _answer_upload(receiver: Receiver, id: str | None) -> Response:
+    wait = requested_wait(FILE_TIMEOUT_DEFAULT)
+    received = await receiver.receive(id)
+    status = 201 if any(is_new for _, is_new in received) else 200
+    views, began_s = list[FileView](), trio.current_time()
+    for file, _ in received:
+        reach = None
+        if wait is not None:
+            left = Wait(wait.nodes, max(began_s + wait.timeout_s - trio.current_time(), 0))
+            reach, is_enough = await receiver.wait_for_nodes(file, left)
+            status = status if is_enough else 202
+        views.append(replace(file_view(receiver.node, file), reach=reach))
+    headers = {"location": file_path(views[0].id), "content-type": JSON if len(views) == 1 else NDJSON}
+    return Response(msgspec.json.Encoder().encode_lines(views), status, headers)
+
+
+def _answer_spread(node: Node, file: File) -> Response:
+    view = replace(
+        file_view(node, file), nodes=node.files.spread(file), chunks_lost=node.files.chunks(file)[1]
+    )
+    return json_response(view, {"content-type": JSON, "cache-control": "no-store"})
+
+
+def _listed(node: Node, record: Record, cursor: str, _source: str) -> FileView:
+    manifest = manifest_of(record)
+    assert manifest is not None  # the list has only files
+    return replace(file_view(node, File(record, manifest)), cursor=cursor)

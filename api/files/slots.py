@@ -1,0 +1,41 @@
+"""Limit how many uploads or downloads run at the same time."""
+
+from collections import Counter
+from collections.abc import Generator
+from contextlib import contextmanager
+
+from api.errors import Problem
+from node.exports import counted_address
+
+
+class Slots:
+    """A number of slots, of which one client address can take only a part.
+
+    Args:
+        what: what takes a slot, in the plural.
+        setting: the setting that changes `total_max`, if there is one.
+    """
+
+    def __init__(self, what: str, total_max: int, address_max: int, setting: str = "") -> None:
+        self._what = what
+        self._total_max = total_max
+        self._address_max = address_max
+        self._setting = f" ({setting})" if setting else ""
+        self._taken: Counter[str] = Counter()
+
+    @contextmanager
+    def one(self, address: str) -> Generator[None]:
+        """Hold a slot during the block. Raises Problem if none is free."""
+        host = counted_address(address)
+        for taken, most, where in (
+            (self._taken.total(), self._total_max, f"this node{self._setting}"),
+            (self._taken[host], self._address_max, "one address"),
+        ):
+            if taken >= most:
+                detail = f"{most} {self._what} at once are the maximum for {where}; try again soon"
+                raise Problem("too-many", detail, {"retry-after": "2"})
+        self._taken[host] += 1
+        try:
+            yield
+        finally:
+            self._taken -= Counter([host])  # also removes an address without slots

@@ -1,0 +1,216 @@
+"""`/v1/uploads`: uploads that go on after a break, by the protocol tus 1.0 (https://tus.io).
+
+A new request for an upload ends the one that is still open. So a dead connection never locks an upload.
+"""
+
+import re
+from base64 import b64decode
+from collections.abc import AsyncGenerator
+from contextlib import ExitStack, asynccontextmanager
+from typing import Final
+
+import trio
+from quart import Blueprint, Response, request
+from werkzeug.http import http_date
+
+from api.errors import Problem
+from api.files.receive import FILE_TIMEOUT_DEFAULT, UPLOAD_PROBLEMS, Receiver, file_path, posted_file
+from api.files.routes import NEW_ID, UPLOAD_PARAMETERS
+from api.openapi.declare import BYTES, TEXT, Parameter, ResponseDoc, operation
+from api.routes.parse import parse_nodes
+from api.routes.posting import Wait, requested_wait
+from node.exports import Upload
+
+TUS_VERSION: Final = "1.0.0"
+_EXTENSIONS = "creation,creation-with-upload,creation-defer-length,termination,expiration"
+_PATCH_TYPE = "application/offset+octet-stream"
+
+_TOKEN = Parameter("token", "path", "The last part of the `Location` of the upload.", TEXT)
+_VERSION = Parameter("Tus-Resumable", "header", f"Always `{TUS_VERSION}`.", {**TEXT, "const": TUS_VERSION})
+_LENGTH = Parameter("Upload-Length", "header", "Size of the file. Or send `Upload-Defer-Length: 1`.", TEXT)
+_METADATA = Parameter("Upload-Metadata", "header", "`filename` and `filetype`, each in base64.", TEXT)
+_OFFSET = {"Upload-Offset": "How many bytes the node has written."}
+_PROBLEMS = ("tus-version", "not-found", "upload-offset")
+
+_create = operation(
+    ResponseDoc(201, "The upload has begun.", {}, {"Location": "Path of the upload.", **_OFFSET}),
+    problems=("tus-version", *UPLOAD_PROBLEMS),
+    parameters=(_VERSION, _LENGTH, _METADATA, NEW_ID, *UPLOAD_PARAMETERS),
+)
+_show = operation(
+    ResponseDoc(200, "The state of the upload.", {}, _OFFSET),
+    problems=(*_PROBLEMS, *UPLOAD_PROBLEMS),
+    parameters=(_TOKEN, _VERSION),
+)
+_patch = operation(
+    ResponseDoc(
+        204, "The bytes are written. After the last, `Content-Location` names the file.", {}, _OFFSET
+    ),
+    problems=(*_PROBLEMS, *UPLOAD_PROBLEMS),
+    parameters=(_TOKEN, _VERSION, Parameter("Upload-Offset", "header", "Where the bytes belong.", TEXT)),
+    body={_PATCH_TYPE: BYTES},
+)
+_delete = operation(
+    ResponseDoc(204, "The upload is gone."), problems=_PROBLEMS, parameters=(_TOKEN, _VERSION)
+)
+
+
+def make_blueprint(receiver: Receiver) -> Blueprint:
+    """Make the routes for resumable uploads."""
+    routes, tus = Blueprint("tus", __name__), _Tus(receiver)
+
+    @routes.before_request
+    async def check_version() -> None:
+        if request.method != "OPTIONS" and request.headers.get("tus-resumable") != TUS_VERSION:
+            raise Problem("tus-version", f"send the header `Tus-Resumable: {TUS_VERSION}`, or use /v1/files")
+
+    @routes.after_request
+    async def add_version(response: Response) -> Response:
+        response.headers.update({"tus-resumable": TUS_VERSION, "tus-version": TUS_VERSION})
+        if request.method == "OPTIONS":
+            response.headers["tus-extension"] = _EXTENSIONS
+        return response
+
+    @routes.post("/v1/uploads", strict_slashes=False)
+    @_create
+    async def create_upload() -> Response:
+        """Begin an upload that can go on after a break (tus 1.0)."""
+        return await tus.create()
+
+    @routes.get("/v1/uploads/<token>")
+    @_show
+    async def show_upload(token: str) -> Response:
+        """Ask how much of an upload has arrived. Clients of tus use HEAD."""
+        async with tus.alone(token) as upload:
+            await tus.publish_if_complete(upload)  # a client that sees all bytes sends nothing more
+        return _answer(200, upload)
+
+    @routes.patch("/v1/uploads/<token>")
+    @_patch
+    async def patch_upload(token: str) -> Response:
+        """Send the next bytes of an upload."""
+        return await tus.patch(token)
+
+    @routes.post("/v1/uploads/<token>")
+    @_patch
+    async def post_upload(token: str) -> Response:
+        """The same as PATCH, for clients that cannot send that method (`X-HTTP-Method-Override`)."""
+        is_delete = request.headers.get("x-http-method-override") == "DELETE"
+        return await (delete_upload(token) if is_delete else tus.patch(token))
+
+    @routes.delete("/v1/uploads/<token>")
+    @_delete
+    async def delete_upload(token: str) -> Response:
+        """Give up an upload, and delete its bytes."""
+        async with tus.alone(token) as upload:
+            upload.discard()
+        return Response(b"", 204)
+
+    return routes
+
+
+class _Tus:
+    def __init__(self, receiver: Receiver) -> None:
+        self._receiver = receiver
+        self._requests: dict[str, tuple[trio.CancelScope, trio.Event]] = {}  # the open one for each token
+
+    @asynccontextmanager
+    async def alone(self, token: str) -> AsyncGenerator[Upload]:
+        """End the request that works on an upload, and provide the upload to the current request."""
+        uploads = self._receiver.node.uploads
+        await uploads.opened.wait()
+        while token in self._requests:
+            scope, ended = self._requests[token]
+            scope.cancel()
+            await ended.wait()
+        if token not in uploads.resumable:
+            raise Problem("not-found", "this node has no such upload, or it has expired; begin a new one")
+        scope, ended = self._requests[token] = trio.CancelScope(), trio.Event()
+        try:
+            with scope:
+                yield uploads.resumable[token]
+        finally:
+            del self._requests[token]
+            ended.set()
+        if scope.cancelled_caught:
+            raise Problem("upload-offset", "a newer request has taken over this upload")
+
+    async def create(self) -> Response:
+        length = None if request.headers.get("upload-defer-length") == "1" else _number("Upload-Length")
+        metadata, wait = request.headers.get("upload-metadata", ""), requested_wait(FILE_TIMEOUT_DEFAULT)
+        told = _parse_metadata(metadata)
+        name, type = (told.get(f"file{key}") or told.get(key, "") for key in ("name", "type"))
+        posted = posted_file(request.args.get("id"), name, type)
+        with ExitStack() as undo:  # until the answer, the client does not know the token
+            upload = undo.enter_context(await self._receiver.begin(posted, length))
+            upload.details["metadata"] = metadata
+            if wait is not None:
+                upload.details |= {"wait": str(wait.nodes or "all"), "timeout_s": str(wait.timeout_s)}
+            if request.mimetype == _PATCH_TYPE:
+                await self._append(upload)
+            await upload.make_resumable()
+            await self.publish_if_complete(upload)
+            undo.pop_all()
+        response = _answer(201, upload)
+        # A whole URL would begin with `http:` even behind a proxy that speaks HTTPS.
+        response.headers["location"] = f"/v1/uploads/{upload.token}"
+        return response
+
+    async def patch(self, token: str) -> Response:
+        if request.mimetype != _PATCH_TYPE:
+            raise Problem("coded", f"send the bytes with `Content-Type: {_PATCH_TYPE}`")
+        offset = _number("Upload-Offset")
+        async with self.alone(token) as upload:
+            if offset != upload.offset:
+                detail = (
+                    f"Upload-Offset is {offset}, but the node has {upload.offset} bytes; go on from there"
+                )
+                raise Problem("upload-offset", detail, {"upload-offset": str(upload.offset)})
+            if "upload-length" in request.headers and (length := _number("Upload-Length")) != upload.length:
+                if upload.length is not None or length < offset:
+                    raise Problem("bad-request", f"Upload-Length {length} contradicts what you sent before")
+                upload.expect(length)
+                await upload.make_resumable()
+            await self._append(upload)
+            await self.publish_if_complete(upload)
+        return _answer(204, upload)
+
+    async def publish_if_complete(self, upload: Upload) -> None:
+        if upload.offset == upload.length and not upload.published:
+            file, _ = await self._receiver.publish(upload)
+            if "wait" in upload.details:
+                wait = Wait(parse_nodes(upload.details["wait"]), float(upload.details["timeout_s"]))
+                await self._receiver.wait_for_nodes(file, wait)
+
+    async def _append(self, upload: Upload) -> None:
+        with self._receiver.body() as read:
+            while data := await read():
+                await upload.write(data)
+
+
+def _answer(status: int, upload: Upload) -> Response:
+    headers = {
+        "cache-control": "no-store",
+        "upload-offset": str(upload.offset),
+        "upload-length": "" if upload.length is None else str(upload.length),
+        "upload-defer-length": "1" if upload.length is None else "",
+        "upload-expires": http_date(upload.ends_ms // 1000),
+        "upload-metadata": upload.details["metadata"],
+        "content-location": upload.published and file_path(upload.published),
+    }
+    return Response(b"", status, {name: value for name, value in headers.items() if value})
+
+
+def _number(header: str) -> int:
+    text = request.headers.get(header, "")
+    if not re.fullmatch(r"[0-9]{1,18}", text):
+        raise Problem("bad-request", f"the header {header} is {text[:40]!r}; send a number of bytes")
+    return int(text)
+
+
+def _parse_metadata(header: str) -> dict[str, str]:
+    pairs = [pair.strip().partition(" ") for pair in header.split(",")]
+    try:
+        return {key: b64decode(value, validate=True).decode(errors="replace") for key, _, value in pairs}
+    except ValueError:
+        raise Problem("bad-request", "Upload-Metadata is not a list like `filename BASE64,...`") from None
