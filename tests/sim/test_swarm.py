@@ -1,0 +1,43 @@
+"""The swarm comes close to the best possible time, and survives every fault. All times are simulated."""
+
+import pytest
+
+from cluster.files.spread import COMPLETE
+from tests.hosts.nodes import LONG
+from tests.sim.swarm import CHUNK_S, SwarmWorld, run_swarm_seed
+
+CHUNKS = 128
+BEST_S = CHUNKS * CHUNK_S
+"""The origin must send each chunk once."""
+
+
+def test_all_nodes_get_all_chunks_that_survive() -> None:
+    for seed in range(10_000 if LONG else 30):
+        run_swarm_seed(seed)
+
+
+@pytest.mark.parametrize(("count", "slow", "bound"), [(5, 0, 1.1), (10, 0, 1.2), (10, 1, 1.4)])
+def test_all_nodes_get_a_file_nearly_as_soon_as_one_could(count: int, slow: int, bound: float) -> None:
+    world = SwarmWorld(count)
+    origin, *others = [world.join(CHUNK_S * (10 if n >= count - slow else 1)) for n in range(count)]
+    world.upload(origin, CHUNKS)
+    world.run(1.25 * BEST_S)
+    world.kill(origin)
+    assert world.run(BEST_S)
+    assert all(spread.state == COMPLETE for node in others for spread in node.swarm.spreads.values())
+    assert max(node.done_s for node in others) <= bound * BEST_S
+    assert sum(node.received for node in others) <= 1.02 * CHUNKS * len(others)
+
+
+def test_a_reader_and_a_small_file_do_not_wait_for_a_large_file() -> None:
+    world = SwarmWorld(0)
+    origin, node = world.join(), world.join()
+    world.upload(origin, CHUNKS)
+    world.run(1)
+    world.upload(origin, 1)
+    world.run(3 * CHUNK_S)
+    large, small = node.swarm.spreads.values()
+    assert small.state == COMPLETE
+    node.swarm.reads(large, "client", 100)
+    world.run(3 * CHUNK_S)
+    assert large.holds(100)

@@ -1,0 +1,66 @@
+"""A copy accepts only the right chunks, and finds them again after a crash."""
+
+import hashlib
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from storage.files import Copy, Damaged
+from storage.files.copy import write_at
+from tests.files import MIB, noise
+from validator.manifest import PAGE_CHUNKS, FileHasher, Manifest, parse_manifest
+
+CHUNKS = [noise(MIB, 0), noise(MIB, 1), noise(MIB, 2), b"the end"]
+PAGE = b"".join(hashlib.sha256(chunk).digest() for chunk in CHUNKS)
+
+
+def hexed(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()
+
+
+MANIFEST = Manifest("a", 3 * MIB + 7, "text/plain", hexed(b"".join(CHUNKS)), (hexed(PAGE),))
+
+
+@pytest.mark.parametrize("step", [1000, MIB, MIB + 1, 9 * MIB])
+def test_the_manifest_does_not_depend_on_how_the_bytes_arrive(step: int) -> None:
+    hasher, data = FileHasher(), b"".join(CHUNKS)
+    for start in range(0, len(data), step):
+        hasher.update(data[start : start + step])
+    assert parse_manifest(hasher.manifest("a", "text/plain").text()) == MANIFEST
+
+
+def test_a_wrong_chunk_is_not_written() -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        copy = Copy(Path(folder), MANIFEST)
+        assert not copy.write_chunk(4, PAGE[::-1])
+        assert copy.write_chunk(4, PAGE)
+        assert not copy.write_chunk(0, CHUNKS[1])
+        assert not copy.path.exists()
+
+
+def test_after_a_crash_only_right_chunks_count(tmp_path: Path) -> None:
+    copy = Copy(tmp_path, MANIFEST)
+    for number in (4, 3, 0, 2):
+        assert copy.write_chunk(number, [*CHUNKS, PAGE][number])
+    write_at(copy.path, 2 * MIB + 4096, bytes(4096))  # the disk had not saved this block
+    assert Copy(tmp_path, MANIFEST).recover() == 0b11001
+
+
+def test_a_removed_copy_stays_away(tmp_path: Path) -> None:
+    copy = Copy(tmp_path / "copy", MANIFEST)
+    copy.remove()
+    with pytest.raises(FileNotFoundError):
+        copy.write_chunk(4, PAGE)
+    assert not copy.folder.exists()
+
+
+def test_a_file_above_32_gib_has_a_second_page(tmp_path: Path) -> None:
+    size, page = PAGE_CHUNKS * MIB + 7, PAGE[-32:]
+    copy = Copy(tmp_path, Manifest("a", size, "text/plain", "0" * 64, ("0" * 64, hexed(page))))
+    with pytest.raises(Damaged):
+        copy.write_chunk(PAGE_CHUNKS, CHUNKS[3])
+    assert copy.write_chunk(PAGE_CHUNKS + 2, page)
+    assert copy.write_chunk(PAGE_CHUNKS, CHUNKS[3])
+    assert copy.read(size - 3, size) == b"end"
+    copy.remove()
