@@ -44,7 +44,9 @@ from scripts.benches.batch import BATCH_REQUIRED, measure_batch
 from scripts.benches.catchup import CATCHUP_REQUIRED, measure_catchup
 from scripts.benches.durable import measure_durable
 from scripts.benches.fanout import BATCH_RECORDS, FANOUT_REQUIRED, measure_bare, measure_fanout
+from scripts.benches.files import FILES_REQUIRED, measure_race, runners
 from scripts.benches.idle import idle_required, measure_idle
+from scripts.benches.large_file import LARGE_FILE_REQUIRED, measure_large_file
 from scripts.benches.latency import LATENCY_COMPARED, LATENCY_KEY_REQUIRED, LATENCY_REQUIRED, measure_latency
 from scripts.benches.listing import LISTING_REQUIRED, measure_listing
 from scripts.benches.memory import MEMORY_REQUIRED, measure_memory
@@ -61,6 +63,7 @@ from scripts.benches.throughput import (
     THROUGHPUT_REQUIRED,
     measure_throughput,
 )
+from tests.hosts import namespaces
 
 EXIT_NOT_PERMITTED = 3
 
@@ -391,6 +394,50 @@ def search(records: int, counts: tuple[int, ...], **report: Any) -> None:
         for count in counts
     ]
     run_cases("search", cases, **report)
+
+
+@bench.command()
+@click.option("--hosts", default=5, show_default=True, type=click.IntRange(2, 64))
+@click.option(
+    "--uplink", default=25, show_default=True, type=click.IntRange(1), help="Of each host, in MB/s."
+)
+@click.option("--mib", default=256, show_default=True, type=click.IntRange(1), help="Size of the file.")
+@click.option("--only", multiple=True, type=click.Choice(list(runners())), help="Can be given several times.")
+@reported
+def files(hosts: int, uplink: int, mib: int, only: tuple[str, ...], **report: Any) -> None:
+    """Measure how fast a file reaches all hosts. This needs root.
+
+    Dayfly runs beside libtorrent, nginx with one curl for each host, and rsync from host to host.
+    `last_fu` is 1 if all hosts have the file as soon as the first could have sent it once. If the machine is
+    more than 80 % busy, the figure says nothing.
+    """
+    cases: list[Case] = []
+    for name in only or runners():
+        if runner := runners()[name]:
+            required = FILES_REQUIRED.get((hosts, uplink)) if name == "dayfly" and mib >= 256 else None
+            cases.append(Case(name, partial(measure_race, runner, hosts, uplink, mib), required))
+        elif only:
+            raise click.UsageError(f"{name} is not installed")
+        else:
+            click.echo(f"bench: {name} is not installed, so it is left out", err=True)
+    try:
+        run_cases("files", cases, compared=("last_s",), **report)
+    except namespaces.NotPermitted as reason:
+        click.echo(f"bench: {reason}", err=True)
+        sys.exit(EXIT_NOT_PERMITTED)
+
+
+@bench.command()
+@click.option("--mib", default=4096, show_default=True, type=click.IntRange(1), help="Size of the file.")
+@click.option("--rate", default="20MB", show_default=True, help="The --file-rate of each node.")
+@reported
+def large_file(mib: int, rate: str, **report: Any) -> None:
+    """Measure what a very large file costs five nodes.
+
+    The figures are their memory, and how much longer a post takes. The disk must hold the file six times.
+    """
+    case = Case(f"{mib} MiB", partial(measure_large_file, mib, rate), LARGE_FILE_REQUIRED)
+    run_cases("large-file", [case], **report)
 
 
 @bench.command()
