@@ -33,7 +33,7 @@ CHUNK_RECORDS = 250
 
 # A client must accept 64 KiB within a time limit, or the server disconnects it. So a write should not be much
 # larger.
-CHUNK_BYTES = 64 * 1024
+FEED_CHUNK_BYTES = 64 * 1024
 """The size, in bytes, at which one write to a client is full, even if it has only a few records."""
 
 # They take less than 1 MB. The node deletes at most 250 expired records at a time, and each of them causes an
@@ -196,7 +196,7 @@ class ChunkCache:
             records += 1
             good_until_ms = min(good_until_ms, event.expires_at)
             size += event.size
-            if size >= CHUNK_BYTES:
+            if size >= FEED_CHUNK_BYTES:
                 break
         cursor = make_cursor(node.boot, seq, floor_ms)
         if lost:

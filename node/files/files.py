@@ -39,7 +39,7 @@ STALLED_S = 30.0
 PIECES_BYTES, PIECE_BYTES_MIN = 4 * CHUNK_BYTES, 64 * 1024
 """How many bytes all readers together get at a time, and how many each gets at least."""
 
-RETRY_S = 5.0
+ROOM_RETRY_S = 5.0
 """How often, in seconds, the node tries again to find room for files."""
 
 
@@ -324,7 +324,7 @@ class Files:
 
     async def _retry(self) -> None:
         while True:
-            await trio.sleep(RETRY_S)
+            await trio.sleep(ROOM_RETRY_S)
             await self.copies.retry()
             if self._left_out and not self.full:
                 await self._scan()

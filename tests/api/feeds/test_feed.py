@@ -15,9 +15,9 @@ from api.feeds.cursor import Position, make_cursor, parse_since
 from api.feeds.encodings import JsonFrameEncoding, NdjsonEncoding, RawFrameEncoding, text_frame
 from api.feeds.feed import (
     CACHE_BYTES_MAX,
-    CHUNK_BYTES,
     CHUNK_OVERHEAD_BYTES,
     CHUNK_RECORDS,
+    FEED_CHUNK_BYTES,
     NOTICES_MAX,
     SOURCES_MAX,
     ChunkCache,
@@ -87,7 +87,7 @@ async def test_the_largest_possible_chunk_is_shared() -> None:
     It has characters that need six bytes in JSON, and the longest names and ids.
     """
     node, encoding = make_node(), JsonFrameEncoding("\x01" * NAME_CHARS_MAX, 1)
-    size = (CHUNK_BYTES - 1) // (CHUNK_RECORDS - 1)
+    size = (FEED_CHUNK_BYTES - 1) // (CHUNK_RECORDS - 1)
     for number in range(CHUNK_RECORDS):
         last = number == CHUNK_RECORDS - 1
         post(node, "\x01" * (RAW_BYTES_MAX if last else size), f"{number}".ljust(ID_BYTES_MAX, '"'))
@@ -108,7 +108,7 @@ async def test_a_chunk_has_a_limit_of_records_and_of_bytes() -> None:
             post(node, "x")
         counts = [chunk.records for chunk in iter(feed.next_chunk, None)]
         assert counts == ([size] if size == CHUNK_RECORDS else [CHUNK_RECORDS, 1])
-    for raw_bytes in (CHUNK_BYTES // 2, CHUNK_BYTES // 2, 1):
+    for raw_bytes in (FEED_CHUNK_BYTES // 2, FEED_CHUNK_BYTES // 2, 1):
         post(node, "x" * raw_bytes)
     assert [chunk.records for chunk in iter(feed.next_chunk, None)] == [2, 1]
 
