@@ -7,6 +7,7 @@ The node that has dialled the link also dials the lines, because its own port ma
 """
 
 import math
+from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from random import Random
@@ -18,7 +19,7 @@ import trio
 from cluster.files.swarm import AskPeer, Swarm
 from cluster.links.frames import PEER_WRITE_BYTES, FrameStream
 from cluster.links.link import Link
-from cluster.links.transport import LinkError, link_errors
+from cluster.links.transport import LinkError, send_now
 from cluster.protocol.codec import FrameError, encode
 from cluster.protocol.messages import NEXT_CHUNK, AskChunk, ChunkAnswer, Have, Message, OpenLine
 
@@ -33,6 +34,9 @@ ASKS, ANSWERS = "asks", "answers"
 LINE_SILENCE_S: Final = 10.0
 """After how many seconds without a byte a request has failed. A line without requests ends after this time,
 too."""
+
+PACE_S: Final = 0.02
+"""With a limited rate, a line sends at once what is allowed for this many seconds."""
 
 _Kind = TypeVar("_Kind", AskChunk, ChunkAnswer)
 
@@ -60,9 +64,10 @@ class _Partner:
         self.link = link
         self.lines: dict[str, trio.CancelScope] = {}  # by what this node does on each
         self.dialling: set[str] = set()
-        self.ask: AskPeer | None = None  # waits until the line takes it
-        self.ask_until_s = math.inf
-        self.bell = trio.Event()
+        self.asks: deque[AskPeer] = deque()  # not answered yet
+        self.asking: FrameStream | None = None  # the line on which they were sent
+        self.line_due_s = math.inf  # when to stop waiting for that line
+        self.bell = trio.lowlevel.ParkingLot()
 
 
 class Lines:
@@ -115,6 +120,7 @@ class Lines:
         """End the lines to a peer, because its link has ended."""
         if partner := self._partners.pop(peer, None):
             self.swarm.link_down(peer)
+            partner.asks.clear()
             for line in partner.lines.values():
                 line.cancel()
 
@@ -132,13 +138,15 @@ class Lines:
         return None if peer in self._partners else ("failed", "only linked nodes exchange files")
 
     async def run_line(self, line: Link) -> None:
-        """Use a line until it ends. It replaces an older line of the same kind."""
+        """Use a line until it ends."""
         partner = self._partners.get(line.peer)
         if partner is None:
             return
         role = line.ours.line or (ANSWERS if line.hello.line == ASKS else ASKS)
         partner.dialling.discard(role)
         if role in partner.lines:
+            if role == ASKS:  # answers may be on their way. Only the side that asks knows when a line is dead
+                return
             partner.lines[role].cancel()
         scope = partner.lines[role] = trio.CancelScope()
         try:
@@ -151,22 +159,26 @@ class Lines:
                 del partner.lines[role]
 
     def _decide(self, now_s: float) -> None:
-        for peer, partner in self._partners.items():
-            if partner.ask is not None and now_s > partner.ask_until_s:  # no line came
-                partner.ask = None
-                self._failed(peer, now_s)
+        for partner in self._partners.values():
+            if partner.asking is None and now_s > partner.line_due_s:
+                self._give_up(partner)
         for effect in self.swarm.decide(now_s):
-            if not isinstance(effect, AskPeer):
+            if isinstance(effect, AskPeer):
+                self._add_ask(self._partners[effect.peer], effect, now_s)
+            else:
                 self._send(effect.peer, effect.message)
-                continue
-            partner = self._partners[effect.peer]
-            partner.ask, partner.ask_until_s = effect, now_s + LINE_SILENCE_S
-            if ASKS in partner.lines:
-                partner.bell.set()
-            elif partner.link.dialled:
+
+    def _add_ask(self, partner: _Partner, ask: AskPeer, now_s: float) -> None:
+        partner.asks.append(ask)
+        if partner.asking is not None:
+            _send_ask(partner.asking, ask)
+            partner.bell.unpark()
+        elif len(partner.asks) == 1:
+            partner.line_due_s = now_s + LINE_SILENCE_S
+            if partner.link.dialled:
                 self._open(partner, ASKS)
             else:
-                self._send(effect.peer, OpenLine())
+                self._send(ask.peer, OpenLine())
 
     def _open(self, partner: _Partner, role: str) -> None:
         async def dial() -> None:
@@ -178,41 +190,40 @@ class Lines:
             self._nursery.start_soon(dial)
 
     async def _ask(self, partner: _Partner, connection: FrameStream) -> None:
-        """Ask for one chunk after the other, until the swarm has needed none for a while."""
-        while True:
-            if partner.ask is None:
-                partner.bell = trio.Event()
-                with trio.move_on_after(LINE_SILENCE_S):
-                    await partner.bell.wait()
-            ask, partner.ask = partner.ask, None
-            if ask is None:
-                return
-            report: Callable[[bytes, float], None] = self._failed
-            try:
-                report = await self._fetch(ask, connection)
-            finally:
-                if self._partners.get(ask.peer) is partner:
-                    report(ask.peer, trio.current_time())
+        """Receive the chunks for which the swarm asks, until it has needed none for a while."""
+        partner.asking = connection
+        for ask in partner.asks:
+            _send_ask(connection, ask)
+        try:
+            while partner.asks and await self._receive_chunk(partner, connection):
+                if not partner.asks:
+                    with trio.move_on_after(LINE_SILENCE_S):
+                        await partner.bell.park()
+        finally:
+            partner.asking = None
+            self._give_up(partner)
 
-    async def _fetch(self, ask: AskPeer, connection: FrameStream) -> Callable[[bytes, float], None]:
-        """Ask for a chunk and store it. Return the function that tells the swarm how it went."""
-        await connection.write_sealed(connection.seal(encode(AskChunk(ask.content, ask.number))))
-        answer = await _receive(connection, ChunkAnswer, LINE_SILENCE_S)
-        if answer.data is None:
-            return self.swarm.refused
-        self.totals["bytes_in"] += len(answer.data)
+    async def _receive_chunk(self, partner: _Partner, connection: FrameStream) -> bool:
+        """Store the answer to the oldest request. Return False if the line must end."""
+        ask, answer = partner.asks[0], await _receive(connection, ChunkAnswer, LINE_SILENCE_S)
         number = answer.number if ask.number == NEXT_CHUNK else ask.number
-        is_right = await self._desk.write_chunk(ask.content, number, answer.data)
-        return self.swarm.answered if is_right else self._lied
+        self.totals["bytes_in"] += len(answer.data or b"")
+        if answer.data is not None and not await self._desk.write_chunk(ask.content, number, answer.data):
+            _log.warning("a peer sent a wrong chunk; it is not asked for a minute", peer=ask.peer.hex()[:8])
+            self._give_up(partner, lied=True)
+        if not partner.asks:  # the peer has lied, or its link has ended
+            return False
+        partner.asks.popleft()
+        report = self.swarm.refused if answer.data is None else self.swarm.answered
+        report(ask.peer, trio.current_time())
+        return True
 
-    def _failed(self, peer: bytes, now_s: float) -> None:
-        self.totals["failed_requests"] += 1
-        self.swarm.failed(peer, now_s)
-
-    def _lied(self, peer: bytes, now_s: float) -> None:
-        self.totals["wrong_chunks"] += 1
-        _log.warning("a peer sent a wrong chunk of a file; it is not asked for a minute", peer=peer.hex()[:8])
-        self.swarm.failed(peer, now_s, lied=True)
+    def _give_up(self, partner: _Partner, *, lied: bool = False) -> None:
+        """Tell the swarm that the open requests to a peer will not be answered."""
+        if partner.asks:
+            partner.asks.clear()
+            self.totals["wrong_chunks" if lied else "failed_requests"] += 1
+            self.swarm.failed(partner.link.peer, trio.current_time(), lied=lied)
 
     async def _answer(self, connection: FrameStream) -> None:
         """Send the chunks for which the peer asks, until it closes the line."""
@@ -228,21 +239,25 @@ class Lines:
 
     async def _write(self, connection: FrameStream, frame: bytes) -> None:
         """Send a frame in parts, so that all lines together keep to the rate."""
-        for start in range(0, len(frame), PEER_WRITE_BYTES):
-            part, now_s = frame[start : start + PEER_WRITE_BYTES], trio.current_time()
-            due_s = max(self._next_send_s, now_s - 0.02)  # make up for short delays
+        # Each write costs CPU time, so parts are as large as the rate allows.
+        view, size = memoryview(frame), int(min(max(self._rate * PACE_S, PEER_WRITE_BYTES), len(frame)))
+        for start in range(0, len(frame), size):
+            part, now_s = view[start : start + size], trio.current_time()
+            due_s = max(self._next_send_s, now_s - PACE_S)  # make up for short delays
             self._next_send_s = due_s + len(part) / self._rate
             if due_s > now_s:
                 await trio.sleep_until(due_s)
-            await connection.write_sealed(connection.seal(part))
+            await connection.write_bulk(part)
+
+
+def _send_ask(connection: FrameStream, ask: AskPeer) -> None:
+    # The socket always has space for the few bytes of the open requests.
+    send_now(connection.stream, connection.seal(encode(AskChunk(ask.content, ask.number))))
 
 
 async def _receive(connection: FrameStream, kind: type[_Kind], silence_s: float) -> _Kind:
     """Wait for the next message on a line. Raises LinkError or FrameError if the line must end."""
-    messages: list[Message] = []
-    with link_errors(), trio.fail_after(silence_s) as scope:
-        while not (messages := await connection.receive()):
-            scope.deadline = trio.current_time() + silence_s
-    if len(messages) > 1 or not isinstance(messages[0], kind):
-        raise FrameError(f"the peer did not send one {kind.__name__}")
-    return messages[0]
+    message = await connection.receive_bulk(silence_s)
+    if not isinstance(message, kind):
+        raise FrameError(f"the peer sent {type(message).__name__}, not {kind.__name__}")
+    return message

@@ -8,7 +8,7 @@ import math
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import chain, islice, product
 from random import Random
 from typing import Final, NamedTuple
 
@@ -18,8 +18,12 @@ from cluster.protocol.messages import NEXT_CHUNK, Have
 from validator.manifest import CHUNK_BYTES
 
 # In a simulation of 50 nodes, more requests only made the queues longer.
-CHUNK_REQUESTS_MAX: Final = 8
-"""How many peers this node asks at the same time. It asks each for one chunk."""
+ASKED_PEERS_MAX: Final = 8
+"""How many peers this node asks at the same time."""
+
+# With one, the origin's uplink is idle while a chunk is written and the next request travels.
+PEER_REQUESTS_MAX: Final = 2
+"""How many requests can be open at an origin that still has unsent chunks. At other peers, it is one."""
 
 FETCHED_FILES_MAX: Final = 4
 """How many files this node fetches at the same time, besides those that clients read. Small ones go first."""
@@ -93,7 +97,7 @@ class Swarm:
         self._rng = rng
         self._wake = wake
         self._peers: dict[bytes, _Peer] = {}
-        self._requests: dict[bytes, _Request] = {}  # by peer
+        self._requests: dict[bytes, list[_Request]] = {}  # by peer, the oldest first
         self._queue: list[tuple[int, bytes]] = []  # size and content of files for which peers have chunks
         self._read: dict[Spread, None] = {}  # files that clients read
         self._news = _News()
@@ -165,7 +169,7 @@ class Swarm:
             self._wake()
 
     def link_down(self, peer: bytes) -> None:
-        """Forget a peer and the request that was open there. Do not report the result of that request."""
+        """Forget a peer and the requests that were open there. Do not report their results."""
         del self._peers[peer]
         self._requests.pop(peer, None)
         self._news.untold.pop(peer, None)
@@ -202,7 +206,7 @@ class Swarm:
 
     def answered(self, peer: bytes, now_s: float) -> None:
         """Say that a peer has sent the chunk for which it was asked."""
-        spread, _, since_s = self._requests.pop(peer)
+        spread, _, since_s = self._close_request(peer)
         self._peers[peer].took_s, self._peers[peer].rest_s = now_s - since_s, 0.0
         if spread.began is not None and now_s > spread.began[0]:
             chunks = spread.count(spread.bits) - spread.began[1]
@@ -211,16 +215,16 @@ class Swarm:
 
     def refused(self, peer: bytes, now_s: float) -> None:
         """Say that a peer does not have the chunk for which it was asked."""
-        spread, number, _ = self._requests[peer]
+        spread, number, _ = self._close_request(peer)
         if number == NEXT_CHUNK:  # it has just given out the last one
             spread.peers[peer] = spread.peers[peer]._replace(has_unsent=False)
         else:  # its next `Have` says what it has lost
             self._peers[peer].rests_until_s = now_s + LATE_S_MIN
-        del self._requests[peer]
         self._wake()
 
     def failed(self, peer: bytes, now_s: float, *, lied: bool = False) -> None:
-        """Say that a peer has not answered, or has sent a chunk that does not match its hash."""
+        """Say that a peer has not answered, or has sent a chunk that does not match its hash. This ends
+        all requests that are open there."""
         del self._requests[peer]
         state = self._peers[peer]
         state.rest_s = REST_S_MAX if lied else min(max(state.rest_s * 2, REST_S_MIN), REST_S_MAX)
@@ -252,20 +256,23 @@ class Swarm:
 
     def _ask(self, spread: Spread, now_s: float) -> list[AskPeer]:
         asks: list[AskPeer] = []
-        idle = [p for p in spread.peers if p not in self._requests and self._peers[p].rests_until_s <= now_s]
-        idle.sort(key=lambda p: (not spread.peers[p].has_unsent, self._peers[p].rank))
-        requests = [request for request in self._requests.values() if request.spread is spread]
+        peers = [peer for peer in spread.peers if self._peers[peer].rests_until_s <= now_s]
+        peers.sort(key=lambda p: (not spread.peers[p].has_unsent, self._peers[p].rank))
+        requests = [request for request in chain(*self._requests.values()) if request.spread is spread]
         unasked = spread.wanted & ~sum({1 << r.number for r in requests if r.number != NEXT_CHUNK})
-        for peer in idle:
-            if len(self._requests) >= CHUNK_REQUESTS_MAX:
-                break
+        for before, peer in product(range(PEER_REQUESTS_MAX), peers):  # first the peers that are idle
+            is_one_too_many = not before and len(self._requests) >= ASKED_PEERS_MAX
+            if len(self._requests.get(peer, ())) != before or is_one_too_many:
+                continue
+            if before and self._requests[peer][0].number != NEXT_CHUNK:
+                continue
             number = spread.choose(spread.peers[peer], unasked, self._rng)
-            if number is None:
+            if number is None and not before:
                 number = self._late(spread, peer, requests, unasked, now_s)
             if number is not None:
                 spread.began = spread.began or (now_s, spread.count(spread.bits))
-                self._requests[peer] = _Request(spread, number, now_s)
-                requests.append(self._requests[peer])
+                requests.append(_Request(spread, number, now_s))
+                self._requests.setdefault(peer, []).append(requests[-1])
                 unasked &= EVERY_CHUNK if number == NEXT_CHUNK else ~(1 << number)
                 asks.append(AskPeer(peer, spread.content, number))
         return asks
@@ -279,7 +286,7 @@ class Swarm:
             return None
         useful = spread.peers[peer].bits & spread.wanted
         due_s = now_s - max(2 * self._peers[peer].took_s, LATE_S_MIN)
-        asked_s = {request.number: request.since_s for request in requests}  # the last request for each
+        asked_s = {request.number: request.since_s for request in sorted(requests, key=lambda r: r.since_s)}
         return next(
             (n for n, s in asked_s.items() if n != NEXT_CHUNK and s < due_s and useful >> n & 1), None
         )
@@ -301,6 +308,12 @@ class Swarm:
         news.untold = {peer: untold for peer, untold in news.untold.items() if untold}
         news.untold_s = now_s + HAVE_PAUSE_S + sum(len(have.bits) for _, have in haves) / HAVE_BYTES_PER_S
         return [Send(peer, have) for peer, have in haves]
+
+    def _close_request(self, peer: bytes) -> _Request:
+        request = self._requests[peer].pop(0)
+        if not self._requests[peer]:
+            del self._requests[peer]
+        return request
 
     def _sent(self, spread: Spread, bits: int) -> None:
         """Note that these chunks exist outside of this node."""

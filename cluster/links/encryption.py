@@ -115,7 +115,7 @@ class TlsChannel:
         once."""
         return self._to_send.read()
 
-    def seal(self, data: bytes) -> bytes:
+    def seal(self, data: bytes | memoryview) -> bytes:
         """Encrypt `data` and return the bytes to send to the peer."""
         view = memoryview(data)
         # If the connection has ended, the next call of `open` raises the error.

@@ -1,8 +1,12 @@
 """Send and receive frames (encoded messages) on one connection, which may be encrypted."""
 
+import os
+from contextlib import suppress
+from socket import IPPROTO_TCP, SO_RCVLOWAT, SOL_SOCKET, TCP_NOTSENT_LOWAT
+
 import trio
 
-from cluster.links.encryption import TlsChannel
+from cluster.links.encryption import TLS_RECORD_BYTES, TlsChannel
 from cluster.links.transport import LinkError, link_errors
 from cluster.protocol.codec import FRAME_BYTES_MAX, HELLO_BYTES_MAX, FrameError, FrameReader
 from cluster.protocol.messages import Message
@@ -25,6 +29,12 @@ PEER_WRITE_BYTES = 64 * 1024
 WRITE_TIMEOUT_S = 10.0
 """How many seconds a peer may take to accept 64 KiB of data before the link ends. So a peer must be able to
 read about 50 kbit/s."""
+
+BULK_BYTES = 352 * 1024
+"""How many bytes of a file to read or write at once: a third of a chunk. To encrypt them takes 0.2 ms."""
+
+BULK_TIMEOUT_S = 60.0
+"""How many seconds a peer may take to accept more bytes of a file. It may have to wait for its disk."""
 
 LOOP_PASSES = 3
 """For how many rounds of the event loop the task of a busy link pauses. In each round, all other tasks run
@@ -86,6 +96,42 @@ class FrameStream:
         raise FrameError(
             f"the peer sent more than {UNKNOWN_FRAMES_MAX} messages of unknown types; upgrade the older node"
         )
+
+    async def receive_bulk(self, silence_s: float) -> Message:
+        """Wait for one message that may be large. Wake up only when much of it has arrived, to save CPU time.
+
+        Raises the same errors as `receive`, also if nothing arrives for `silence_s` seconds.
+        """
+        socket = self._socket()
+        with link_errors(), trio.fail_after(silence_s) as scope:
+            while not self._ready:
+                inside_tls = 0 if self.tls is None else 2 * TLS_RECORD_BYTES  # arrived, but not decrypted yet
+                socket.setsockopt(
+                    SOL_SOCKET, SO_RCVLOWAT, min(max(self._reader.lacking - inside_tls, 1), BULK_BYTES)
+                )
+                with trio.move_on_after(1):  # on a slow network, take what is there
+                    await trio.lowlevel.wait_readable(socket)
+                with suppress(BlockingIOError):
+                    if not (data := os.read(socket.fileno(), BULK_BYTES)):
+                        raise LinkError("closed by the peer")
+                    self._ready = self._decode(data if self.tls is None else self.tls.open(data))
+                    scope.relative_deadline = silence_s
+        return self._ready.pop(0)
+
+    async def write_bulk(self, data: memoryview) -> None:
+        """Encrypt and send much data, with few system calls. After a LinkError, close the connection."""
+        with link_errors():  # trio lets the kernel hold only 16 KiB that are not sent yet
+            self._socket().setsockopt(IPPROTO_TCP, TCP_NOTSENT_LOWAT, 2 * FRAME_BYTES_MAX)
+        for start in range(0, len(data), BULK_BYTES):
+            rest = data[start : start + BULK_BYTES]
+            rest = rest if self.tls is None else memoryview(self.tls.seal(rest))
+            while rest:
+                with link_errors(), trio.fail_after(BULK_TIMEOUT_S):
+                    rest = rest[await self._socket().send(rest) :]
+
+    def _socket(self) -> trio.socket.SocketType:
+        assert isinstance(self.stream, trio.SocketStream)
+        return self.stream.socket
 
     def decode_after_tls(self, tls: TlsChannel) -> None:
         """Decode the first messages of the peer, if they arrived together with the end of the TLS

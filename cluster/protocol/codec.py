@@ -103,6 +103,12 @@ class FrameReader:
         self.skipped_total = 0
         self._buffer = bytearray()
 
+    @property
+    def lacking(self) -> int:
+        """How many bytes are missing of the message that has begun to arrive. 0 if that is not known yet."""
+        has_header = len(self._buffer) >= _HEADER.size
+        return max(4 + int.from_bytes(self._buffer[:4]) - len(self._buffer), 0) if has_header else 0
+
     def feed(self, data: bytes, frames_max: int = sys.maxsize) -> Generator[Message]:
         """Add bytes that arrived from the peer, and yield each message that is now complete, in order.
 

@@ -12,7 +12,7 @@ from typing import Self
 import msgspec
 import trio
 
-from cluster.files.swarm import CHUNK_REQUESTS_MAX, FETCHED_FILES_MAX
+from cluster.files.swarm import ASKED_PEERS_MAX, FETCHED_FILES_MAX
 from node.admission import Admission, PostedRecord, PostResult, Submission, is_reserved
 from node.files.copies import room_trouble
 from node.files.files import FILES_MAX, TOO_MANY_FILES, FileError, Files
@@ -230,7 +230,7 @@ class Uploads:
             "file_bytes_max": FILE_BYTES_MAX,
             "name_bytes_max": FILE_NAME_BYTES_MAX,
             "chunk_bytes": CHUNK_BYTES,
-            "chunk_requests_max": CHUNK_REQUESTS_MAX,
+            "asked_peers_max": ASKED_PEERS_MAX,
             "fetched_files_max": FETCHED_FILES_MAX,
             "resumable_uploads_max": RESUMABLE_MAX,
             "resumable_upload_ms": RESUMABLE_MS,

@@ -160,7 +160,9 @@ def _libtorrent(race: Race) -> Generator[None]:
     program, peers = Path(__file__).with_name("torrent_peer.py"), list[subprocess.Popen[bytes]]()
     for number, host in enumerate(race.hosts):
         peers.append(
-            race.start(host, sys.executable, program, *(h.address for h in race.hosts[: number + 1]))
+            race.start(
+                host, sys.executable, "-Wignore", program, *(h.address for h in race.hosts[: number + 1])
+            )
         )
         _read_line(peers[-1])
     yield

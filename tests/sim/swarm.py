@@ -11,7 +11,7 @@ from functools import partial
 from random import Random
 
 from cluster.files.spread import COMPLETE, EVERY_CHUNK, FETCHING, WAITING, Spread
-from cluster.files.swarm import CHUNK_REQUESTS_MAX, REST_S_MAX, AskPeer, Swarm
+from cluster.files.swarm import ASKED_PEERS_MAX, PEER_REQUESTS_MAX, REST_S_MAX, AskPeer, Swarm
 from cluster.protocol.messages import NEXT_CHUNK, Have
 
 CHUNK_S, DELAY_S, SILENCE_S = 0.1, 0.001, 10.0
@@ -25,7 +25,8 @@ class SwarmNode:
         self.id = world.rng.randbytes(16)
         self.swarm = Swarm(Random(self.id), lambda: self._wake_at(world.now_s))
         self.links: dict[bytes, object] = {}
-        self.asked: set[bytes] = set()
+        self.asked: dict[bytes, list[AskPeer]] = {}
+        self._answer_s: dict[bytes, float] = {}
         self.given: set[tuple[bytes, int]] = set()
         self.lies = False
         self.received = 0
@@ -49,9 +50,9 @@ class SwarmNode:
         for effect in self.swarm.decide(now_s):
             peer = self.world.nodes[effect.peer]
             if isinstance(effect, AskPeer):
-                assert peer.id not in self.asked, "two requests are open at one peer"
-                self.asked.add(peer.id)
-                assert len(self.asked) <= CHUNK_REQUESTS_MAX
+                self.asked.setdefault(peer.id, []).append(effect)
+                assert len(self.asked[peer.id]) <= PEER_REQUESTS_MAX
+                assert sum(map(bool, self.asked.values())) <= ASKED_PEERS_MAX
                 self._send(peer, now_s, partial(peer._serve, self, effect))
             else:
                 assert isinstance(effect.message, Have)
@@ -79,12 +80,17 @@ class SwarmNode:
             if number < spread.chunks:  # a page is small
                 sent_s = self._free_s = max(sent_s, self._free_s) + self.chunk_s
         is_lost = self.world.rng.random() < self.world.loss
-        self._send(asker, sent_s + SILENCE_S * is_lost, partial(asker._receive, self, ask, number, is_lost))
+        sent_s = self._answer_s[asker.id] = max(sent_s + SILENCE_S * is_lost, self._answer_s.get(asker.id, 0))
+        self._send(asker, sent_s, partial(asker._receive, self, ask, number, is_lost))
 
     def _receive(self, peer: "SwarmNode", ask: AskPeer, number: int | None, is_lost: bool) -> None:
-        self.asked.remove(peer.id)
+        asked = self.asked[peer.id]
+        if not asked or asked[0] is not ask:
+            return  # its line has ended
+        del asked[0]
         spread, now_s = self.swarm.spreads.get(ask.content), self.world.now_s
         if is_lost or peer.lies:
+            asked.clear()
             self.swarm.failed(peer.id, now_s, lied=peer.lies)
         elif number is None:
             self.swarm.refused(peer.id, now_s)
@@ -152,7 +158,7 @@ class SwarmWorld:
         for other in [self.nodes[id] for id in node.links if self.rng.random() < share]:
             for a, b in ((node, other), (other, node)):
                 del a.links[b.id]
-                a.asked.discard(b.id)
+                a.asked.pop(b.id, None)
                 a.swarm.link_down(b.id)
 
     def kill(self, node: SwarmNode) -> None:

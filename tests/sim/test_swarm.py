@@ -35,9 +35,9 @@ def test_a_reader_and_a_small_file_do_not_wait_for_a_large_file() -> None:
     world.upload(origin, CHUNKS)
     world.run(1)
     world.upload(origin, 1)
-    world.run(3 * CHUNK_S)
+    world.run(4 * CHUNK_S)
     large, small = node.swarm.spreads.values()
     assert small.state == COMPLETE
     node.swarm.reads(large, "client", 100)
-    world.run(3 * CHUNK_S)
+    world.run(4 * CHUNK_S)
     assert large.holds(100)
