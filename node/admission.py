@@ -178,12 +178,16 @@ class Admission:
         if isinstance(judged, Submission):
             return judged
         verdict = self._chain.check(judged, wall_ms)
-        if (
-            verdict.outcome is not Outcome.ACCEPT and verdict.code != "bad-signature"
-        ):  # it is for another text
-            return self._refused(verdict)
-        held = self._store.get(judged.id, wall_ms)
-        return None if held is None else self._held(held, judged)
+        # The signature is for the real text, which is not known yet.
+        looked = self._look(judged, ACCEPT if verdict.code == "bad-signature" else verdict, wall_ms)
+        if isinstance(looked, Submission):
+            return looked
+        if held := self._store.get(judged.id, wall_ms):
+            return self._held(held, judged)
+        store = self._store.statistics()
+        if store.records - store.withdrawals >= store.records_max:
+            return self._not_stored(StoreFull("records", store.records_max), judged)
+        return None
 
     def retract(self, id: str, signature: str | None, wall_ms: int) -> Submission:
         """Take back every text with this id, here and on all other nodes. This node need not have the text.

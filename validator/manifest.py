@@ -22,6 +22,13 @@ CHUNK_BYTES: Final = 1024 * 1024
 HASH_BYTES: Final = 32
 PAGE_CHUNKS: Final = CHUNK_BYTES // HASH_BYTES
 
+# Nodes tell each other with one bit for each chunk what they hold. For 1 TiB, that takes 128 KiB.
+FILE_BYTES_MAX: Final = 1024**4
+"""The size of the largest file."""
+
+MANIFEST_CHARS_MAX: Final = 8 * 1024
+"""Longer texts are not even parsed. The manifest of the largest file needs a third of this."""
+
 FILE_NAME_BYTES_MAX: Final = 255
 """The largest length of the name of a file, in bytes of UTF-8. Most file systems have the same limit."""
 
@@ -35,7 +42,7 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     """Describes a file. `sha256` is what `sha256sum` prints. A file of one chunk needs no `pages`."""
 
     name: Annotated[str, Meta(pattern=r"\A[^\x00-\x1f\x7f-\x9f]+\Z", max_length=FILE_NAME_BYTES_MAX)]
-    size: Annotated[int, Meta(ge=0, le=2**63 - 1)]
+    size: Annotated[int, Meta(ge=0, le=FILE_BYTES_MAX)]
     type: Annotated[str, Meta(pattern=rf"\A{MEDIA_TYPE}\Z")]
     sha256: _Hash
     pages: tuple[_Hash, ...] = ()
@@ -62,6 +69,8 @@ _DECODER: Final = msgspec.json.Decoder(Manifest)
 
 def parse_manifest(text: str) -> Manifest | None:
     """Read a manifest from the text of a record. Return None if the text is not a valid manifest."""
+    if len(text) > MANIFEST_CHARS_MAX:
+        return None
     try:
         manifest = _DECODER.decode(text)
     except (ValueError, RecursionError):

@@ -48,7 +48,9 @@ def visible_file(node: Node, id: str) -> File:
     visible_record(node, id)
     file = node.files.get(id)
     if file is None:
-        raise Problem("not-found", "the record with this id is not a file; get it from /v1/records")
+        raise Problem(
+            "not-found", "this record does not describe a file of at most 1 TiB; read it at /v1/records"
+        )
     return file
 
 

@@ -12,6 +12,7 @@ from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
+import trio
 from msgspec.structs import replace
 from quart import request
 
@@ -77,9 +78,14 @@ class Receiver:
             if request.mimetype != FORM:
                 posted = replace(posted_file(id, "", request.content_type or ""), sha256=_digest())
                 return [await self._store(posted, request.content_length, read)]
+            if "repr-digest" in request.headers or "content-digest" in request.headers:
+                raise Problem("bad-digest", "a node cannot check the hash of a form; send the file alone")
             self.node.uploads.check_room(request.content_length or 0)
             form, received = Form(read, request.mimetype_params.get("boundary", "")), list[ReceivedFile]()
             while part := await form.next_file():
+                if received:  # the server has counted the request as one record
+                    access = Exchange.of(request.scope).guard.access
+                    access.charge_records(client_address(request.scope), 1, trio.current_time())
                 received.append(await self._store(posted_file(id, *part), None, form.read))
         if not received:
             raise Problem("bad-request", "the form contains no file; send one with curl -F file=@FILE")

@@ -18,7 +18,7 @@ from api.files.receive import FILE_TIMEOUT_DEFAULT, UPLOAD_PROBLEMS, Receiver, f
 from api.files.routes import NEW_ID, UPLOAD_PARAMETERS
 from api.openapi.declare import BYTES, TEXT, Parameter, ResponseDoc, operation
 from api.routes.parse import parse_nodes
-from api.routes.posting import Wait, requested_wait
+from api.routes.posting import Wait, requested_wait, wait_until_saved
 from node.exports import Upload
 
 TUS_VERSION: Final = "1.0.0"
@@ -126,10 +126,13 @@ class _Tus:
         if token not in uploads.resumable:
             raise Problem("not-found", "this node has no such upload, or it has expired; begin a new one")
         scope, ended = self._requests[token] = trio.CancelScope(), trio.Event()
+        upload = uploads.resumable[token]
+        upload.is_open = True
         try:
             with scope:
-                yield uploads.resumable[token]
+                yield upload
         finally:
+            upload.pause()
             del self._requests[token]
             ended.set()
         if scope.cancelled_caught:
@@ -151,6 +154,7 @@ class _Tus:
             await upload.make_resumable()
             await self.publish_if_complete(upload)
             undo.pop_all()
+        upload.pause()
         response = _answer(201, upload)
         # A whole URL would begin with `http:` even behind a proxy that speaks HTTPS.
         response.headers["location"] = f"/v1/uploads/{upload.token}"
@@ -171,12 +175,18 @@ class _Tus:
                     raise Problem("bad-request", f"Upload-Length {length} contradicts what you sent before")
                 upload.expect(length)
                 await upload.make_resumable()
+            if upload.length is not None and not upload.published:
+                upload.expect(upload.length)
             await self._append(upload)
             await self.publish_if_complete(upload)
         return _answer(204, upload)
 
     async def publish_if_complete(self, upload: Upload) -> None:
-        if upload.offset == upload.length and not upload.published:
+        node = self._receiver.node
+        if upload.published:
+            if record := node.get(upload.published):  # the last request may have ended too early
+                await wait_until_saved(node, record)
+        elif upload.offset == upload.length:
             file, _ = await self._receiver.publish(upload)
             if "wait" in upload.details:
                 wait = Wait(parse_nodes(upload.details["wait"]), float(upload.details["timeout_s"]))

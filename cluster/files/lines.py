@@ -182,8 +182,10 @@ class Lines:
 
     def _open(self, partner: _Partner, role: str) -> None:
         async def dial() -> None:
-            if await self._dial(partner.link.address, role) is not None:
-                partner.dialling.discard(role)
+            await self._dial(partner.link.address, role)
+            partner.dialling.discard(role)  # a load balancer may even have chosen another node
+            if role == ASKS and partner.asking is None:
+                self._give_up(partner)
 
         if role not in partner.dialling:
             partner.dialling.add(role)

@@ -97,15 +97,23 @@ class Copies:
             self._discard(content)
             self._on_whole(content.spread.content)
 
-    def uploaded(self, content: Content, folder: Path) -> None:
-        """Take over the whole copy that an upload has left in this folder."""
-        if content.spread.state == COMPLETE:
-            self.delete_folder(folder)
-        else:
+    async def uploaded(self, content: Content, folder: Path) -> None:
+        """Take over the whole copy that an upload has left in this folder. Raises OSError."""
+        old = content.copy if content.spread.state == COMPLETE else None
+        if old is None:
             self._discard(content)
             content.copy = Copy(folder, content.manifest)
-        self._swarm.uploaded(content.spread)
-        self._changed(content)
+        else:  # it may have rotted unnoticed. It keeps its path, because a program may be about to open it
+            content.users += 1
+            try:
+                with trio.CancelScope(shield=True):
+                    await self.on_disk(old.renew, folder)
+            finally:
+                content.users -= 1
+            self.delete_folder(folder)
+        if content.ids:
+            self._swarm.uploaded(content.spread)
+            self._changed(content)
 
     async def recover(self, content: Content, folder: Path) -> None:
         """Take over the copy that an earlier run has left in this folder."""

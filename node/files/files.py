@@ -4,7 +4,7 @@ The store is the truth: a file exists exactly as long as its record does.
 """
 
 import math
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import AsyncGenerator, Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -83,6 +83,8 @@ class Files:
         self._cluster = cluster
         self._wall_ms = wall_ms
         self._followed: dict[str, tuple[File, Content]] = {}
+        self._unproven = OrderedDict[str, None]()  # ids whose manifests may be forged, the oldest first
+        self._found: dict[str, bool] = {}  # contents on the disk at the start: whether a record names them
         self._left_out = False  # whether the store has files beyond `FILES_MAX`
         self._first_file = trio.Event()
         self._readers = 0
@@ -99,24 +101,40 @@ class Files:
         file = None if record is None or manifest is None else File(record, manifest)
         # The winner of a conflict may have the same bytes as the loser. Then they stay.
         if content is not None and (manifest is None or manifest.content != content.spread.content):
-            del self._followed[id]
-            self.copies.remove(id, content)
-        if file is not None and self.full and id not in self._followed:
-            self._left_out = True
-        elif file is not None and self.mode != "off":
-            self._followed[id] = file, self.copies.add(id, file.manifest)
-            self._first_file.set()
+            self._forget(id)
+        if file is not None:
+            self._add(file)
         return file
+
+    def _add(self, file: File) -> None:
+        id, key = file.record.id, file.manifest.content.hex()
+        if key in self._found:
+            self._found[key] = True
+        elif id not in self._followed and not self.make_space():
+            return
+        if self.mode != "off":
+            self._followed[id] = file, self.copies.add(id, file.manifest)
+            self._unproven[id] = None
+            self._first_file.set()
+
+    def _forget(self, id: str) -> None:
+        self._unproven.pop(id, None)
+        self.copies.remove(id, self._followed.pop(id)[1])
 
     def living(self) -> list[File]:
         """Return all files that this node follows, also those with reserved ids."""
         wall_ms = self._wall_ms()
         return [file for file, _ in self._followed.values() if file.record.ends_at(self._ttl_ms) > wall_ms]
 
-    @property
-    def full(self) -> bool:
-        """Whether the node follows as many files as it can."""
-        return len(self._followed) >= FILES_MAX
+    def make_space(self) -> bool:
+        """Return whether the node can follow one more file. If needed, forget one whose bytes nobody has."""
+        self._left_out |= len(self._followed) >= FILES_MAX
+        while len(self._followed) >= FILES_MAX and self._unproven:
+            id, _ = self._unproven.popitem(last=False)
+            spread = self._followed[id][1].spread
+            if not (spread.bits or spread.offered or spread.content.hex() in self._found):
+                self._forget(id)
+        return len(self._followed) < FILES_MAX
 
     def is_whole(self, content: bytes) -> bool:
         """Return whether this node holds all bytes of a content (`Manifest.content`)."""
@@ -264,6 +282,7 @@ class Files:
         Args:
             found: the folders that an earlier run has left, each with its kind.
         """
+        self._found = {kind: False for kind, _ in found}
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.copies.sweep)
             await nursery.start(self._follow, bus)
@@ -271,9 +290,9 @@ class Files:
             for kind, folder in found:
                 if kind in contents:
                     await self.copies.recover(contents[kind], folder)
-                else:
+                elif not (self.mode == "off" and self._found[kind]):  # a setting must not destroy a file
                     self.copies.delete_folder(folder)
-            self.copies.recovering = False
+            self._found, self.copies.recovering = {}, False
             task_status.started()
             for key in list(self.copies.contents):
                 self.copies.heard(key)
@@ -326,5 +345,5 @@ class Files:
         while True:
             await trio.sleep(ROOM_RETRY_S)
             await self.copies.retry()
-            if self._left_out and not self.full:
+            if self._left_out and len(self._followed) < FILES_MAX:
                 await self._scan()

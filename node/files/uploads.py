@@ -17,8 +17,7 @@ from node.admission import Admission, PostedRecord, PostResult, Submission, is_r
 from node.files.copies import room_trouble
 from node.files.files import FILES_MAX, TOO_MANY_FILES, FileError, Files
 from storage.files import NoRoom, Room, Spool
-from storage.files.shelf import FILE_BYTES_MAX
-from validator.manifest import CHUNK_BYTES, FILE_NAME_BYTES_MAX, FILE_TYPE, Manifest
+from validator.manifest import CHUNK_BYTES, FILE_BYTES_MAX, FILE_NAME_BYTES_MAX, FILE_TYPE, Manifest
 
 UPLOAD_KIND = "upload"
 """The names of the folders of uploads begin with this word."""
@@ -66,6 +65,7 @@ class Upload:
         details: whatever else the caller wants to remember about a resumable upload.
         ends_ms: when a resumable upload is deleted, in Unix milliseconds.
         published: the id of the file, once it is published.
+        is_open: whether a request works on a resumable upload now.
     """
 
     def __init__(self, uploads: "Uploads", posted: PostedFile, spool: Spool) -> None:
@@ -75,6 +75,7 @@ class Upload:
         self.details: dict[str, str] = {}
         self.ends_ms = uploads.wall_ms() + RESUMABLE_MS
         self.published = ""
+        self.is_open = False
         self.room = Room()
         self._uploads = uploads
         self._copies = uploads.files.copies
@@ -96,6 +97,12 @@ class Upload:
         with _disk_errors():
             self._copies.grant(self.room, length)
         self.length = length
+
+    def pause(self) -> None:
+        """Give back the room for the bytes that have not come. The client may never return."""
+        self.is_open = False
+        size = min(self.room.size, self.offset)
+        self._copies.shelf.count(self.room, size, size)
 
     async def write(self, data: bytes) -> None:
         """Write the next bytes of the file. Raises FileError."""
@@ -127,12 +134,16 @@ class Upload:
         Raises:
             FileError: the disk refuses, or the bytes do not have the hash that the client has told.
         """
+        refusal = self._uploads.check(self.posted, self.offset) if self.is_open else None
+        if refusal is not None and refusal.result is PostResult.FULL:
+            return refusal  # this may pass, so a resumable upload stays
         try:
             manifest = await self._finish()
             submission = self._uploads.submit(self.posted, manifest, submit)
             files, record = self._uploads.files, submission.record
             if submission.verdict is None and record is not None and (file := files.get(record.id)):
-                self._copies.uploaded(files.content(file), self._spool.folder)
+                with _disk_errors():
+                    await self._copies.uploaded(files.content(file), self._spool.folder)
                 self._copies.shelf.release(self.room)
                 self.published = record.id
             else:
@@ -215,9 +226,10 @@ class Uploads:
         """Post the record of a file. If the id already has the same bytes, that is a success."""
         held = None if posted.id is None else self.files.get(posted.id)
         if held is not None and held.manifest.content == manifest.content:
-            return Submission(PostResult.EXISTS, held.record)
-        self._check_count()
-        record = posted.record(manifest.text())
+            record = posted.record(held.record.raw)
+        else:
+            self._check_count()
+            record = posted.record(manifest.text())
         return submit(record) if submit else self._admission.submit_many((record,), self.wall_ms())[0]
 
     def limits(self) -> dict[str, int]:
@@ -239,10 +251,10 @@ class Uploads:
     def remember(self, upload: Upload) -> None:
         """Add a resumable upload. Raises FileError if there are too many."""
         if upload.token not in self.resumable and len(self.resumable) >= RESUMABLE_MAX:
-            finished = next((each for each in self.resumable.values() if each.published), None)
-            if finished is None:
+            spare = [u for u in self.resumable.values() if u.published or not (u.room.size or u.is_open)]
+            if not spare:
                 raise FileError("busy", f"{RESUMABLE_MAX} uploads are unfinished, which is the maximum")
-            finished.discard()
+            spare[0].discard()
         self.resumable[upload.token] = upload
 
     async def run(self, found: Sequence[Path]) -> None:
@@ -257,15 +269,16 @@ class Uploads:
                 continue
             upload = self.resumable[note.token] = Upload(self, note.posted, spool)
             upload.token, upload.length, upload.details = note.token, note.length, note.details
-            copies.shelf.count(upload.room, note.length or spool.size, spool.size)
+            copies.shelf.count(upload.room, spool.size, spool.size)
         self.opened.set()
         while True:
             await trio.sleep(60)
             for upload in [each for each in self.resumable.values() if each.ends_ms <= self.wall_ms()]:
-                upload.discard()
+                if not upload.is_open:
+                    upload.discard()
 
     def _check_count(self) -> None:
-        if self.files.full:
+        if not self.files.make_space():
             raise FileError("no-room", TOO_MANY_FILES)
 
 

@@ -132,7 +132,7 @@ def _dayfly(race: Race) -> Generator[None]:
     wait_until(is_everywhere, "all nodes have the file", 60 + 3 * race.fu_s)
     yield
     for host in race.hosts[1:]:
-        race.file(host).symlink_to(*race.file(host).parent.glob("files/*/bytes"))
+        race.file(host).symlink_to(next(race.file(host).parent.glob("files/*/bytes")))
 
 
 def _nginx(race: Race) -> Generator[None]:

@@ -40,7 +40,7 @@ class Copy:
     def __init__(self, folder: Path, manifest: Manifest) -> None:
         self.folder = folder
         self._manifest = manifest
-        self._checked = bytearray(manifest.chunks + len(manifest.pages))  # 1: was right since the start
+        self._checked = bytearray(manifest.chunks + len(manifest.pages))  # 1: checked since the node started
         self._writing = threading.Lock()
         self._unflushed = 0
         self._removed = False
@@ -53,7 +53,7 @@ class Copy:
     def recover(self) -> int | None:
         """Find out what an earlier run has left. Return None if the copy is whole. Otherwise, return one bit
         for each chunk and page that is right."""
-        if (self.folder / WHOLE_NAME).exists():
+        if os.path.exists(self.folder / WHOLE_NAME):
             return None  # each chunk is checked when it is read
         bits = 0
         for number in range(len(self._checked)):
@@ -108,6 +108,16 @@ class Copy:
         with self._writing:
             mark_whole(self.folder)
             sync_directory(self.folder.parent)
+
+    def renew(self, source: Path) -> None:
+        """Replace all chunks by those of the whole copy in `source`. Raises OSError."""
+        with self._writing:
+            if not self._removed:
+                self.folder.mkdir(0o700, exist_ok=True)
+                (source / WHOLE_NAME).unlink()
+                for path in list(source.iterdir()):
+                    path.replace(self.folder / path.name)
+                mark_whole(self.folder)
 
     def remove(self) -> None:
         """Delete the copy. Later reads and writes fail."""

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from storage.files.copy import opened, write_at
+from validator.manifest import FILE_BYTES_MAX
 
 GIB = 1024**3
 
@@ -22,10 +23,6 @@ SHELF_BYTES_MAX = 16 * GIB
 
 TEMPORARY_BYTES_MAX = GIB
 """The default limit for all files of a node without a data directory."""
-
-# Nodes tell each other with one bit for each chunk what they hold. For 1 TiB, that takes 128 KiB.
-FILE_BYTES_MAX = 1024 * GIB
-"""The size of the largest file."""
 
 _TEMPORARY_PREFIX = "dayfly-files-"
 _LOCKED_NAME = "locked"
@@ -78,10 +75,12 @@ class Shelf:
 
     def grant(self, room: Room, size: int) -> None:
         """Let `room` hold `size` bytes. Raises NoRoom."""
-        more, what = size - room.size, f"there is no room for {size} bytes"
+        more, what = size - room.size, f"a file of size {size} does not fit"
         if more > 0 and self.bytes + more > self.bytes_max:
             used = self.bytes - room.size
-            raise NoRoom(f"{what}: --files-max is {self.bytes_max} bytes, and other files take {used}")
+            raise NoRoom(
+                f"{what}: --files-max is {self.bytes_max} bytes, and other files and uploads take {used}"
+            )
         if size > FILE_BYTES_MAX:
             raise NoRoom(f"{what}: a file can have at most {FILE_BYTES_MAX} bytes")
         if self._disk()[0] - self._empty - more < self.kept_free_bytes:

@@ -26,7 +26,8 @@ def test_all_nodes_get_a_file_nearly_as_soon_as_one_could(count: int, slow: int,
     assert world.run(BEST_S)
     assert all(spread.state == COMPLETE for node in others for spread in node.swarm.spreads.values())
     assert max(node.done_s for node in others) <= bound * BEST_S
-    assert sum(node.received for node in others) <= 1.02 * CHUNKS * len(others)
+    # Only the last few chunks are fetched twice.
+    assert sum(node.received for node in others) <= (CHUNKS + 3) * len(others)
 
 
 def test_a_reader_and_a_small_file_do_not_wait_for_a_large_file() -> None:

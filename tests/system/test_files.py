@@ -1,6 +1,7 @@
 """Files reach all real nodes, and stay whole through kills, full disks, rot and lies."""
 
 import http.client
+import json
 import os
 import signal
 import subprocess
@@ -18,6 +19,7 @@ from tests.files import MIB, begin_request, copy_on, folders, noise, put, status
 from tests.mounts import mounted
 from tests.node.commands import COMMAND
 from tests.processes import ROOT, Cluster, NodeProcess, cluster, wait_until
+from validator.manifest import FILE_TYPE, Manifest
 
 TUS = {"tus_resumable": "1.0.0", "content_type": "application/offset+octet-stream"}
 
@@ -271,3 +273,32 @@ def test_temporary_files_go_with_their_node(tmp_path: Path, monkeypatch: pytest.
         for node in c.nodes:
             node.signal(signal.SIGTERM)
         wait_until(lambda: not list(tmp_path.glob("dayfly-files-*")), "all folders are gone")
+
+
+@pytest.mark.heavy
+def test_neither_forged_manifests_nor_files_off_delete_a_living_file(tmp_path: Path) -> None:
+    raws = (Manifest("a", 1, "text/plain", f"{number:064}").text() for number in range(10_000))
+    forged = "\n".join(json.dumps({"raw": r, "ttl": "1h", "attributes": {"type": FILE_TYPE}}) for r in raws)
+    with cluster() as c:
+        node = keeper(c, tmp_path).wait_ready()
+        put(node, "before", b"before")
+        assert node.ask("POST", "/v1/records", forged, content_type="application/x-ndjson").status == 200
+        put(node, "after", b"after")
+        for mode in ("off", "all"):
+            node.kill()
+            node = keeper(c, tmp_path, "--files", mode).wait_ready()
+        assert [node.ask("GET", f"/v1/files/{id}").body for id in ("before", "after")] == [
+            b"before",
+            b"after",
+        ]
+
+
+@pytest.mark.heavy
+def test_a_full_store_does_not_delete_a_resumable_upload() -> None:
+    with cluster("--records-max", "1") as c:
+        (node,) = c.start(1)
+        path = node.ask("POST", "/v1/uploads?id=file", upload_length="4", **TUS).headers["location"]
+        assert node.ask("POST", "/v1/records?ttl=10s", "in the way").status == 201
+        node.ask("PATCH", path, b"late", upload_offset="0", **TUS)
+        wait_until(lambda: node.ask("HEAD", path, **TUS).status != 507, "the store has room")
+        assert node.ask("GET", "/v1/files/file").body == b"late"

@@ -195,8 +195,8 @@ def test_a_forged_manifest_takes_no_room_and_blocks_no_real_file(node: NodeProce
     post_manifest(node, "moon", size=480 * 2**40, sha256=sha256, pages=["0" * 64] * 15_360)
     post_manifest(node, "twin", size=len(data), sha256=sha256, pages=["0" * 64])
     post_manifest(node, "junk", size=-1)
-    assert node.get("/v1/files/moon?spread")["chunks_lost"] == 480 * 2**20
-    assert node.ask("GET", "/v1/files/moon", range="bytes=-1").json()["code"] == "no-source"
+    assert "at most 1 TiB" in node.get("/v1/files/moon")["detail"]
+    assert node.ask("GET", "/v1/files/twin", range="bytes=-1").json()["code"] == "no-source"
     assert node.ask("GET", "/v1/files/junk").status == 404
     assert node.get("/v1/node")["files"]["bytes"] == before
     put(node, "real", data)
@@ -295,3 +295,23 @@ def test_the_extensions_of_tus(node: NodeProcess) -> None:
     path = tus(node, "POST", "/v1/uploads/", upload_length="5").headers["location"]
     assert tus(node, "DELETE", path, x_forwarded_for="192.0.2.1").status == 204
     assert tus(node, "HEAD", path).status == 404
+
+
+def test_an_upload_mends_a_copy_that_has_rotted(node: NodeProcess, data_dir: Path) -> None:
+    before, data = set(folders(data_dir)), noise(MIB + 2)
+    put(node, "rot/a", data)
+    shutil.rmtree((set(folders(data_dir)) - before).pop())
+    put(node, "rot/b", data)
+    assert node.ask("GET", "/v1/files/rot/b").body == node.ask("GET", "/v1/files/rot/a").body == data
+
+
+def test_a_repeated_upload_cannot_change_the_life(node: NodeProcess) -> None:
+    assert node.ask("PUT", "/v1/files/ten?ttl=10m", TEN).status == 409
+
+
+@pytest.mark.heavy
+def test_uploads_without_bytes_block_nobody(node: NodeProcess) -> None:
+    begun = [tus(node, "POST", "/v1/uploads", upload_length=str(30 * MIB)) for _ in range(257)]
+    assert {answer.status for answer in begun} == {201}
+    for answer in begun:
+        tus(node, "DELETE", answer.headers["location"])
