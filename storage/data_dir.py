@@ -4,6 +4,7 @@
     journal.sqlite, journal.sqlite-wal       the saved records (the journal)
     journal-damaged-20261121T120000.sqlite   a damaged journal, renamed at that time (UTC)
     journal-restored.sqlite                  its replacement, before it gets the name of the journal
+    files/                                   the bytes of files (storage/files)
     peers.json                               addresses of peers
     name.txt                                 the name that the node has chosen for itself
     signature.txt                            name of the validator that the records have passed
