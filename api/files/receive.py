@@ -3,12 +3,10 @@
 Whatever can be refused before the first byte is refused then, so that nobody sends gigabytes in vain.
 """
 
-import mimetypes
 import re
 from base64 import b64decode
 from collections.abc import Generator
 from contextlib import contextmanager
-from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
@@ -27,6 +25,7 @@ from api.openapi.declare import LABELLED_RECORD
 from api.routes.parse import check_utf8, parse_attributes
 from api.routes.posting import Wait, accepted, begin_wait, wait_until_saved
 from node.exports import File, Node, PostedFile, Reach, Upload
+from node.files.media_types import type_by_name
 from node.files.views import FileView
 from validator.label import CONTROL
 from validator.manifest import FILE_NAME_BYTES_MAX, MEDIA_TYPE
@@ -41,17 +40,6 @@ UPLOAD_PROBLEMS: Final = (*LABELLED_RECORD, "bad-digest", "coded", "no-room", "f
 
 _NO_TYPES = (OCTETS, "application/x-www-form-urlencoded")
 """Clients send these types if they know no better one."""
-
-_MORE_TYPES = {
-    ".webp": "image/webp",
-    ".mkv": "video/x-matroska",
-    ".m4v": "video/mp4",
-    ".m4a": "audio/mp4",
-    ".ogg": "audio/ogg",
-    ".flac": "audio/flac",
-    ".log": "text/plain",
-}
-"""Types that Python 3.11 does not know."""
 
 
 class ReceivedFile(NamedTuple):
@@ -76,7 +64,10 @@ class Receiver:
         """
         with self.body() as read:
             if request.mimetype != FORM:
-                posted = replace(posted_file(id, "", request.content_type or ""), sha256=_digest())
+                posted = replace(
+                    posted_file(id, "", request.content_type or ""),
+                    sha256=told_digest("repr-digest", "content-digest"),
+                )
                 return [await self._store(posted, request.content_length, read)]
             if "repr-digest" in request.headers or "content-digest" in request.headers:
                 raise Problem("bad-digest", "a node cannot check the hash of a form; send the file alone")
@@ -149,8 +140,7 @@ def posted_file(id: str | None, name: str, type: str) -> PostedFile:
     type = media_type(attributes.pop("type", type))
     # A client that signs the manifest must know what is in it, so its type stays as it is.
     if not re.fullmatch(MEDIA_TYPE, type) or (type in _NO_TYPES and signature is None):
-        suffix = PurePosixPath(name).suffix.lower()
-        type = _MORE_TYPES.get(suffix) or mimetypes.types_map.get(suffix, OCTETS).lower()
+        type = type_by_name(name)
     name = name if name.strip(".") else "file"
     return PostedFile(name, type, id, signature, attributes, request.args.get("ttl"))
 
@@ -167,9 +157,9 @@ def file_path(id: str) -> str:
     return f"/v1/files/{quote(id, safe='')}"
 
 
-def _digest() -> str:
-    """Return the SHA-256 that the client has told for the body (RFC 9530), or an empty text."""
-    headers = ",".join(request.headers.getlist("repr-digest") + request.headers.getlist("content-digest"))
+def told_digest(*names: str) -> str:
+    """Return the SHA-256 that the client has told in these headers (RFC 9530), or an empty text."""
+    headers = ",".join(value for name in names for value in request.headers.getlist(name))
     told = set(re.findall(r"sha-256=([^,; ]*)", headers))
     if not told:
         return ""

@@ -10,11 +10,19 @@ from contextlib import ExitStack, asynccontextmanager
 from typing import Final
 
 import trio
+from msgspec.structs import replace
 from quart import Blueprint, Response, request
 from werkzeug.http import http_date
 
 from api.errors import Problem
-from api.files.receive import FILE_TIMEOUT_DEFAULT, UPLOAD_PROBLEMS, Receiver, file_path, posted_file
+from api.files.receive import (
+    FILE_TIMEOUT_DEFAULT,
+    UPLOAD_PROBLEMS,
+    Receiver,
+    file_path,
+    posted_file,
+    told_digest,
+)
 from api.files.routes import NEW_ID, UPLOAD_PARAMETERS
 from api.openapi.declare import BYTES, TEXT, Parameter, ResponseDoc, operation
 from api.routes.parse import parse_nodes
@@ -143,7 +151,7 @@ class _Tus:
         metadata, wait = request.headers.get("upload-metadata", ""), requested_wait(FILE_TIMEOUT_DEFAULT)
         told = _parse_metadata(metadata)
         name, type = (told.get(f"file{key}") or told.get(key, "") for key in ("name", "type"))
-        posted = posted_file(request.args.get("id"), name, type)
+        posted = replace(posted_file(request.args.get("id"), name, type), sha256=told_digest("repr-digest"))
         with ExitStack() as undo:  # until the answer, the client does not know the token
             upload = undo.enter_context(await self._receiver.begin(posted, length))
             upload.details["metadata"] = metadata
