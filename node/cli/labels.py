@@ -7,7 +7,9 @@ from typing import Any
 import click
 
 from node.cli.options import text_to_send
+from node.cli.table import byte_size
 from node.client import ReceivedRecord
+from validator.manifest import FILE_TYPE, Manifest, parse_manifest
 
 RAW_CHARS_SHOWN = 200
 """How many characters of a record's text a list shows."""
@@ -46,8 +48,15 @@ def label_options(command: Command) -> Command:
     return with_attributes
 
 
+def manifest_in(record: ReceivedRecord) -> Manifest | None:
+    """Return the description of the file for which a record stands. Return None for other records."""
+    return parse_manifest(record.raw) if record.attributes.get("type") == FILE_TYPE else None
+
+
 def headline(record: ReceivedRecord) -> str:
-    """Return the beginning of a record's text, with its priority and its title in front."""
+    """Return the beginning of a record's text or the name of its file, after its priority and title."""
     title, priority = record.attributes.get("title"), record.attributes.get("priority", "default")
     parts = [f"[{priority}]" * (priority != "default"), f"{title}:" if title else ""]
-    return " ".join([*filter(None, parts), record.raw[:RAW_CHARS_SHOWN]])
+    file = manifest_in(record)
+    text = f"file {file.name}, {byte_size(file.size)}" if file else record.raw[:RAW_CHARS_SHOWN]
+    return " ".join([*filter(None, parts), text])

@@ -14,11 +14,12 @@ from typing import Any, NoReturn
 import click
 
 from cluster.address import format_address
+from node.cli.files import get, send
 from node.cli.health import check_health
 from node.cli.keygen import keygen
 from node.cli.options import json_option, node_options, setting_options
 from node.cli.post import post, retract
-from node.cli.records import get, list_records, peers, watch
+from node.cli.records import list_records, peers, watch
 from node.client import BadOption, Client, NodeRefused, NodeUnreachable
 from node.demo.command import demo
 from node.settings.config import Config, load
@@ -94,7 +95,8 @@ def cli() -> None:
     \b
     dayfly demo           start three nodes on this machine and watch them
     dayfly post hello     post a text to the first node
-    dayfly list           show all texts
+    dayfly send FILE      put a file on every node
+    dayfly list           show all texts and files
     """
 
 
@@ -196,7 +198,7 @@ def health(flags: dict[str, Sequence[str]], file: Path | None, ready: bool) -> N
     check_health(flags, file, ready=ready)
 
 
-for _command in (demo, up, post, retract, get, list_records, watch, peers, doctor, health, keygen):
+for _command in (demo, up, post, send, retract, get, list_records, watch, peers, doctor, health, keygen):
     cli.add_command(_command)
 
 if __name__ == "__main__":

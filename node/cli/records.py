@@ -1,4 +1,4 @@
-"""The commands that read from a node: `get`, `list`, `watch` and `peers`.
+"""The commands that read from a node: `list`, `watch` and `peers`.
 
 Import as little as possible here, because even `dayfly --help` loads this file.
 """
@@ -7,7 +7,7 @@ import json
 import shutil
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -16,10 +16,10 @@ from urllib.parse import urlencode
 import click
 import msgspec
 
-from node.cli.labels import headline
+from node.cli.labels import headline, manifest_in
 from node.cli.options import json_option, node_options, text_to_send
-from node.cli.table import table_lines, wrapped
-from node.client import Client, WatchState
+from node.cli.table import byte_size, table_lines, time_span, wrapped
+from node.client import Client, FileView, ReceivedRecord, WatchState
 from node.client.progress import Progress
 from node.client.request import NDJSON
 from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, EXIT_USAGE, end, plain
@@ -27,35 +27,6 @@ from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, EXIT_USAGE, end, plain
 # Even with the maximum of 16,384 records and with a hundred nodes.
 STATE_BYTES_MAX = 1 << 20
 """How many bytes the state file of `dayfly watch` may have. Normal files are less than half as large."""
-
-
-@click.command()
-@click.argument("record_id", callback=text_to_send, metavar="ID")
-@node_options
-@click.option("--json", "as_json", is_flag=True, help="Print the whole record as JSON, not only its text.")
-def get(record_id: str, client: Client, as_json: bool) -> None:
-    """Print the text of one record.
-
-    \b
-    dayfly get alerts/door
-    dayfly get notes/today > notes.txt
-
-    The file gets exactly the bytes that were posted.
-    """
-    record = client.get(record_id)
-    if record is None:
-        end(
-            f"there is no record with the id {record_id!r}; it may have expired, or was taken back",
-            EXIT_REFUSED,
-        )
-    if as_json:
-        shown = msgspec.to_builtins(record)
-        shown.pop("cursor", None)  # only records in a list have one
-        click.echo(json.dumps(shown))
-    elif sys.stdout.isatty():
-        click.echo("\n".join(plain(line.expandtabs()) for line in record.raw.removesuffix("\n").split("\n")))
-    else:
-        click.echo(record.raw.encode(), nl=False)
 
 
 @click.command("list")
@@ -75,6 +46,7 @@ def get(record_id: str, client: Client, as_json: bool) -> None:
     help="List only records with TEXT in their id or text. Upper and lower case are the same.",
 )
 @click.option("--last", type=click.IntRange(1), metavar="N", help="List only the newest N records.")
+@click.option("--files", is_flag=True, help="List only files, and how much of each the node holds.")
 @node_options
 @json_option
 def list_records(
@@ -82,6 +54,7 @@ def list_records(
     prefix: str | None,
     search: str | None,
     last: int | None,
+    files: bool,
     client: Client,
     as_json: bool,
 ) -> None:
@@ -91,6 +64,7 @@ def list_records(
     dayfly list
     dayfly list --since 10m --prefix alerts/
     dayfly list --search door --last 20
+    dayfly list --files
 
     On a terminal, the command lists the newest records that fit, unless you give --last.
     """
@@ -102,34 +76,48 @@ def list_records(
     given = {"since": since, "prefix": prefix, "search": search, "limit": limit}
     given["before"] = "now" if limit else None
     query = urlencode({k: v for k, v in given.items() if v is not None})
-    with client.ask("GET", f"/v1/records?{query}", accept=NDJSON) as response:
-        found = reversed([*response.records()]) if limit else response.records()
+    what, kind = ("files", FileView) if files else ("records", ReceivedRecord)
+    with client.ask("GET", f"/v1/{what}?{query}", accept=NDJSON) as response:
+        items: Iterator[tuple[bytes, Any]] = response.items(kind)
+        found = reversed([*items]) if limit else items
         if as_json:
             for line, _ in found:
                 # On a terminal, print only ASCII, because a terminal may treat other characters as control
                 # characters.
                 click.echo(json.dumps(json.loads(line)) if sys.stdout.isatty() else line)
             return
-        records = [record for _, record in found]
-    at_ms = now_ms()
+        listed = [item for _, item in found]
+    (_print_files if files else _print_records)(listed[-fitting:] if fitting else listed)
+    if fitting and len(listed) > fitting:
+        click.echo(f"There are older {what}. To see them, use --last N or --search TEXT.")
+
+
+def _print_records(listed: Sequence[ReceivedRecord]) -> None:
     _print_table(
         ["id", "age", "left", "bytes", "text"],
-        [
-            [
-                r.id,
-                time_span(at_ms - r.time_stamp),
-                time_span(r.expires_at - at_ms),
-                str(r.size),
-                headline(r),
-            ]
-            for r in (records[-fitting:] if fitting else records)
-        ],
+        [[r.id, *_age_and_left(r), str((manifest_in(r) or r).size), headline(r)] for r in listed],
         spare=("bytes", "left", "age"),
         cut=True,
         empty="no records",
     )
-    if fitting and len(records) > fitting:
-        click.echo("There are older records. To see them, use --last N or --search TEXT.")
+
+
+def _print_files(listed: Sequence[FileView]) -> None:
+    _print_table(
+        ["id", "age", "left", "size", "here", "name"],
+        [
+            [f.id, *_age_and_left(f), byte_size(f.size), f"{f.chunks_here * 100 // f.chunks}%", f.name]
+            for f in listed
+        ],
+        spare=("age", "left", "here"),
+        cut=True,
+        empty="no files",
+    )
+
+
+def _age_and_left(item: ReceivedRecord | FileView) -> tuple[str, str]:
+    at_ms = now_ms()
+    return time_span(at_ms - item.time_stamp), time_span(item.expires_at - at_ms)
 
 
 @click.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
@@ -309,15 +297,6 @@ def _print_table(
         return
     head, *lines = table_lines(header, rows, shutil.get_terminal_size().columns, spare=spare, cut=cut)
     click.echo("\n".join([click.style(head, bold=True), *lines]))
-
-
-def time_span(ms: int) -> str:
-    """Return a duration as a short text, rounded to its largest unit: `24h`, `5m` or `12s`."""
-    seconds = round(max(ms, 0) / 1000)
-    minutes = round(seconds / 60)
-    if seconds < 60:
-        return f"{seconds}s"
-    return f"{minutes}m" if minutes < 60 else f"{round(minutes / 60)}h"
 
 
 def now_ms() -> int:

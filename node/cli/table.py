@@ -74,3 +74,20 @@ def table_lines(
         for line in zip_longest(*pieces, fillvalue=""):
             lines.append(GAP.join(map(set_cell_size, line, widths.values())).rstrip())
     return lines
+
+
+def time_span(ms: int) -> str:
+    """Return a duration as a short text, rounded to its largest unit: `24h`, `5m` or `12s`."""
+    seconds = round(max(ms, 0) / 1000)
+    minutes = round(seconds / 60)
+    if seconds < 60:
+        return f"{seconds}s"
+    return f"{minutes}m" if minutes < 60 else f"{round(minutes / 60)}h"
+
+
+def byte_size(size: float) -> str:
+    """Return a number of bytes as a short text: `12 B` or `1.5 GiB`."""
+    for power, unit in ((40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")):
+        if size >= 2**power:
+            return f"{size / 2**power:.1f} {unit}"
+    return f"{size:.0f} B"

@@ -14,18 +14,24 @@ same methods as async functions.
 from node.client.client import Client, Receipt
 from node.client.progress import ReceivedRecord, RecordPage, WatchState
 from node.client.request import BadOption, NodeRefused, NodeUnreachable
+from node.client.transfer import FileProgress
 from node.client.watch import Watch
+from node.files.views import CopyView, FileView, TargetView
 from node.reach import Reach
 
 __all__ = [
     "BadOption",
     "Client",
+    "CopyView",
+    "FileProgress",
+    "FileView",
     "NodeRefused",
     "NodeUnreachable",
     "Reach",
     "Receipt",
     "ReceivedRecord",
     "RecordPage",
+    "TargetView",
     "Watch",
     "WatchState",
 ]

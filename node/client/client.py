@@ -1,20 +1,22 @@
-"""The class `Client`: post, list, get and watch records, or take them back. See `node.client` for an
-example."""
+"""The class `Client`: post, list, get and watch records, or take them back; send and fetch files. See
+`node.client` for an example."""
 
 import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any, Literal
+from typing import IO, Any, Literal
 from urllib.parse import quote, urlencode
 
 import msgspec
 from msgspec.structs import replace
 
+from node.client.download import destination, save_file, write_file
 from node.client.progress import ReceivedRecord, RecordPage, WatchState
 from node.client.request import (
     JSON,
     LISTING_LIMIT,
+    NDJSON,
     OCTETS,
     RESPONSE_TIMEOUT_S,
     NodeAddress,
@@ -25,7 +27,9 @@ from node.client.request import (
     node_url,
     send,
 )
+from node.client.transfer import FileTransfer, OnFileProgress
 from node.client.watch import Watch
+from node.files.views import FileView
 from node.new_id import new_id
 from node.reach import Reach
 
@@ -205,6 +209,89 @@ class Client:
             if refused.code in ("not-found", "retracted"):
                 return None
             raise
+
+    def send(
+        self,
+        file: str | Path | IO[bytes],
+        *,
+        id: str | None = None,
+        name: str | None = None,
+        type: str | None = None,
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+        key_file: Path | None = None,
+        wait: Literal["all"] | int | None = None,
+        wait_s: float | None = None,
+        on_progress: OnFileProgress | None = None,
+        resume_dir: Path | None = None,
+    ) -> FileView:
+        """Upload a file. After a break, continue where it stopped. If a node dies, begin again at the next.
+
+        Args:
+            file: a path, or a file that is open for reading bytes.
+            id: the id of the file; None to use its name.
+            name, type: what those who download it see; None to take them from the path.
+            attributes, ttl: as for `post`.
+            key_file: a file with the key that signs; None to let the node sign.
+            wait: return when this many nodes hold the whole file. `reach` in the result says how many do.
+            wait_s: the longest time for `wait`; None to wait as long as the nodes make progress.
+            on_progress: is called often. Raise an exception in it to stop.
+            resume_dir: a folder for small notes, with which another process can continue the upload.
+
+        Raises:
+            NodeRefused: the nodes refused the file.
+            NodeUnreachable: no node answered.
+            OSError: the file cannot be read.
+        """
+        from node.client.upload import FileLabel, FileSender, UploadNotes, read_file  # slow import
+
+        name = name or (str(file) if isinstance(file, str | Path) else id)
+        name = name or new_id(time.time_ns() // 1_000_000)
+        name = name.replace("\\", "/").rpartition("/")[2].encode(errors="replace").decode()
+        label = FileLabel(name, id, attributes or {}, ttl, key_file)
+        transfer = FileTransfer(self.addresses, self._timeout_s, on_progress)
+        with read_file(file, name, type, transfer) as local:
+            sender = FileSender(transfer, local, label, UploadNotes(resume_dir), wait, wait_s)
+            return transfer.persist(sender.attempt)
+
+    def fetch(
+        self,
+        id: str,
+        to: str | Path | IO[bytes] = ".",
+        *,
+        force: bool = False,
+        on_progress: OnFileProgress | None = None,
+    ) -> FileView:
+        """Download a file and check its SHA-256. After a break, continue where it stopped, at any node.
+
+        Args:
+            to: a path, a folder in which to save the file under its name, or a file that is open for writing.
+            force: whether to replace a file that exists.
+            on_progress: is called often. Raise an exception in it to stop.
+
+        Raises:
+            NodeRefused: there is no such file, or the nodes refused the request.
+            NodeUnreachable: no node sent the right bytes.
+            OSError: the file exists, or cannot be written.
+        """
+        transfer = FileTransfer(self.addresses, self._timeout_s, on_progress)
+        file = transfer.persist(lambda: transfer.spread(id))
+        if isinstance(to, str | Path):
+            save_file(transfer, file, destination(to, file.name), force)
+        else:
+            write_file(transfer, file, to)
+        return file
+
+    def files(
+        self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
+    ) -> Sequence[FileView]:
+        """Return the files that have not expired, oldest first. Arguments and errors are those of `list`."""
+        query = {"since": since, "prefix": prefix, "search": search}
+        if last is not None:
+            query |= {"before": "now", "limit": str(last)}
+        with self.ask("GET", f"/v1/files?{urlencode(query)}", accept=NDJSON) as response:
+            files = [file for _, file in response.items(FileView)]
+        return files if last is None else files[::-1]
 
     def show(self, path: str) -> dict[str, Any]:
         """Ask a node for its own state, or for the state of its peers. Return the answer as a JSON object.

@@ -5,7 +5,7 @@ import http.client
 import json
 import socket
 import ssl
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import chain
@@ -15,7 +15,6 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from node.client.progress import ReceivedRecord
 from node.settings.values import secret_text
 
 PORT_DEFAULT = 8080
@@ -44,7 +43,7 @@ def node_url(text: str) -> str:
 
 
 class BadOption(ValueError):
-    """An address, a login or a certificate file cannot be used. The message never shows a secret."""
+    """An address, a login or another argument cannot be used. The message never shows a secret."""
 
 
 class NodeRefused(Exception):
@@ -153,6 +152,11 @@ class NodeResponse:
         self._response = response
         self._body: bytes | None = None
 
+    @property
+    def headers(self) -> http.client.HTTPMessage:
+        """The HTTP headers."""
+        return self._response.headers
+
     def read(self) -> bytes:
         """Return the whole body of the response. You can call `read` and `decode` several times."""
         with self._reading():
@@ -160,17 +164,22 @@ class NodeResponse:
                 self._body = self._response.read()
             return self._body
 
+    def read_some(self, size: int) -> bytes:
+        """Return the next bytes of the body, at most `size`. Return no bytes if the connection has ended."""
+        with self._reading():
+            return self._response.read1(size)
+
     def decode(self, type: type[_T]) -> _T:
         """Read the JSON in the body of the response, and return it as an object of this type."""
         body = self.read()
         with self._reading():
             return msgspec.json.decode(body, type=type)
 
-    def records(self) -> Iterator[tuple[bytes, ReceivedRecord]]:
-        """Read a response that has one record in each line. Yield each line and its record as they arrive."""
+    def items(self, type: type[_T]) -> Iterator[tuple[bytes, _T]]:
+        """Read a response that has one object in each line. Yield each line and its object as they arrive."""
         with self._reading():
             for line in chain.from_iterable(lines(self._response.read1)):
-                yield line, msgspec.json.decode(line, type=ReceivedRecord)  # an error if the line is cut off
+                yield line, msgspec.json.decode(line, type=type)  # an error if the line is cut off
 
     @contextmanager
     def _reading(self) -> Generator[None]:
@@ -206,7 +215,7 @@ def send(
     connection: http.client.HTTPConnection,
     method: str,
     path: str,
-    body: bytes | None,
+    body: bytes | Iterable[bytes] | None,
     headers: Mapping[str, str],
 ) -> http.client.HTTPResponse:
     """Send a request to a node over an open connection. Return the response when its headers have arrived.
@@ -223,7 +232,8 @@ def send(
             connection.request(method, path, body, headers)
         response = connection.getresponse()
         if response.status >= 400:
-            raise _refusal(response)
+            with response:
+                raise _refusal(response)
         return response
     except (OSError, http.client.HTTPException) as error:
         raise _no_answer(address, error) from None

@@ -3,17 +3,19 @@
 You can cancel a call at any time, but a cancelled post may have stored its record.
 """
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, Self, TypeVar
+from typing import IO, Any, Literal, Self, TypeVar
 
 import trio
 
 from node.client.client import Client, Receipt
 from node.client.progress import Delivery, ReceivedRecord, WatchState
 from node.client.request import RESPONSE_TIMEOUT_S
+from node.client.transfer import FileProgress, OnFileProgress
 from node.client.watch import Watch
+from node.files.views import FileView
 
 _T = TypeVar("_T")
 
@@ -78,6 +80,46 @@ class TrioClient:
         """Return the record with this id, or None. See `Client.get`."""
         return await _in_thread(partial(self._client.get, id))
 
+    async def send(
+        self,
+        file: str | Path | IO[bytes],
+        *,
+        id: str | None = None,
+        name: str | None = None,
+        type: str | None = None,
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+        key_file: Path | None = None,
+        wait: Literal["all"] | int | None = None,
+        wait_s: float | None = None,
+        on_progress: OnFileProgress | None = None,
+        resume_dir: Path | None = None,
+    ) -> FileView:
+        """Upload a file. See `Client.send`."""
+        given = partial(self._client.send, file, id=id, name=name, type=type, attributes=attributes, ttl=ttl)
+        given = partial(given, key_file=key_file, wait=wait, wait_s=wait_s, resume_dir=resume_dir)
+        return await _in_thread(partial(given, on_progress=partial(_report, on_progress)))
+
+    async def fetch(
+        self,
+        id: str,
+        to: str | Path | IO[bytes] = ".",
+        *,
+        force: bool = False,
+        on_progress: OnFileProgress | None = None,
+    ) -> FileView:
+        """Download a file. See `Client.fetch`."""
+        report = partial(_report, on_progress)
+        return await _in_thread(partial(self._client.fetch, id, to, force=force, on_progress=report))
+
+    async def files(
+        self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
+    ) -> Sequence[FileView]:
+        """Return the files that have not expired. See `Client.files`."""
+        return await _in_thread(
+            partial(self._client.files, since=since, prefix=prefix, search=search, last=last)
+        )
+
     async def show(self, path: str) -> dict[str, Any]:
         """Return the state of a node or of its peers as a JSON object. See `Client.show`."""
         return await _in_thread(partial(self._client.show, path))
@@ -131,6 +173,13 @@ class TrioWatch(AsyncIterator[ReceivedRecord]):
         """Return the position of this watch. Save it, and give it to a later watch as `resume` to continue
         there."""
         return self._watch.state()
+
+
+def _report(on_progress: OnFileProgress | None, progress: FileProgress) -> None:
+    """Hand the progress of a file from its thread to trio. End the thread if the call was cancelled."""
+    trio.from_thread.check_cancelled()
+    if on_progress is not None:
+        trio.from_thread.run_sync(on_progress, progress)
 
 
 async def _in_thread(call: Callable[[], _T]) -> _T:

@@ -209,7 +209,7 @@ def plan_nodes(
     for i, (http_port, peer_port) in enumerate(zip(http_ports, peer_ports, strict=True)):
         name = NAMES[i]
         arguments = ["--name", name, "--http", f"{LOOPBACK}:{http_port}"]
-        arguments += ["--peer", f"{LOOPBACK}:{peer_port}", "--no-lan"]
+        arguments += ["--peer", f"{LOOPBACK}:{peer_port}", "--no-lan", "--files", "all"]
         if len(peer_ports) > 1:  # needed if multicast does not work here
             arguments += ["--join", f"{LOOPBACK}:{peer_ports[0 if i else 1]}"]
         for key, text in shared.items():

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.records import time_span
+from node.cli.table import time_span
 from tests.api.nodes import lone_node
 from tests.node.commands import COMMAND, ENVIRONMENT, answering, dayfly, on_terminal
 from tests.node.terminals import in_terminal

@@ -12,7 +12,7 @@ from typing import cast
 import pytest
 import trio
 
-from node.client import Client, NodeRefused, NodeUnreachable, Reach
+from node.client import Client, NodeRefused, NodeUnreachable, Reach, ReceivedRecord
 from node.client.request import NodeAddress, NodeResponse
 from node.client.trio_client import TrioClient
 from tests.api.nodes import lone_node
@@ -116,7 +116,7 @@ class BrokenResponse:
 
 def read_records(response: NodeResponse) -> object:
     """Return all records of a list."""
-    return list(response.records())
+    return list(response.items(ReceivedRecord))
 
 
 @pytest.mark.parametrize("read", [NodeResponse.read, read_records])
@@ -137,7 +137,7 @@ def test_an_error_in_the_callers_own_code_is_not_blamed_on_the_node(own: Excepti
     with answering(CHUNKED + b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body)) as url:
         try:
             with Client(url).ask("GET", "/v1/records") as answer:
-                for _ in answer.records():
+                for _ in answer.items(ReceivedRecord):
                     raise own
         except Exception as error:
             assert error is own  # noqa: PT017 - `pytest.raises` takes a single statement

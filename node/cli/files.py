@@ -1,0 +1,193 @@
+"""The commands that move files: `send`, and `get`, which also prints the text of a record.
+
+Import as little as possible here, because even `dayfly --help` loads this file.
+"""
+
+import json
+import os
+import sys
+from contextlib import AbstractContextManager, nullcontext
+from datetime import datetime
+from pathlib import Path
+from typing import Any, Literal
+
+import click
+import msgspec
+
+from node.cli.labels import label_options, manifest_in
+from node.cli.options import json_option, node_options, text_to_send
+from node.cli.records import wants_json
+from node.cli.table import byte_size
+from node.client import Client, FileView
+from node.client.download import destination
+from node.client.transfer import OnFileProgress, file_path
+from node.settings.values import duration_s, positive
+from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, plain
+
+
+def _node_count(text: str) -> Literal["all"] | int:
+    return "all" if text == "all" else positive(text)
+
+
+@click.command()
+@click.argument(
+    "paths", nargs=-1, metavar="[FILE]...", type=click.Path(exists=True, allow_dash=True, path_type=Path)
+)
+@click.option("--id", callback=text_to_send, metavar="ID", help="Id of the file. By default, its name.")
+@click.option("--name", callback=text_to_send, metavar="NAME", help="Name under which others save the file.")
+@click.option("--type", metavar="TYPE", help="Media type, such as image/png. By default, the name tells it.")
+@click.option(
+    "--sign", "key_file", type=click.Path(path_type=Path), help="Sign the file with the key in this file."
+)
+@label_options
+@click.option("--ttl", metavar="TIME", help="How long the file lives, such as 10m.")
+@click.option(
+    "--wait",
+    type=_node_count,
+    default="all",
+    show_default=True,
+    metavar="all|N",
+    help="Wait until all nodes, or N nodes, have the file.",
+)
+@click.option(
+    "--timeout",
+    "wait_s",
+    type=duration_s,
+    metavar="TIME",
+    help="Longest time for --wait. By default, wait as long as the nodes make progress.",
+)
+@node_options
+@json_option
+def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any) -> None:
+    """Put files of any size on every node.
+
+    \b
+    dayfly send holiday.mp4 notes.pdf
+    tar c src | dayfly send --name src.tar --ttl 1h
+
+    If an upload breaks off, run the same command again. It continues where it stopped. The exit code is 4 if
+    too few nodes get a file.
+    """
+    if not paths and sys.stdin.isatty():
+        end("name a file to send, for example: dayfly send photo.jpg", EXIT_USAGE)
+    if len(paths) > 1 and (options["id"] or options["name"]):
+        end("--id and --name work only with one file; send the files one by one", EXIT_USAGE)
+    for path in filter(Path.is_dir, paths):
+        end(f"{path} is a folder; pack it: tar c FOLDER | dayfly send --name FOLDER.tar", EXIT_USAGE)
+    troubles: list[str] = []
+    for path in paths or [Path("-")]:
+        file = _send_one(client, path, options)
+        _print_sent(file, as_json)
+        troubles += filter(None, [_shortfall(file, options["wait"])])
+    if troubles:
+        end("\n".join(troubles), EXIT_PARTIAL)
+
+
+def _send_one(client: Client, path: Path, options: dict[str, Any]) -> FileView:
+    source, name = (sys.stdin.buffer, "standard input") if path == Path("-") else (path, path.name)
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"))
+    notes = cache / "dayfly" / "uploads" if cache.is_absolute() else None  # a user may have no home
+    try:
+        with _bars(options["name"] or name) as on_progress:
+            return client.send(source, on_progress=on_progress, resume_dir=notes, **options)
+    except OSError as error:
+        hint = "" if path.is_file() else "; a pipe needs room for a copy in TMPDIR"
+        end(f"cannot send {name}: {error.strerror or error}{hint}", EXIT_REFUSED)
+
+
+def _print_sent(file: FileView, as_json: bool) -> None:
+    assert file.reach is not None
+    url = file.nodes[0].http + file_path(file.id)
+    if wants_json(as_json):
+        click.echo(json.dumps({**msgspec.to_builtins(file), "url": url}))
+        return
+    expires = datetime.fromtimestamp(file.expires_at / 1000).strftime("%a %H:%M:%S")
+    reached = f"on {file.reach.ok} of {file.reach.of} nodes"
+    click.echo(f"{plain(file.id)}  sent, {byte_size(file.size)}, {reached}, expires {expires}\n{plain(url)}")
+
+
+def _shortfall(file: FileView, wait: Literal["all"] | int) -> str:
+    """Say why fewer nodes have a file than the user asked for. Return an empty text if enough have it."""
+    assert file.reach is not None
+    ok, of = file.reach.ok, file.reach.of
+    if ok >= (of if wait == "all" else wait):
+        return ""
+    if ok == of:
+        return f"--wait asked for {wait} nodes, but only {of} keep files"
+    full = ", ".join(node.name for node in file.nodes if node.state == "no-room")
+    why = f"there is no room on {full} (see --files-max)" if full else "the others follow later"
+    return f"only {ok} of {of} nodes have {file.id}; {why}"
+
+
+def _bars(name: str) -> AbstractContextManager[OnFileProgress | None]:
+    if not sys.stderr.isatty():
+        return nullcontext()
+    from node.cli.bars import drawing
+
+    return drawing(name)
+
+
+@click.command()
+@click.argument("record_id", callback=text_to_send, metavar="ID")
+@click.option(
+    "-o",
+    "--output",
+    type=click.Path(allow_dash=True, readable=False),
+    help="Save it as this file, or in this folder. - is standard output.",
+)
+@click.option("--force", is_flag=True, help="Replace a file that exists.")
+@node_options
+@click.option("--json", "as_json", is_flag=True, help="Print the whole record as JSON, not only its text.")
+def get(record_id: str, output: str | None, force: bool, client: Client, as_json: bool) -> None:
+    """Print the text of one record, or download a file.
+
+    \b
+    dayfly get alerts/door
+    dayfly get holiday.mp4          on a terminal, saves it under its name
+    dayfly get holiday.mp4 -o .     does the same in a script
+    dayfly get src.tar | tar x      a pipe gets exactly the bytes that were sent
+
+    If a download breaks off, run the same command again. It continues where it stopped.
+    """
+    if as_json and output is not None:
+        end("give --json or --output, not both", EXIT_USAGE)
+    record = client.get(record_id)
+    if record is None:
+        end(
+            f"there is no record with the id {record_id!r}; it may have expired, or was taken back",
+            EXIT_REFUSED,
+        )
+    manifest = manifest_in(record)
+    if as_json:
+        shown = msgspec.to_builtins(record)
+        shown.pop("cursor", None)  # only records in a list have one
+        click.echo(json.dumps(shown))
+    elif output != "-" and (output or (manifest and sys.stdout.isatty())):
+        path = destination(output or ".", manifest.name if manifest else record.id)
+        _save(client, record.id, None if manifest else record.raw, path, force)
+    elif manifest:
+        client.fetch(record.id, sys.stdout.buffer)  # no bar: the next program may use the terminal
+        sys.stdout.buffer.flush()
+    elif sys.stdout.isatty():
+        click.echo("\n".join(plain(line.expandtabs()) for line in record.raw.removesuffix("\n").split("\n")))
+    else:
+        click.echo(record.raw.encode(), nl=False)
+
+
+def _save(client: Client, id: str, text: str | None, path: Path, force: bool) -> None:
+    """Save the text of a record at a path. If `text` is None, download the file with this id instead."""
+    if path.is_dir():
+        end(f"{path} is a folder; choose another name with -o", EXIT_REFUSED)
+    try:
+        if text is None:
+            with _bars(path.name) as on_progress:
+                size = client.fetch(id, path, force=force, on_progress=on_progress).size
+        else:
+            with path.open("wb" if force else "xb") as stream:
+                size = stream.write(text.encode())
+    except FileExistsError:
+        end(f"{path} exists; replace it with --force, or use -o NAME", EXIT_REFUSED)
+    except OSError as error:
+        end(f"cannot write {path}: {error.strerror or error}", EXIT_REFUSED)
+    if sys.stdout.isatty():
+        click.echo(f"{plain(str(path))}  saved, {byte_size(size)}{', SHA-256 checked' * (text is None)}")

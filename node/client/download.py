@@ -1,0 +1,125 @@
+"""Do the work of `Client.fetch`: download a file, continue after a break, and check its SHA-256."""
+
+import errno
+import fcntl
+import hashlib
+import os
+from pathlib import Path
+from typing import IO
+from urllib.parse import urlsplit
+
+from node.client.request import NodeAddress, NodeResponse, NodeUnreachable
+from node.client.transfer import BLOCK_BYTES, FileProgress, FileTransfer, file_path
+from node.files.views import FileView
+
+
+def safe_name(name: str) -> str:
+    """Turn a name that a stranger chose into the name of a visible file in the current folder."""
+    last = name.replace("\\", "/").rpartition("/")[2]
+    visible = "".join(c for c in last if c.isprintable()).lstrip(".- ")  # programs take `-x` for an option
+    return visible.encode()[:255].decode(errors="ignore") or "file"
+
+
+def destination(to: str | Path, name: str) -> Path:
+    """Return where to save a file: at `to`, or under its name if `to` is a folder."""
+    return Path(to) / safe_name(name) if Path(to).is_dir() or str(to).endswith("/") else Path(to)
+
+
+def save_file(transfer: FileTransfer, file: FileView, path: Path, force: bool) -> None:
+    """Download a file to a path. It gets this name only when it is complete and correct."""
+    if path.is_char_device() or path.is_fifo():  # never replace /dev/null
+        with path.open("wb") as device:
+            return write_file(transfer, file, device)
+    _check_free(path, force)
+    # With the checksum in its name, the part of one file is never continued with the bytes of another.
+    part = path.with_name(f"{path.name[:50]}.{safe_name(file.sha256[:8])}.part")
+    with open(os.open(part, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o666), "r+b") as stream:
+        try:
+            fcntl.flock(stream, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise OSError(errno.EBUSY, "another program is downloading it", str(path)) from None
+        try:
+            _complete(transfer, file, stream)
+        except BaseException:
+            if not stream.seek(0, os.SEEK_END):
+                part.unlink()
+            raise
+        stream.flush()
+        os.fsync(stream.fileno())
+        _check_free(path, force)
+        part.replace(path)
+    return None
+
+
+def write_file(transfer: FileTransfer, file: FileView, stream: IO[bytes]) -> None:
+    """Download a file into an open stream, such as a pipe."""
+    if not _Download(transfer, file, stream).run():
+        raise _damaged(file)
+
+
+def _check_free(path: Path, force: bool) -> None:
+    if not force and os.path.lexists(path):
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
+
+
+def _complete(transfer: FileTransfer, file: FileView, part: IO[bytes]) -> None:
+    """Download what the part of a file lacks. If the part was damaged, download everything."""
+    while True:
+        download = _Download(transfer, file, part)
+        while block := part.read(BLOCK_BYTES):
+            download.count(block)
+        continued = download.done > 0
+        if download.run():
+            return
+        part.truncate(part.seek(0))
+        if not continued:
+            raise _damaged(file)
+
+
+def _damaged(file: FileView) -> NodeUnreachable:
+    return NodeUnreachable(f"the bytes of {file.id!r} do not have the SHA-256 that its record names")
+
+
+class _Download:
+    def __init__(self, transfer: FileTransfer, file: FileView, stream: IO[bytes]) -> None:
+        self.done = 0
+        self._transfer = transfer
+        self._file = file
+        self._stream = stream
+        self._hash = hashlib.sha256()
+
+    def count(self, block: bytes) -> None:
+        self._hash.update(block)
+        self.done += len(block)
+
+    def run(self) -> bool:
+        """Download the rest of the file. Return whether the checksum of the whole is right."""
+        self._transfer.persist(self._attempt)
+        return self._hash.hexdigest() == self._file.sha256
+
+    def _attempt(self, may_move: bool = True) -> None:
+        if self.done >= self._file.size:
+            return
+        headers = {"range": f"bytes={self.done}-", "if-range": f'"{self._file.sha256}"'}
+        with self._transfer.ask("GET", file_path(self._file.id), None, headers) as response:
+            if response.status != 307 or not may_move:
+                self._receive(response)
+                return
+            url = urlsplit(response.headers.get("location", ""))
+        # The node keeps no files and names another one. The user did not name it, so it gets no credentials.
+        self._transfer.address = NodeAddress(f"{url.scheme}://{url.netloc}", ca=self._transfer.address.ca)
+        self._attempt(may_move=False)
+
+    def _receive(self, response: NodeResponse) -> None:
+        node, size = self._transfer.address.node, self._file.size
+        rest = (206, f"bytes {self.done}-{size - 1}/{size}")
+        is_whole = response.status == 200 and not self.done
+        if not is_whole and (response.status, response.headers.get("content-range")) != rest:
+            raise NodeUnreachable(f"{node} does not send {self._file.id!r} from byte {self.done} on")
+        while self.done < size:
+            block = response.read_some(min(BLOCK_BYTES, size - self.done))
+            if not block:
+                raise NodeUnreachable(f"the download from {node} broke off after {self.done} bytes")
+            self._stream.write(block)
+            self.count(block)
+            self._transfer.report(FileProgress("download", self.done, size))

@@ -1,0 +1,132 @@
+"""What uploads and downloads share: they report their progress, and they continue after a break."""
+
+import time
+from collections import Counter
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from contextlib import closing, contextmanager
+from typing import Literal, TypeVar
+from urllib.parse import quote
+
+import msgspec
+from msgspec.structs import replace
+
+from node.client.request import NodeAddress, NodeRefused, NodeResponse, NodeUnreachable, connect, send
+from node.files.views import FileView
+
+BLOCK_BYTES = 256 * 1024
+"""How many bytes of a file a client reads or writes at once."""
+
+# Long enough for a node to restart.
+STANDSTILL_S = 30.0
+"""After how many seconds without any progress a client gives up a file."""
+
+_PAUSE_S = 0.5
+
+_T = TypeVar("_T")
+
+
+class FileProgress(msgspec.Struct, frozen=True):
+    """How far `Client.send` or `Client.fetch` has come.
+
+    Attributes:
+        step: `read` (the client computes the checksum), `upload`, `spread` (other nodes fetch the file) or
+            `download`.
+        done: how many bytes this step has finished. It falls if an upload begins again at another node.
+        size: how many bytes the file has; None while the client reads a pipe.
+        file: only for `spread`. Its `nodes` say how much each node holds.
+    """
+
+    step: Literal["read", "upload", "spread", "download"]
+    done: int
+    size: int | None
+    file: FileView | None = None
+
+
+OnFileProgress = Callable[[FileProgress], None]
+
+
+def file_path(id: str) -> str:
+    """Return the path at which every node serves the file with this id."""
+    return f"/v1/files/{quote(id, safe='')}"
+
+
+class FileTransfer:
+    """The requests for one upload or download. If a node fails, they go to the next one.
+
+    Attributes:
+        address: the node that is in use.
+    """
+
+    def __init__(
+        self, addresses: Sequence[NodeAddress], timeout_s: float, on_progress: OnFileProgress | None
+    ) -> None:
+        self.address = addresses[0]
+        self._addresses = addresses
+        self._timeout_s = timeout_s
+        self._on_progress = on_progress
+        self._furthest = Counter[str]()  # by node; bytes that are sent again are no progress
+
+    def report(self, progress: FileProgress) -> None:
+        """Note how far the transfer has come, and tell the caller of the client."""
+        if progress.step != "read":
+            self._furthest[self.address.node] = max(self._furthest[self.address.node], progress.done)
+        if self._on_progress is not None:
+            self._on_progress(progress)
+
+    @contextmanager
+    def ask(
+        self, method: str, path: str, body: Iterable[bytes] | None = None, headers: Mapping[str, str] = {}
+    ) -> Generator[NodeResponse]:
+        """Send one request to the node that is in use."""
+        with closing(self.address.connection(self._timeout_s)) as connection:
+            connect(self.address, connection)
+            with send(self.address, connection, method, path, body, headers) as response:
+                yield NodeResponse(self.address, response)
+
+    def spread(self, id: str) -> FileView:
+        """Ask the node that is in use how much of a file each node holds."""
+        with self.ask("GET", f"{file_path(id)}?spread") as response:
+            file = response.decode(FileView)
+        # Behind a proxy or in a container, the node does not know the address that works for this client.
+        own = [replace(node, http=self.address.node.rstrip("/")) for node in file.nodes[:1]]
+        return replace(file, nodes=own + file.nodes[1:])
+
+    def persist(self, attempt: Callable[[], _T]) -> _T:
+        """Call `attempt` until it succeeds. Stay with a node while there is progress, then try the next.
+
+        If no node works at the very start, give up at once. Otherwise wait for one to come back.
+        """
+        deadline_s = 0.0
+        while True:
+            errors: list[NodeRefused | NodeUnreachable] = []
+            for address in self._addresses:
+                while True:
+                    self.address, before = address, self._furthest.total()
+                    try:
+                        return attempt()
+                    except (NodeRefused, NodeUnreachable) as error:
+                        if not (_may_pass(error) or _concerns_one_node(error)):
+                            raise
+                        if self._furthest.total() == before:
+                            errors.append(error)
+                            break
+                    deadline_s = time.monotonic() + STANDSTILL_S
+            refusals = [error for error in errors if isinstance(error, NodeRefused)]
+            if not deadline_s and any(refusal.status == 429 for refusal in refusals):
+                deadline_s = time.monotonic() + STANDSTILL_S
+            if time.monotonic() >= deadline_s or not any(map(_may_pass, errors)):
+                raise refusals[0] if refusals else NodeUnreachable("; ".join(map(str, errors)))
+            time.sleep(_PAUSE_S)
+
+
+def _may_pass(error: Exception) -> bool:
+    """Return whether the same request to the same node can succeed a moment later."""
+    if not isinstance(error, NodeRefused):
+        return True
+    is_busy = error.status in (408, 429, 502, 503, 504) and error.code != "files-off"
+    return is_busy or error.code == "upload-offset"
+
+
+def _concerns_one_node(error: Exception) -> bool:
+    """Return whether another node can do better, because it has the file or more room."""
+    return isinstance(error, NodeRefused) and error.status in (404, 413, 503, 507)

@@ -1,0 +1,67 @@
+"""Upload a file with tus 1.0, an HTTP protocol with which an upload can continue after a break.
+
+The Python client uses it to talk to a node, and a node uses it to talk to an outside target.
+"""
+
+import base64
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from email.message import Message
+from urllib.parse import urljoin, urlsplit
+
+from node.client.request import NodeRefused, NodeUnreachable
+
+_VERSION = {"tus-resumable": "1.0.0"}
+
+
+@dataclass
+class TusUpload:
+    """One upload to one server.
+
+    Attributes:
+        ask: sends a method, a path, a body and headers to the server, and returns the headers of its answer.
+            It raises NodeRefused for an error status.
+        size: how many bytes the file has.
+        location: the path of the upload on the server; empty if it has not begun.
+    """
+
+    ask: Callable[[str, str, Iterable[bytes] | None, Mapping[str, str]], Message]
+    size: int
+    location: str = ""
+
+    def begin(self, path: str, name: str, type: str, headers: Mapping[str, str] = {}) -> None:
+        """Tell the server which file will come. `path` is where the server accepts new uploads."""
+        about = {"filename": name, "filetype": type}
+        metadata = ",".join(f"{k} {base64.b64encode(v.encode()).decode()}" for k, v in about.items() if v)
+        given = {**_VERSION, **headers, "upload-length": str(self.size), "upload-metadata": metadata}
+        location = self.ask("POST", path, None, given).get("location")
+        if not location:
+            raise NodeUnreachable("the server does not speak tus: its answer has no Location")
+        # Ignore the host. Behind a proxy it is often wrong, and no other host should get the credentials.
+        self.location = urlsplit(urljoin(path, location))._replace(scheme="", netloc="").geturl()
+
+    def offset(self) -> int | None:
+        """Return how many bytes the server has, or None if it does not know the upload."""
+        try:
+            return self._offset(self.ask("HEAD", self.location, None, _VERSION)) if self.location else None
+        except NodeRefused as refused:
+            if refused.status in (404, 410):
+                return None
+            raise
+
+    def finish(self, offset: int, rest: Iterable[bytes]) -> None:
+        """Send the rest of the file, which begins at `offset`."""
+        headers = {
+            **_VERSION,
+            "upload-offset": str(offset),
+            "content-type": "application/offset+octet-stream",
+            "content-length": str(self.size - offset),
+        }
+        if (taken := self._offset(self.ask("PATCH", self.location, rest, headers))) < self.size:
+            raise NodeUnreachable(f"the server took only {taken} of {self.size} bytes")
+
+    def _offset(self, answer: Message) -> int:
+        text = answer.get("upload-offset", "")
+        if not text.isdecimal() or len(text) > 20 or int(text) > self.size:
+            raise NodeUnreachable("the server does not speak tus: its answer has no valid Upload-Offset")
+        return int(text)

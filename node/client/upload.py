@@ -1,0 +1,234 @@
+"""Do the work of `Client.send`: describe a file, upload it, and wait until other nodes have it.
+
+The client reads the file once before it uploads it. With the checksum it can sign the file, recognise an
+upload that broke off, and notice that the node already has the file.
+"""
+
+import base64
+import hashlib
+import os
+import tempfile
+import time
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from email.message import Message
+from pathlib import Path
+from typing import IO, Literal
+from urllib.parse import quote, urlencode
+
+from msgspec.structs import replace
+
+from node.client.request import BadOption, NodeRefused
+from node.client.transfer import BLOCK_BYTES, STANDSTILL_S, FileProgress, FileTransfer
+from node.client.tus import TusUpload
+from node.files.media_types import type_by_name
+from node.files.views import FileView
+from node.reach import Reach
+from node.settings.key_files import KeyFileError
+from node.settings.signing_keys import read_signer
+from node.settings.values import duration_s
+from validator import write_label
+from validator.manifest import FILE_TYPE, FileHasher, Manifest, parse_manifest
+
+_POLL_S = 0.1
+_NOTES_MAX = 100
+"""How many unfinished uploads a client remembers on the disk."""
+
+
+@dataclass(frozen=True)
+class LocalFile:
+    """A file that can be read again and again. It begins at the position `start` of `stream`."""
+
+    stream: IO[bytes]
+    start: int
+    manifest: Manifest
+
+
+@contextmanager
+def read_file(
+    source: str | Path | IO[bytes], name: str, type: str | None, transfer: FileTransfer
+) -> Generator[LocalFile]:
+    """Open a file and compute its manifest. Copy a pipe to a temporary file, to read it again."""
+    if type is None:
+        type = type_by_name(name)
+    hasher, type = FileHasher(), type.lower()
+    if parse_manifest(hasher.manifest(name, type).text()) is None:
+        rule = "a name has 1 to 255 bytes without control characters, and a type looks like image/png"
+        raise BadOption(f"the name {name!r} or the type {type!r} is not allowed; {rule}")
+    with ExitStack() as stack:
+        stream = stack.enter_context(open(source, "rb")) if isinstance(source, str | Path) else source
+        kept, start, size = stream, 0, None
+        if stream.seekable():
+            start = stream.tell()
+            size = stream.seek(0, os.SEEK_END) - stream.seek(start)
+        else:
+            kept = stack.enter_context(tempfile.TemporaryFile())
+        while block := stream.read(BLOCK_BYTES):
+            hasher.update(block)
+            if kept is not stream:
+                kept.write(block)
+            transfer.report(FileProgress("read", hasher.size, size))
+        yield LocalFile(kept, start, hasher.manifest(name, type))
+
+
+class FileLabel:
+    """The id and the attributes of the record for a file. Raises BadOption if they are wrong."""
+
+    def __init__(
+        self,
+        name: str,
+        id: str | None,
+        attributes: Mapping[str, str],
+        ttl: str | int | None,
+        key: Path | None,
+    ) -> None:
+        if "type" in attributes:
+            raise BadOption("a file cannot have the attribute type; give its media type with --type")
+        self.attributes = {**attributes, "type": FILE_TYPE}
+        try:
+            self._signer = None if key is None else read_signer(key)
+            if ttl is not None:
+                self.attributes["ttl"] = str(round(duration_s(str(ttl))))
+            self._text = write_label(self.attributes)
+        except (KeyFileError, ValueError) as error:
+            raise BadOption(str(error)) from None
+        prefix = "" if self._signer is None else self._signer.prefix
+        self.id = prefix + name.lstrip(".") if id is None else id  # ids that begin with a dot are reserved
+        if not self.id.startswith(prefix):
+            raise BadOption(f"--id: with this key, an id must begin with {prefix!r}")
+
+    def headers(self, manifest: Manifest) -> dict[str, str]:
+        """Return the HTTP headers with the attributes, the checksum and the signature."""
+        given = {name: text for name, text in self.attributes.items() if name != "type"}
+        if self._signer is not None:
+            given["signature"] = self._signer.sign(self.id, manifest.text(), self._text)
+        # A node expects UTF-8, but `http.client` encodes headers as Latin-1.
+        headers = {f"dayfly-{name}": text.encode().decode("latin-1") for name, text in given.items()}
+        digest = base64.b64encode(bytes.fromhex(manifest.sha256)).decode()
+        return {**headers, "repr-digest": f"sha-256=:{digest}:"}
+
+
+class UploadNotes:
+    """Remembers where unfinished uploads are. With a folder, a later process can continue them.
+
+    If the folder cannot be used, uploads work all the same.
+    """
+
+    def __init__(self, folder: Path | None) -> None:
+        self._folder = folder
+        self._locations: dict[str, str] = {}
+
+    def get(self, key: str) -> str:
+        """Return the path of an upload on its node, or an empty text."""
+        if key not in self._locations and self._folder is not None:
+            with suppress(OSError, ValueError):
+                self._locations[key] = quote((self._folder / key).read_text())
+        return self._locations.get(key, "")
+
+    def put(self, key: str, location: str) -> None:
+        """Remember the path of an upload. Forget the oldest ones if there are too many."""
+        self._locations[key] = location
+        if self._folder is None:
+            return
+        with suppress(OSError):
+            self._folder.mkdir(0o700, parents=True, exist_ok=True)
+            (self._folder / key).write_text(location)
+            for old in sorted(self._folder.glob("*.dayfly-upload"), key=os.path.getmtime)[:-_NOTES_MAX]:
+                old.unlink()
+
+    def forget(self) -> None:
+        """Forget the uploads of this file, because a node has all of it."""
+        while self._locations:
+            key, _ = self._locations.popitem()
+            if self._folder is not None:
+                with suppress(OSError):
+                    (self._folder / key).unlink()
+
+
+@dataclass
+class FileSender:
+    """Brings one file to the node that `transfer` uses. `wait` and `wait_s` are those of `Client.send`."""
+
+    transfer: FileTransfer
+    file: LocalFile
+    label: FileLabel
+    notes: UploadNotes
+    wait: Literal["all"] | int | None
+    wait_s: float | None
+
+    # The wait is a part of the attempt. So if the node dies before others have the file, the next gets it.
+    def attempt(self) -> FileView:
+        """Upload what the node lacks, then wait for the other nodes."""
+        tus = TusUpload(self._ask, self.file.manifest.size)
+        query = {"id": self.label.id}
+        if self._needs_others():
+            query |= {"wait": str(self.wait), "timeout": "0s"}  # ask them to fetch it, but answer at once
+        path, manifest = f"/v1/uploads?{urlencode(query)}", self.file.manifest
+        headers = self.label.headers(manifest)
+        everything = repr((self.transfer.address.node, path, headers, manifest))
+        key = f"{hashlib.sha256(everything.encode()).hexdigest()}.dayfly-upload"
+        tus.location = self.notes.get(key)
+        if not self._is_there():
+            if (offset := tus.offset()) is None:
+                tus.begin(path, manifest.name, manifest.type, headers)
+                self.notes.put(key, tus.location)
+            tus.finish(offset or 0, self._blocks(offset or 0))
+        self.notes.forget()
+        return self.transfer.spread(self.label.id) if self.wait is None else self._wait_for_nodes()
+
+    def _needs_others(self) -> bool:
+        return self.wait not in (None, 1)
+
+    def _is_there(self) -> bool:
+        """Return whether the upload is needless. Raise NodeRefused if the node would refuse it at its end."""
+        try:
+            file = self.transfer.spread(self.label.id)
+        except NodeRefused as refused:
+            if refused.status in (404, 410):
+                return False
+            raise
+        if file.sha256 != self.file.manifest.sha256:
+            why = f"another file has the id {file.id!r}; choose another id with --id"
+            raise NodeRefused(409, "id-conflict", why)
+        # Only an upload makes the node ask the others, or try an outside target again.
+        must_ask = self._needs_others() and any(node.state == "on-demand" for node in file.nodes)
+        failed = any(target.status >= 300 for target in file.targets)
+        return file.chunks_here == file.chunks and not must_ask and not failed
+
+    def _ask(
+        self, method: str, path: str, body: Iterable[bytes] | None, headers: Mapping[str, str]
+    ) -> Message:
+        with self.transfer.ask(method, path, body, headers) as response:
+            return response.headers
+
+    def _blocks(self, offset: int) -> Iterator[bytes]:
+        name, size = self.file.manifest.name, self.file.manifest.size
+        self.transfer.report(FileProgress("upload", offset, size))
+        while offset < size:
+            try:
+                self.file.stream.seek(self.file.start + offset)
+                block = self.file.stream.read(min(BLOCK_BYTES, size - offset))
+            except OSError as error:  # the code that sends the blocks would blame the network
+                raise BadOption(f"cannot read {name!r}: {error.strerror or error}") from error
+            if not block:
+                raise BadOption(f"{name!r} became shorter during the upload; send it again")
+            yield block
+            offset += len(block)
+            self.transfer.report(FileProgress("upload", offset, size))
+
+    def _wait_for_nodes(self) -> FileView:
+        began_s = moved_s = time.monotonic()
+        chunks = 0
+        while True:
+            file, now_s = self.transfer.spread(self.label.id), time.monotonic()
+            self.transfer.report(FileProgress("spread", file.size, file.size, file))
+            if chunks != (chunks := sum(node.chunks for node in file.nodes)):
+                moved_s = now_s
+            states = [node.state for node in file.nodes if node.state != "off"]
+            reach = Reach(states.count("complete"), len(states), round((now_s - began_s) * 1000))
+            enough = isinstance(self.wait, int) and reach.ok >= self.wait
+            deadline_s = moved_s + STANDSTILL_S if self.wait_s is None else began_s + self.wait_s
+            if enough or set(states) <= {"complete", "no-room"} or now_s >= deadline_s:
+                return replace(file, reach=reach)
+            time.sleep(_POLL_S)

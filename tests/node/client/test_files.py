@@ -1,0 +1,192 @@
+"""The Python client sends and fetches files, also if connections break and nodes die."""
+
+import hashlib
+import io
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.client import BadOption, Client, FileProgress, NodeRefused, NodeUnreachable
+from node.client.download import safe_name
+from node.client.trio_client import TrioClient
+from tests.api.nodes import lone_node
+from tests.files import MIB, noise, post_manifest, put, wait_state
+from tests.processes import NodeProcess, cluster, wait_until
+from tests.relay import relay_to
+from validator.manifest import FileHasher
+
+DATA = noise(12 * MIB + 5)
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[NodeProcess]:
+    """Run one node that has the file `data`."""
+    with lone_node() as started:
+        put(started, "data", DATA)
+        yield started
+
+
+def fetched(client: Client, id: str) -> bytes:
+    """Return the bytes of a file."""
+    client.fetch(id, stream := io.BytesIO())
+    return stream.getvalue()
+
+
+@pytest.mark.parametrize("size", [0, 1, MIB, MIB + 1])
+def test_a_file_comes_back_as_it_was_sent(node: NodeProcess, tmp_path: Path, size: int) -> None:
+    """The name gives the id and the type. Attributes and the life arrive, too."""
+    client, path = Client("127.0.0.1:1", node.url), tmp_path / f"Grüße #{size}?.png"
+    path.write_bytes(noise(size))
+    file = client.send(path, attributes={"title": "日本"}, ttl="10m", wait="all")
+    assert (file.id, file.type, file.expires_at - file.time_stamp) == (path.name, "image/png", 600_000)
+    assert [r.attributes["title"] for r in client.list(prefix=file.id)] == ["日本"]
+    assert [each.id for each in client.files(last=2)][-1] == file.id
+    with pytest.raises(FileExistsError):
+        client.fetch(file.id, tmp_path)
+    path.write_text("old")
+    client.fetch(file.id, tmp_path, force=True)
+    assert ([*tmp_path.iterdir()], path.read_bytes()) == ([path], noise(size))
+
+
+def test_a_broken_connection_costs_little(node: NodeProcess) -> None:
+    """An upload and a download continue where they stopped."""
+    with relay_to(node.port) as relay:
+        relay.cut_at(11 * MIB)
+        Client(relay.url).send(io.BytesIO(DATA), id="cut")
+        uploaded = relay.passed
+        relay.cut_at(uploaded + 11 * MIB)
+        assert fetched(Client(relay.url), "cut") == DATA
+    assert relay.cuts == 2
+    assert max(uploaded, relay.passed - uploaded) < 23 * MIB
+
+
+def test_no_bytes_are_sent_in_vain(node: NodeProcess) -> None:
+    """The client sees before the upload that the node has the file, or another one with this id."""
+    with relay_to(node.port) as relay:
+        assert Client(relay.url).send(io.BytesIO(DATA), id="data").size == len(DATA)
+        with pytest.raises(NodeRefused, match="another file has the id 'data'"):
+            Client(relay.url).send(io.BytesIO(DATA[::-1]), id="data")
+    assert relay.passed < MIB
+
+
+@pytest.mark.parametrize(("later", "error"), [(b"abd", NodeRefused), (b"a", BadOption)])
+def test_a_file_that_changes_is_not_published(
+    node: NodeProcess, tmp_path: Path, later: bytes, error: type[Exception]
+) -> None:
+    """Nobody gets a mixture of two versions."""
+    path = tmp_path / "changes"
+    path.write_bytes(DATA[:MIB] + b"abc")
+
+    def change(progress: FileProgress) -> None:
+        if progress.step == "upload":
+            path.write_bytes(DATA[:MIB] + later)
+
+    with pytest.raises(error):
+        Client(node.url).send(path, on_progress=change)
+    assert Client(node.url).get("changes") is None
+
+
+@pytest.mark.parametrize(
+    ("part", "most"), [(DATA[:-9], MIB), (DATA, MIB), (b"rot", 25 * MIB)], ids=["most", "all", "rot"]
+)
+def test_a_download_uses_what_an_earlier_one_left(
+    node: NodeProcess, tmp_path: Path, part: bytes, most: int
+) -> None:
+    """If that part is damaged, the client downloads everything."""
+    (tmp_path / f"data.{hashlib.sha256(DATA).hexdigest()[:8]}.part").write_bytes(part)
+    with relay_to(node.port) as relay:
+        Client(relay.url).fetch("data", tmp_path)
+    assert (os.listdir(tmp_path), (tmp_path / "data").read_bytes() == DATA) == (["data"], True)
+    assert relay.passed < most
+
+
+@pytest.mark.heavy
+def test_wrong_bytes_never_get_the_name_of_the_file(tmp_path: Path) -> None:
+    """The disk of the node changes a file after the node has checked it."""
+    with lone_node("--data-dir", str(tmp_path / "node")) as node:
+        put(node, "rots", b"a" * 777)
+        fetched(Client(node.url), "rots")
+        (kept,) = [path for path in tmp_path.glob("node/files/*/*") if path.stat().st_size == 777]
+        kept.write_bytes(b"b" * 777)
+        with pytest.raises(NodeUnreachable, match="SHA-256"):
+            Client(node.url).fetch("rots", tmp_path)
+    assert os.listdir(tmp_path) == ["node"]
+
+
+@pytest.mark.parametrize(
+    ("name", "safe"),
+    [
+        ("../../.bashrc", "bashrc"),
+        ("..", "file"),
+        ("a\\b", "b"),
+        ("-rf", "rf"),
+        ("\u202e.x", "x"),
+        ("/", "file"),
+        ("é" * 255, "é" * 127),
+    ],
+)
+def test_a_stranger_cannot_choose_the_path(node: NodeProcess, tmp_path: Path, name: str, safe: str) -> None:
+    """Whatever name a manifest has, the file is saved in the given folder, and is visible there."""
+    assert safe_name(name) == safe
+    post_manifest(node, tmp_path.name, name=name, size=0, sha256=FileHasher().manifest("", "").sha256)
+    Client(node.url).fetch(tmp_path.name, tmp_path)
+    assert os.listdir(tmp_path) == [safe]
+
+
+async def test_the_client_for_trio_moves_files(node: NodeProcess) -> None:
+    """It reports progress in the thread of trio."""
+    client, stream, times = TrioClient(node.url), io.BytesIO(), list[float]()
+    await client.send(io.BytesIO(b"hi"), id="trio", on_progress=lambda _: times.append(trio.current_time()))
+    await client.fetch("trio", stream)
+    assert (stream.getvalue(), len(await client.files(prefix="trio")), bool(times)) == (b"hi", 1, True)
+
+
+@pytest.mark.heavy
+def test_the_next_node_takes_over() -> None:
+    """One node keeps no files, one dies in an upload, and one dies in a download."""
+    with cluster() as c:
+        c.add("--files", "off")
+        off, first, second, third = c.start(3)
+        with relay_to(first.port) as relay:
+            relay.cut_at(5 * MIB, first.kill)
+            file = Client(off.url, relay.url, second.url).send(io.BytesIO(DATA), id="f", wait="all")
+        assert file.reach is not None
+        assert (relay.cuts, file.reach.ok, file.reach.of) == (1, 2, 2)
+        wait_until(lambda: off.records == 1, "the record arrives")
+        assert fetched(Client(off.url), "f") == DATA
+        with relay_to(second.port) as relay:
+            relay.cut_at(5 * MIB, second.kill)
+            assert (fetched(Client(relay.url, third.url), "f") == DATA, relay.cuts) == (True, 1)
+
+
+@pytest.mark.heavy
+def test_a_file_is_sent_again_if_its_only_holder_dies() -> None:
+    """The first node dies after the upload, while the client waits for the others."""
+    with cluster("--files", "all", "--file-rate", "500kB") as c:
+        first, second = c.start(2)
+
+        def kill(progress: FileProgress) -> None:
+            if progress.step == "spread" and first.answers:
+                wait_state(second, "f", "fetching")
+                first.kill()
+
+        Client(first.url, second.url).send(io.BytesIO(DATA), id="f", wait="all", on_progress=kill)
+        assert fetched(Client(second.url), "f") == DATA
+
+
+@pytest.mark.heavy
+def test_an_upload_waits_for_a_node_that_restarts(tmp_path: Path) -> None:
+    """It continues with the bytes that the node has on its disk."""
+    with lone_node("--data-dir", str(tmp_path)) as node, relay_to(node.port) as relay:
+
+        def restart() -> None:
+            node.kill()
+            node.start()
+
+        relay.cut_at(47 * MIB, restart)
+        Client(relay.url).send(io.BytesIO(DATA * 4), id="f")
+        assert (relay.cuts, relay.passed < 90 * MIB) == (1, True)
+        assert fetched(Client(node.url), "f") == DATA * 4
