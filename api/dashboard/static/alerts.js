@@ -1,6 +1,7 @@
 // Tells the user about new records while another tab or program is in front: with a number in the title of this tab,
 // and, if the user has chosen that, with notifications and a sound.
 
+import { manifestIn } from "./file.js";
 import { count, plural, visible } from "./format.js";
 
 const PRIORITIES = ["min", "low", "default", "high", "max"];
@@ -68,7 +69,7 @@ export class Alerts {
       this.unread += 1;
       const { id, raw, attributes: { title = id, priority = "default" } = {} } = record;
       if (![this.notify, this.sound].some((select) => wants(select, priority))) continue;
-      this.gathered.push({ priority, title: visible(title), text: visible(raw.slice(0, TEXT_CHARS)) });
+      this.gathered.push({ priority, title: visible(title), text: visible((manifestIn(record)?.name ?? raw).slice(0, TEXT_CHARS)) });
       this.timer ??= setTimeout(() => this.#tell(), GATHER_MS);
     }
     this.#title();

@@ -18,7 +18,7 @@ export async function send(path, { headers, ...options }, onRefused) {
       headers: { ...headers, ...(authorization ? { authorization } : {}) },
       credentials: "omit", // otherwise the browser would show its own dialog, and remember the answer
     });
-    const receipt = await answer.json();
+    const receipt = answer.headers.get("content-type")?.includes("json") && options.method !== "HEAD" ? await answer.json() : {};
     if (receipt.code !== "auth-required" && receipt.code !== "forbidden") return { answer, receipt };
     authorization = ""; // missing, wrong, or only for reading
     onRefused(receipt.detail);

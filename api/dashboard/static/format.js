@@ -32,7 +32,8 @@ export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
 
 export function bytes(n) {
   if (n < 1024) return plural(n, "byte");
-  return n < 1024 * 1024 ? `${(n / 1024).toFixed(1)} KiB` : `${(n / 1024 / 1024).toFixed(1)} MiB`;
+  const power = Math.min(Math.floor(Math.log2(n) / 10), 4);
+  return `${(n / 1024 ** power).toFixed(1)} ${"KMGT"[power - 1]}iB`;
 }
 
 // Control characters are invisible, and some change the direction of the text around them. So we show them.

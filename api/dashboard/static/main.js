@@ -7,6 +7,7 @@ import { Feed } from "./feed.js";
 import { PostForm } from "./post.js";
 import { Propagation } from "./propagation.js";
 import { Status } from "./status.js";
+import { acceptFiles } from "./upload.js";
 
 const cluster = new Cluster();
 const propagation = new Propagation();
@@ -21,6 +22,7 @@ const post = new PostForm(
   () => status.node?.access?.writing === "protected",
   (receipt) => propagation.add(receipt),
 );
+acceptFiles();
 
 await status.refresh();
 post.commands();

@@ -1,6 +1,7 @@
 // Shows one record as a row: where it came from, its text, and how long it has left. Everything from a record is set as
 // text, never as HTML.
 
+import { fileView, manifestIn } from "./file.js";
 import { bytes, clock, duration, measured, payload, visible } from "./format.js";
 import { takeBack } from "./retract.js";
 
@@ -30,6 +31,8 @@ export class RowView {
       this.open = !this.open;
       this.show(this.form);
     });
+    this.file = manifestIn(this.record);
+    if (this.file) this.text.before(fileView(this.record.id, this.file));
     this.show(form);
     this.drain(node.now(), 0);
   }
@@ -42,7 +45,8 @@ export class RowView {
     const brief = cut(full);
     this.text.textContent = this.open ? full : brief;
     const more = this.element.querySelector(".more");
-    more.hidden = brief === full && whole;
+    this.text.hidden = Boolean(this.file) && form === "auto"; // other formats also show the manifest
+    more.hidden = this.text.hidden || (brief === full && whole);
     const button = more.querySelector("button");
     button.hidden = brief === full;
     button.textContent = this.open ? "Show less" : `Show more of ${bytes(size)}`;

@@ -1,0 +1,43 @@
+// Shows a file in the row of its record: a link to save it, and the picture or a player if browsers can show it.
+
+import { bytes, visible } from "./format.js";
+
+const FILE_TYPE = "application/vnd.dayfly.file+json";
+/** Not SVG: it can contain scripts, so nodes offer it only for saving. */
+const PICTURES = /^image\/(png|jpeg|gif|webp|avif|bmp)$/;
+/** A picture loads without a click, so a stranger must not be able to make every open page load gigabytes. */
+const PICTURE_BYTES_MAX = 16 * 1024 * 1024;
+
+export const filePath = (id) => `/v1/files/${encodeURIComponent(id)}`;
+
+/** Return the description of the file for which a record stands, or null for other records. */
+export function manifestIn({ raw, attributes }) {
+  if (attributes?.type !== FILE_TYPE) return null;
+  try {
+    const { name, size, type } = JSON.parse(raw);
+    return typeof name === "string" && typeof type === "string" && Number.isInteger(size) ? { name, size, type } : null;
+  } catch { // anybody can give a record this type
+    return null;
+  }
+}
+
+/** Make the element that shows a file. */
+export function fileView(id, file) {
+  const view = make("div", { className: "file" });
+  view.append(
+    make("a", { href: filePath(id), download: "", textContent: visible(file.name) }),
+    make("span", { className: "muted", textContent: ` · ${bytes(file.size)} · ${visible(file.type)}` }),
+  );
+  const shown = preview(filePath(id), file);
+  shown?.addEventListener("error", () => shown.replaceWith(make("p", { className: "muted", textContent: "This file cannot be shown here." })));
+  if (shown) view.append(shown);
+  return view;
+}
+
+function preview(src, { name, size, type }) {
+  if (PICTURES.test(type) && size <= PICTURE_BYTES_MAX) return make("img", { loading: "lazy", draggable: false, alt: `Preview of ${visible(name)}`, src });
+  const [kind] = type.split("/");
+  return kind === "audio" || kind === "video" ? make(kind, { controls: true, preload: "none", ariaLabel: visible(name), src }) : null;
+}
+
+const make = (name, properties) => Object.assign(document.createElement(name), properties);

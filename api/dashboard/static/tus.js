@@ -1,0 +1,71 @@
+// Uploads one file with tus 1.0. After a break, the upload continues where it stopped.
+
+import { send } from "./credentials.js";
+
+/** Browsers do not tell how far a request has come. So the file goes in slices, and each should take about this long. */
+const SLICE_MS = 500;
+const SLICE_BYTES = { least: 256 * 1024, most: 32 * 1024 * 1024 };
+/** How often to try again, once a second. That is long enough for a node to restart. */
+const RETRIES = 30;
+
+/** The node said no. The message is its reason, and `cause` is its error code. */
+export class Refusal extends Error {}
+
+export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+/**
+ * Upload a file, and ask all nodes to fetch it. Resolves to the path of the file.
+ *
+ * The id of the file is its name. If that id cannot be used, the node makes one.
+ * @param {(bytes: number) => void} onProgress called with the number of bytes that the node has
+ */
+export async function upload(file, signal, onProgress) {
+  try {
+    return await uploadAs({ id: file.name.replace(/^\.+/, "") }, file, signal, onProgress);
+  } catch (error) {
+    if (!["id-conflict", "retracted", "bad-id"].includes(error.cause)) throw error;
+    return uploadAs({}, file, signal, onProgress);
+  }
+}
+
+async function uploadAs(named, file, signal, onProgress) {
+  const query = new URLSearchParams({ ...named, wait: "all", timeout: "0s" });
+  const about = Object.entries({ filename: file.name, filetype: file.type }).filter(([, text]) => text);
+  const metadata = about.map(([key, text]) => `${key} ${btoa(String.fromCharCode(...new TextEncoder().encode(text)))}`);
+  const begun = await ask("POST", `/v1/uploads?${query}`, { "upload-length": file.size, "upload-metadata": metadata.join() });
+  try {
+    return begun.get("content-location") ?? (await sendSlices(file, begun.get("location"), signal, onProgress));
+  } catch (error) {
+    if (!(error instanceof Refusal)) ask("DELETE", begun.get("location")).catch(() => {}); // gives the room back at once
+    throw error;
+  }
+}
+
+async function sendSlices(file, path, signal, onProgress) {
+  let [offset, size, failures] = [0, SLICE_BYTES.least, 0];
+  for (;;) {
+    try {
+      if (failures) offset = Number((await ask("HEAD", path, {}, { signal })).get("upload-offset"));
+      const began = performance.now();
+      const headers = { "upload-offset": offset, "content-type": "application/offset+octet-stream" };
+      const answer = await ask("PATCH", path, headers, { body: file.slice(offset, offset + size), signal });
+      [offset, failures] = [Number(answer.get("upload-offset")), 0];
+      onProgress(offset);
+      if (answer.has("content-location")) return answer.get("content-location");
+      size = performance.now() - began < SLICE_MS ? Math.min(size * 2, SLICE_BYTES.most) : Math.max(size / 2, SLICE_BYTES.least);
+    } catch (error) {
+      failures += 1;
+      if (error instanceof Refusal || signal.aborted || failures > RETRIES) throw error;
+      await pause(1000);
+    }
+  }
+}
+
+async function ask(method, path, headers = {}, options = {}) {
+  const sent = await send(path, { method, headers: { "tus-resumable": "1.0.0", ...headers }, ...options }, () => {});
+  if (!sent) throw new Refusal("Sign in to send files.");
+  const { answer, receipt } = sent;
+  if (answer.ok) return answer.headers;
+  const mayPass = method !== "POST" && [408, 429, 502, 503, 504].includes(answer.status);
+  throw new (mayPass ? Error : Refusal)(receipt.detail ?? `The node answered ${answer.status}. Send the file again.`, { cause: receipt.code });
+}

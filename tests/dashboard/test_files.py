@@ -1,0 +1,169 @@
+"""Files in a browser: send them from the dashboard, see and hear them, and be safe from hostile ones."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Route, expect
+
+from tests.dashboard.conftest import OpenTab, Scheme, single
+from tests.dashboard.tab import FOLLOWS_MS, Tab
+from tests.dashboard.test_page import violations
+from tests.files import MIB, copy_on, put
+from tests.processes import ROOT, Cluster, cluster
+from validator.manifest import FILE_TYPE
+
+pytestmark = pytest.mark.heavy
+
+PICTURE = ROOT / "docs" / "screenshots" / "wide-light.png"
+
+
+def made_by_ffmpeg(path: Path, source: str, *options: str) -> bytes:
+    """Make a sound or a film. Skip the test if ffmpeg is missing."""
+    if not shutil.which("ffmpeg"):
+        pytest.skip("ffmpeg is not installed")
+    subprocess.run(["ffmpeg", "-v", "error", "-f", "lavfi", "-i", source, *options, path], check=True)
+    return path.read_bytes()
+
+
+def drop(tab: Tab, name: str, size: int) -> None:
+    """Drop a file on the page. Its bytes count from 0 to 250 again and again."""
+    script = """([name, length]) => {
+        const data = new DataTransfer();
+        data.items.add(new File([Uint8Array.from({length}, (_, i) => i % 251)], name));
+        return data;
+    }"""
+    event = {"dataTransfer": tab.page.evaluate_handle(script, [name, size])}
+    for kind, looks in (("dragover", "dropping"), ("drop", "")):
+        tab.page.dispatch_event("#feed", kind, event)  # pyright: ignore[reportUnknownMemberType]
+        expect(tab.page.locator("body")).to_have_class(looks)
+
+
+def says(tab: Tab, words: str) -> None:
+    """Wait until the result of the newest upload has these words."""
+    expect(tab.page.locator(".upload .result").first).to_contain_text(words, timeout=4 * FOLLOWS_MS)
+
+
+@pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 375)])
+def test_a_picture_is_chosen_with_the_keyboard(
+    demo: Cluster, open_tab: OpenTab, scheme: Scheme, width: int
+) -> None:
+    """Each node gets a bar, the picture appears in the list, and axe finds nothing."""
+    tab, name = open_tab(demo.nodes[0], scheme=scheme, width=width), f"<b>{scheme * 30}é.png"
+    with tab.page.expect_file_chooser() as chooser:
+        tab.page.press("#files-choose", "Enter")
+    chooser.value.set_files({"name": name, "mimeType": "image/png", "buffer": PICTURE.read_bytes()})
+    says(tab, "on 3/3 nodes")
+    for node in ("amber", "birch", "cedar"):
+        expect(tab.page.get_by_role("progressbar", name=node)).to_have_js_property("value", 1)
+    tab.page.get_by_role("link", name=name).scroll_into_view_if_needed()
+    tab.page.wait_for_function("() => document.querySelector('.file img').naturalWidth > 0")
+    assert violations(tab) == []
+    assert tab.page.evaluate("document.documentElement.scrollWidth") <= width
+    tab.page.press(".upload button", "Enter")
+    expect(tab.page.locator("#files-choose")).to_be_focused()
+
+
+def test_a_dropped_file_survives_a_break_and_can_be_cancelled(open_tab: OpenTab) -> None:
+    """The page also asks for credentials, and shows a refusal in the words of the node."""
+    with single("--write-token", "sesame", "--files-max", "4MiB") as node:
+        tab, held = open_tab(node), list[Route]()
+        tab.refusals = tab.node_goes = True
+        tab.page.route("**/v1/uploads/*", lambda route: held.append(route), times=1)
+        drop(tab, "cancelled", 3 * MIB)
+        tab.page.fill("#sign-in-secret", "sesame")
+        with tab.page.expect_request("**/v1/uploads/*"):
+            tab.page.press("#sign-in-secret", "Enter")
+        with tab.page.expect_response(lambda response: response.request.method == "DELETE"):
+            tab.page.get_by_role("button", name="Cancel cancelled").click()
+        held[0].abort()
+        tab.page.route("**/v1/uploads/*", lambda route: route.abort("connectionreset"), times=1)
+        drop(tab, "dropped", 251 * 10_000)
+        says(tab, "on 1/1 node")
+        assert node.records == 1
+        assert node.ask("GET", "/v1/files/dropped").body == bytes(range(251)) * 10_000
+        drop(tab, "dropped", 0)  # this id is in use
+        says(tab, "0 bytes on 1/1 node")
+        drop(tab, "large", 5 * MIB)
+        says(tab, "--files-max")
+        tab.close()
+        tab.troubles = [trouble for trouble in tab.troubles if "status of 507" not in trouble]
+
+
+def test_a_sound_plays_and_a_false_manifest_is_text(demo: Cluster, open_tab: OpenTab, tmp_path: Path) -> None:
+    """The page of another node shows both."""
+    put(demo.nodes[0], "tone.wav", made_by_ffmpeg(tmp_path / "tone.wav", "sine=duration=2"))
+    demo.nodes[0].ask("PUT", "/v1/records/no-file", "null", dayfly_type=FILE_TYPE)
+    tab = open_tab(demo.nodes[1])
+    expect(tab.row("no-file").locator(".payload")).to_have_text("null", timeout=FOLLOWS_MS)
+    tab.row("tone.wav").locator("audio").press("Space")
+    tab.page.wait_for_function("() => document.querySelector('audio').currentTime > 0")
+
+
+def test_a_video_seeks_on_a_node_that_lacks_most_of_it(open_tab: OpenTab, tmp_path: Path) -> None:
+    """The film would need more than a minute to arrive, but its end is shown before that."""
+    source = "color=gray:s=640x360:r=5:d=60,noise=alls=100:allf=t"
+    film = made_by_ffmpeg(
+        tmp_path / "f.mp4", source, "-preset", "ultrafast", "-g", "1", "-qp", "25", "-movflags", "faststart"
+    )
+    assert len(film) > 30 * MIB
+    with cluster("--file-rate", "500kB") as c:
+        first, second = c.start(2)
+        put(first, "f.mp4?encode=no", film)
+        tab = open_tab(second)
+        seek = """async (video) => {
+            const event = (name) => new Promise((ok, fail) => { video[name] = ok; video.onerror = fail; });
+            video.preload = "metadata";
+            await event("onloadedmetadata");
+            video.currentTime = 55;
+            await event("onseeked");
+            return [video.currentTime, video.videoWidth, video.readyState >= video.HAVE_CURRENT_DATA];
+        }"""
+        assert tab.row("f.mp4").locator("video").evaluate(seek) == [55, 640, True]
+        assert copy_on(second, "f.mp4")["state"] == "fetching"
+        tab.close()
+
+
+SCRIPT = "<script>console.log('it ran')</script>"
+HTML, SVG = f"<!doctype html>{SCRIPT}", f"<svg xmlns='http://www.w3.org/2000/svg'>{SCRIPT}</svg>"
+
+
+@pytest.mark.parametrize(
+    ("text", "type"),
+    [
+        (HTML, "text/html"),
+        (SVG, "image/svg+xml"),
+        (SVG, "text/xml"),
+        (SVG, "video/x+xml"),
+        (HTML, "text/plain"),
+        (HTML, "image/png"),
+    ],
+)
+def test_an_opened_upload_runs_no_script(browser: Browser, demo: Cluster, text: str, type: str) -> None:
+    """The security policy alone is enough. Without it, HTML and SVG do run, so the test can fail."""
+    node, id = demo.nodes[0], f"hostile/{type}"
+    put(node, f"{id}?encode=no", text.encode(), content_type=type)
+
+    def runs(path: str, *without: str) -> bool:
+        def strip(route: Route) -> None:
+            headers = {k: v for k, v in node.ask("GET", path).headers.items() if k not in without}
+            route.fulfill(headers=headers | {"content-type": type}, body=text)
+
+        with browser.new_page() as page:
+            heard, ends = list[str](), list[object]()
+            page.on("console", lambda message: heard.append(message.text))
+            page.on("download", lambda download: ends.append(download))
+            page.on("load", lambda loaded: ends.append(loaded))
+            if without:
+                page.route(f"{node.url}{path}", strip)
+            page.evaluate("url => { setTimeout(() => { location = url }) }", f"{node.url}{path}")
+            while not ends:
+                page.wait_for_timeout(20)  # Playwright delivers events only during its own calls
+            return "it ran" in heard
+
+    path, guards = f"/v1/files/{id}", ("content-disposition", "content-security-policy")
+    assert not runs(path)
+    if type in ("text/html", "image/svg+xml"):
+        assert [runs(path, guards[0]), runs(path, *guards)] == [False, True]
+    node.ask("DELETE", path)
