@@ -55,6 +55,7 @@ from scripts.benches.posts import POSTS_REQUIRED, SAVED_POSTS_REQUIRED, measure_
 from scripts.benches.receipts import RECEIPTS_REQUIRED, measure_receipts
 from scripts.benches.reconcile import RECONCILE_REQUIRED, measure_reconcile
 from scripts.benches.report import Case, run_cases
+from scripts.benches.retract import RETRACT_REQUIRED, measure_retract
 from scripts.benches.search import SEARCH_PASS_REQUIRED, SEARCH_REQUIRED, measure_search
 from scripts.benches.store import STORE_REQUIRED, measure_store
 from scripts.benches.throughput import (
@@ -438,6 +439,18 @@ def large_file(mib: int, rate: str, **report: Any) -> None:
     """
     case = Case(f"{mib} MiB", partial(measure_large_file, mib, rate), LARGE_FILE_REQUIRED)
     run_cases("large-file", [case], **report)
+
+
+@bench.command()
+@click.option("--nodes", default=10, show_default=True, type=click.IntRange(2))
+@reported
+def retract(nodes: int, **report: Any) -> None:
+    """Measure how soon a text is gone after it was taken back.
+
+    The figures are the times until no node has it in its feeds, lists, files and memory.
+    """
+    case = Case(f"{nodes} nodes", partial(measure_retract, nodes), RETRACT_REQUIRED)
+    run_cases("retract", [case], **report)
 
 
 @bench.command()

@@ -12,6 +12,7 @@ _LEAVES = int | float | type | ModuleType
 def holders(needle: str, size_min: int) -> list[str]:
     """Return, for each living text or byte string that contains `needle` and has at least `size_min`
     characters, the types of the objects through which it can be reached."""
+    gc.unfreeze()  # nodes and tests hide their oldest objects from the garbage collector
     gc.collect()
     parents: dict[int, Any] = {}
     waiting: list[tuple[Any, Any]] = [(o, None) for o in gc.get_objects()]

@@ -132,6 +132,14 @@ def test_batch_tells_what_a_record_costs() -> None:
 
 
 @pytest.mark.heavy
+def test_retract_tells_when_a_text_is_gone_from_all_nodes() -> None:
+    """The measurement fails unless the text is first in all feeds, lists, files and processes, and then in
+    none."""
+    figures = summary(bench("retract", "--nodes", "3", "--json"), 2)["median"]
+    assert 0 < figures["feeds_s"] < figures["lists_s"] < figures["files_s"] < figures["memory_s"]
+
+
+@pytest.mark.heavy
 def test_search_tells_how_long_the_node_was_busy() -> None:
     """With a real node that has restarted. The measurement fails if a search finds something."""
     arguments = ("search", "--records", "1500", "--clients", "2", "--json")
