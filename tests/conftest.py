@@ -10,6 +10,7 @@ folders start first, so that no process is left with a long file at the end.
 # xdist has types, but no marker that says so. Hypothesis has no public switch for the constants it collects.
 
 import fcntl
+import gc
 import os
 import signal
 from pathlib import Path
@@ -20,6 +21,7 @@ from hypothesis.internal.conjecture import providers
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
+from node.cli.serve import GC_THRESHOLDS
 from tests.installed import Installed, install
 
 LONGEST_FIRST = (
@@ -53,6 +55,9 @@ settings.load_profile("fixed")
 # of a test would then depend on the tests that ran before it.
 providers._get_local_constants = lambda: providers._local_constants
 
+# Collect garbage as seldom as a node does.
+gc.set_threshold(*GC_THRESHOLDS)
+
 # nohup and background shells make a process ignore these signals. Nodes would inherit that, and tests could
 # not stop them.
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
@@ -71,6 +76,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     places = {folder: place for place, folder in enumerate(LONGEST_FIRST)}
     root = Path(__file__).parent
     items.sort(key=lambda item: places.get(item.path.relative_to(root).parts[0], len(LONGEST_FIRST)))
+
+
+def pytest_collection_finish() -> None:
+    """Let the garbage collector ignore the modules and the tests themselves, because they stay to the end."""
+    gc.freeze()
 
 
 class Parts(LoadScopeScheduling):

@@ -23,6 +23,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
+from tests.forked import Forked
+
 ROOT = Path(__file__).resolve().parent.parent
 START_TIMEOUT_S = 60.0
 
@@ -100,14 +102,18 @@ class NodeProcess:
 
     `prefix` is a command that starts it, such as `unshare --mount`. `code` is the folder with its code: this
     checkout or another release.
+
+    In tests, a node without these two starts as a copy of another process (see `tests.forked`). Set `forked`
+    to False to test how Python itself starts or ends. Benchmarks never use copies.
     """
 
     arguments: list[str]
     port: int
     prefix: tuple[str, ...] = ()
     code: Path = ROOT
-    process: subprocess.Popen[bytes] | None = None
+    process: subprocess.Popen[bytes] | Forked | None = None
     log: Path = field(default_factory=_log_file)
+    forked: bool = field(default_factory=lambda: "pytest" in sys.modules)
 
     @property
     def url(self) -> str:
@@ -123,12 +129,16 @@ class NodeProcess:
     def start(self) -> Self:
         """Start the process, but do not wait until it is ready."""
         environment = {k: v for k, v in os.environ.items() if not k.startswith("DAYFLY_")}
+        environment["PYTHONPATH"] = str(self.code)
+        if self.forked and not self.prefix and self.code == ROOT:
+            self.process = Forked(["up", *self.arguments], ROOT, environment, self.log)
+            return self
         package = next(name for name in ("dayfly", "node") if (self.code / name / "__main__.py").exists())
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 [*self.prefix, sys.executable, "-m", package, "up", *self.arguments],
                 cwd=self.code,
-                env=environment | {"PYTHONPATH": str(self.code)},
+                env=environment,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -63,7 +63,7 @@ def test_a_node_works_and_stops_normally_when_its_log_cannot_be_written(trouble:
     log = Path("/dev/full") if trouble == "the disk is full" else tmp_path / "log"
     pipe = None if trouble == "the disk is full" else full_pipe(log)
     arguments = ["--http", f"127.0.0.1:{(port := free_port())}", "--no-multicast", "--write-token", "w"]
-    node = NodeProcess(arguments, port, log=log).start()
+    node = NodeProcess(arguments, port, log=log, forked=False).start()
     if pipe is not None and trouble == "the reader is gone":
         os.close(pipe)
     process = node.process
