@@ -107,6 +107,7 @@ def test_every_kind_of_message_is_among_those_that_are_mutated() -> None:
     assert sorted(kinds, key=repr) == sorted({*get_args(m.Message)} - {m.Hello}, key=repr)
 
 
+@pytest.mark.heavy
 def test_mutated_frames_cost_the_sender_its_link_and_nothing_else(nodes: Cluster) -> None:
     """The messages are damaged, cut off, joined with others, or have the wrong type. They come over links
     that are up."""

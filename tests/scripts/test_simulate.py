@@ -48,6 +48,7 @@ def test_json_is_a_line_per_seed_and_one_of_all() -> None:
     assert lines[3]["payloads_per_copy"] >= 1
 
 
+@pytest.mark.heavy
 def test_a_seed_replays_exactly_in_another_process() -> None:
     """Python's hashes differ between processes, but the events must not."""
     first, second = (run("--seed", "6", "--trace", hash_seed=h) for h in ("1", "2"))
@@ -132,6 +133,7 @@ def test_every_scenario_tells_its_figures_as_json(scenario: str) -> None:
         assert (line["delivery_percent"], line["complete"]) == (100, 1)
 
 
+@pytest.mark.heavy
 def test_a_scenario_replays_exactly() -> None:
     """The same seed gives the same events and figures, except for the real time that it took."""
     arguments = ["--scenario", "churn", "--nodes", "8", "--records", "5", "--loss", "0.05", "--json"]

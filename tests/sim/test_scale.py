@@ -85,7 +85,7 @@ def test_three_nodes_of_ten_die_at_once_and_the_others_get_the_next_record_withi
     ("nodes", "mesh"),
     [
         (16, (64, 48)),
-        (32, MESH),
+        pytest.param(32, MESH, marks=pytest.mark.heavy),
         pytest.param(32, (64, 48), marks=pytest.mark.heavy),
         pytest.param(128, MESH, marks=pytest.mark.heavy),
     ],

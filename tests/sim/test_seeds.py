@@ -14,7 +14,7 @@ from cluster.protocol.messages import Message, Ping
 from tests.sim.checks import anytime
 from tests.sim.faults import MENU
 from tests.sim.host import Host
-from tests.sim.plan import MANY_NODES, NODES_MAX
+from tests.sim.plan import MANY_NODES, NODES_MAX, Options
 from tests.sim.run import Report, run_seed
 from tests.sim.wire import Endpoint
 from tests.sim.world import Machine, Violation, World
@@ -22,19 +22,27 @@ from validator import Record, sign
 
 SEEDS = 100
 CHUNK = 10
-"""Number of seeds in one test. The quick tests run only the first of these groups."""
+"""Number of seeds in one test."""
 
 seeds = cache(run_seed)
 """Run a seed, or return the report of its first run."""
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize(
-    "first", [0, *(pytest.param(first, marks=pytest.mark.heavy) for first in range(CHUNK, SEEDS, CHUNK))]
-)
+@pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
+@pytest.mark.heavy
 def test_every_promise_holds_whatever_the_seed_draws(first: int) -> None:
     """No check fails during the faults, after them, or at the end."""
-    reports = [seeds(seed) for seed in range(first, first + CHUNK)]
+    check([seeds(seed) for seed in range(first, first + CHUNK)])
+
+
+def test_every_promise_holds_in_small_clusters() -> None:
+    """Small clusters have the same faults, and take a fraction of the time."""
+    check([run_seed(seed, Options(nodes=6)) for seed in range(CHUNK)])
+
+
+def check(reports: list[Report]) -> None:
+    """Check that no seed has failed, and that all records have arrived."""
     assert "\n".join(line for r in reports if r.failure for line in told(r)) == ""
     assert sum(r.posted for r in reports) > CHUNK
     assert all(r.delivered == r.due for r in reports)

@@ -131,6 +131,7 @@ def test_machines_that_lose_power_are_noticed_and_replaced() -> None:
     assert complete_lists(world)
 
 
+@pytest.mark.heavy
 def test_a_growing_cluster_passes_from_one_tier_to_the_other_and_back() -> None:
     """While the cluster grows or shrinks, some nodes still use the old number of links. All records must
     arrive, and at the end every node is linked with every other."""

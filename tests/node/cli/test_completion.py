@@ -15,6 +15,7 @@ PROMPT = "ready> "
 
 
 @pytest.mark.skipif(shutil.which("bash") is None, reason="bash is not installed")
+@pytest.mark.heavy
 def test_tab_completes_commands_options_and_files_in_bash(installed: Installed, tmp_path: Path) -> None:
     """Three presses of Tab complete the name of a command, of an option and of a file."""
     key, plain = tmp_path / "cluster.key", tmp_path / "inputrc"

@@ -66,6 +66,7 @@ def test_each_node_of_a_demo_keeps_its_records_in_a_directory_of_its_own(tmp_pat
         assert paths == [f"{tmp_path}/{name}/journal.sqlite" for name in NAMES[:2]]
 
 
+@pytest.mark.heavy
 def test_a_node_killed_and_started_by_hand_comes_back_as_itself() -> None:
     """The demo prints a command that starts the killed node again. It works from any folder."""
     with running_demo() as demo:
@@ -129,6 +130,7 @@ def test_no_stopped_node_outlives_a_demo_that_is_killed() -> None:
         wait_gone(pids)
 
 
+@pytest.mark.heavy
 def test_a_reader_that_leaves_ends_the_demo() -> None:
     """`dayfly demo | head` ends without an error and leaves no node behind."""
     command = demo_command(free_port(count=8), "--json")

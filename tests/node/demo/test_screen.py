@@ -61,6 +61,7 @@ def send_sigterm(terminal: Terminal) -> None:
         pytest.param(send_sigterm, marks=pytest.mark.heavy),
     ],
 )
+@pytest.mark.heavy
 def test_the_table_shows_three_nodes_and_the_terminal_is_given_back(
     leave: Callable[[Terminal], None], environment: dict[str, str], tmp_path: Path
 ) -> None:

@@ -85,6 +85,7 @@ def damaged(journal: bytes) -> Iterator[bytes]:
             yield journal[:at] + page + journal[at + PAGE_BYTES :]
 
 
+@pytest.mark.heavy
 def test_a_damaged_page_costs_at_most_its_own_records(tmp_path: Path, journal: bytes) -> None:
     """Bits are changed and pages overwritten. All records on other pages are still there, and every loss is
     reported.
