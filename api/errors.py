@@ -75,8 +75,8 @@ _NTFY_CODES: Final = {
     "too-many": 42901,
     "internal": 50001,
 }
-"""The numbers that ntfy has for some errors. They begin with the HTTP status. For other errors, two zeros
-follow the status."""
+"""The error numbers that clients of ntfy expect. An error that is not listed here gets its HTTP status times
+100, such as 40400."""
 
 _ORIGINAL_MSG_BY_CODE: Final[dict[str, str]] = {
     "bad-json": "Error parsing data",

@@ -5,7 +5,7 @@ from ipaddress import IPv4Address, IPv6Network, ip_address
 from typing import Final
 
 IPV6_PREFIX_BITS: Final = 64
-"""How many bits at the beginning of an IPv6 address identify its host, for limits per host."""
+"""IPv6 addresses that share this many leading bits count as one host in all limits per host."""
 # A host can use any number of addresses in its /64 network (RFC 6177, RFC 8981).
 
 CACHED_ADDRESSES_MAX = 4096

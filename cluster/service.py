@@ -164,8 +164,8 @@ class ClusterService:
 
     @property
     def old_peer(self) -> str:
-        """The name and release of a linked peer that understands neither labels nor withdrawals. Empty if all
-        do."""
+        """The name and version of a connected peer that is too old to support labels and taking records back.
+        Empty if there is no such peer."""
         return self.engine.old_peer
 
     # --- confirmations: how many nodes hold a record ----------------------------------------------------
@@ -180,8 +180,8 @@ class ClusterService:
         return number
 
     def counts(self, number: int) -> tuple[list[int], int]:
-        """Return how many nodes hold each record of a question, and how many nodes the cluster has. `number`
-        is the result of `ask`."""
+        """Return how many nodes hold each record that was passed to `ask`, and how many nodes the cluster
+        has. `number` is the result of `ask`."""
         return self.engine.confirmations.counts(number)
 
     def holders(self, number: int) -> list[tuple[str, float]] | None:

@@ -108,7 +108,8 @@ def is_reserved(record: Record) -> bool:
 
 
 def is_hidden(record: Record) -> bool:
-    """Return whether no list of records shows this record: it is a withdrawal or reserved for nodes."""
+    """Return whether to leave this record out of lists, because it is a withdrawal or only for internal
+    use."""
     return not record.raw or is_reserved(record)
 
 
@@ -282,7 +283,8 @@ class Admission:
         return made
 
     def _label(self, posted: PostedRecord) -> str | Verdict:
-        """Write the label of a posted record, or say why that is impossible."""
+        """Encode the attributes of a posted record, such as its title, as a label. If they are invalid,
+        return the reason."""
         given = posted.attributes or {}
         attributes = {name: value for name, value in given.items() if name != "ttl"}
         ttl = given.get("ttl") if posted.ttl is None else posted.ttl
@@ -456,8 +458,8 @@ _BAD_UNICODE = Verdict(
 
 
 def _not_before(held: Record | None, own_ms: int) -> int:
-    """Return the time stamp for a withdrawal. It must not end before the text, which may have been stamped by
-    a faster clock."""
+    """Return the time stamp for a withdrawal. It is never earlier than that of the withdrawn text, so the
+    withdrawal does not expire first."""
     return own_ms if held is None else max(own_ms, held.time_stamp)
 
 

@@ -10,7 +10,7 @@ import msgspec
 import trio
 
 RECENT_S = 10.0
-"""How many seconds the node looks for the longest delay before it begins again."""
+"""The length, in seconds, of each period for which the node notes the longest delay of its event loop."""
 
 # An early warning: people notice only delays that are ten times as long.
 LAG_MS_MAX = 50.0
@@ -83,6 +83,6 @@ class LoopLag(trio.abc.Instrument):
         return LagView(max_ms, recent_ms, self._over_total, cpu_ms)
 
     def _turn(self, now_s: float) -> None:
-        """Begin a new period, in which the longest delay is measured again."""
+        """Start a new measuring period for the longest recent delay."""
         self._before_s = self._now_s if now_s - self._window_s <= 2 * RECENT_S else 0.0
         self._now_s, self._window_s = 0.0, now_s

@@ -359,7 +359,8 @@ class Node:
 
     @property
     def has_labels(self) -> bool:
-        """Whether this node holds a record that has a label or no text."""
+        """Whether this node holds a record that release 0.1.0 cannot read: one with a label, or a
+        withdrawal."""
         return self._store.statistics().special > 0
 
     def window(self, lower_ms: int, upper_ms: int) -> Items:

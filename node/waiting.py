@@ -15,13 +15,12 @@ from node.reach import PeerReach, Reach
 
 # Enough for three posts of the largest size. With 64 peers, this takes about 20 MB of memory.
 AWAITED_RECORDS_MAX = 32_768
-"""The largest number of posted records for which clients may wait at the same time until other nodes have
-them."""
+"""The largest number of records in all requests that are waiting for other nodes (`?wait=`)."""
 
 # If a message is lost, it takes seconds.
 REACH_BOUNDS_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0)
-"""Limits, in seconds, for the statistics on how fast records reach all nodes. Usually this takes 2 to 10
-ms."""
+"""The buckets, in seconds, of the histogram that shows how fast records reach all nodes. Usually this takes 2
+to 10 ms."""
 
 
 class Histogram:

@@ -12,14 +12,14 @@ from itertools import accumulate, islice
 from storage.sums import SUM_MASK, digest_int, sum_digests
 
 CHUNK_KEYS_MAX = 256
-"""The largest number of keys in one of the sorted chunks in which a node keeps the keys of all records."""
+"""The sorted list of record keys is stored in chunks. This is the largest number of keys in one chunk."""
 # Measured with 10^6 keys: with 512 keys in a chunk, it takes 50 % longer to add an old key or to compute a
 # sum. With fewer than 256 there are more chunks, and it takes longer to update the counts and sums that are
 # stored for each.
 
 OPEN_CHUNKS_MAX = 256
-"""The largest number of chunks of keys that are lists. All others are tuples, because lists slow down
-Python's garbage collector."""
+"""How many chunks of the index may be Python lists at a time. The others are stored as tuples, because many
+lists slow down the garbage collector."""
 # With this number, a full pass of the collector over a million keys takes only 2 to 4 ms, and a key that
 # arrives several minutes late still finds a list (measured).
 
@@ -165,8 +165,8 @@ class Index:
         return chunk
 
     def _count_open(self) -> None:
-        """Count one more chunk of keys that becomes a list. If there are too many lists, turn all into
-        tuples."""
+        """Note that one more chunk of the index is now a Python list. If too many are, convert them all back
+        to tuples."""
         if self._open_count >= self._open_chunks_max:
             self._chunks = [tuple(chunk) for chunk in self._chunks]  # does not copy chunks that are tuples
             self._open_count = 0
@@ -233,7 +233,7 @@ class Index:
         del self._chunks[i], self._lows[i], self._sums[i]
 
     def _settle(self) -> None:
-        """Update the stored totals, beginning at the first chunk of keys that has changed."""
+        """Recompute the running counts and sums of the chunks, from the first chunk that has changed."""
         i = self._settled
         if i == len(self._chunks) and len(self._ranks) == i + 1:
             return

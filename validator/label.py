@@ -40,7 +40,7 @@ _LIFE = re.compile(r"(?:^|\n)ttl: ([1-9][0-9]{0,8})\n")
 
 
 class LabelError(ValueError):
-    """The attributes cannot become a label. The text names the attribute and the rule."""
+    """Raised if the attributes of a record are not valid. The message says which one is wrong, and why."""
 
 
 def write_label(attributes: Mapping[str, str]) -> str:
@@ -92,7 +92,7 @@ def _flaw(label: str, attributes: Sequence[tuple[str, str]]) -> str:
 
 
 def life_ms(label: str) -> int | None:
-    """Return how long a record with this label lives, in milliseconds. Return None if the label does not say,
-    so that the record lives as long as most records."""
+    """Return the lifetime that a record's label sets, in milliseconds. Return None if it sets none, so that
+    the cluster's default applies."""
     found = _LIFE.search(label)
     return None if found is None else int(found[1]) * 1000

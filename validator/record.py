@@ -77,7 +77,8 @@ class Record(msgspec.Struct, frozen=True, gc=False):
         return stamp
 
     def ends_at(self, ttl_ms: int) -> int:
-        """Return when this record ends, in Unix milliseconds. `ttl_ms` is how long most records live."""
+        """Return when this record expires, in Unix milliseconds. `ttl_ms` is the cluster's default
+        lifetime."""
         time_ms: int = _TIME.unpack_from(self.key)[0]
         return time_ms + ttl_ms
 

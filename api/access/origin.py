@@ -13,7 +13,7 @@ from api.errors import Problem
 
 # This saves 6 µs for each request, and takes up to 1 MiB of memory.
 HOSTS_KEPT = 64
-"""For how many different `Host` headers the server remembers whether they are allowed."""
+"""The size of the cache that remembers which `Host` headers are allowed."""
 
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 """HTTP methods that change nothing. Web pages of other sites may use them, but browsers do not show the

@@ -15,7 +15,7 @@ from node.exports import counted_address
 # If there are more, the node forgets the address that has been silent for the longest time. An attacker with
 # that many addresses gains nothing, because the count of a new address begins at zero anyway.
 ADDRESSES_MAX: Final = 4096
-"""For how many client addresses the node counts what they send. That takes up to 1 MiB of memory."""
+"""The largest number of client addresses that a rate limit keeps track of. They take up to 1 MiB."""
 
 BATCH_LINES_MAX: Final = 10_000
 """The largest number of records that a client may post in one request. The node stores this many in about a
@@ -43,7 +43,7 @@ class AddressRates:
         return max((1 - self._left(address, now_s)) / self._per_s, 0.0)
 
     def charge(self, address: str, count: int, now_s: float) -> None:
-        """Count `count` more records or wrong passwords that came from a client's address."""
+        """Count `count` records or wrong passwords against the rate limit of a client's address."""
         # A batch is never split, so the number of tokens can fall below zero. The address must then wait
         # longer.
         self._buckets[counted_address(address)] = self._left(address, now_s) - count, now_s

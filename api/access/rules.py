@@ -26,7 +26,7 @@ OPEN_PATHS: Final = frozenset({"/healthz", "/readyz", "/status"})
 runs."""
 
 READING_POSTS: Final = frozenset({"/listAllRecentData", "/v1/account/token"})
-"""URL paths at which a POST request only reads. Clients of Dayfly's predecessor and of ntfy use them."""
+"""URL paths at which a POST request changes nothing, so the right to read is enough."""
 
 # Clients on the node's own machine have no limit. They could use up the core in other ways, and a local
 # client may be a proxy for many others.
@@ -41,8 +41,8 @@ GUESSES_BURST, GUESSES_PER_S = 10, 0.2
 after that."""
 
 LOG_EVERY_S: Final = 60.0
-"""How many seconds pass at least between two log lines about the same kind of refused request, so that an
-attacker cannot fill the log."""
+"""The shortest time, in seconds, between two log lines about the same kind of refused request. This keeps an
+attacker from filling the log."""
 
 BATCH_ROUTE: Final = "/v1/records"
 """The only URL path at which a client may post many records in one request."""

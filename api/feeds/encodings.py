@@ -209,8 +209,8 @@ class JsonFrameEncoding:
 
 
 class Encoding(Protocol):
-    """A format in which events are sent. Two equal encodings must give the same bytes, because the node keeps
-    the bytes for other clients."""
+    """A format in which events are sent to clients. Clients with equal encodings share cached bytes, so equal
+    encodings must give the same bytes."""
 
     def encode(self, events: Sequence[FeedEvent]) -> bytes:
         """Encode events. The result is empty if none of them belongs into this format."""

@@ -39,8 +39,8 @@ FEED_CHUNK_BYTES = 64 * 1024
 # They take less than 1 MB. The node deletes at most 250 expired records at a time, and each of them causes an
 # event. So there is space for sixteen such deletions.
 NOTICES_MAX = 4096
-"""How many of the latest events to keep for clients that have not read them yet. New records are not among
-them."""
+"""How many recent events, such as "a record has expired", are kept for slow clients. New records do not
+count, because clients read them from the store."""
 
 # The largest chunk must fit, or a hundred clients would need a hundred copies of it. It has 64 KiB and a
 # record of 1 MiB, which can be six times as long in JSON. A larger cache would help only if some clients were
@@ -49,20 +49,21 @@ CACHE_BYTES_MAX = 8 * 1024 * 1024
 """How many bytes of encoded records to keep, because other clients may soon need the same ones."""
 
 KEY_CHARS_MAX = 2_000
-"""The largest key, in characters, under which prepared data is kept for other clients."""
+"""The longest key, in characters, in the cache of encoded records."""
 
 CHUNK_OVERHEAD_BYTES = 500
-"""How many bytes of memory each piece of data for clients takes, in addition to the data itself."""
+"""The extra memory, in bytes, that each entry in the cache of encoded records takes."""
 
 SOURCES_MAX = 4096
-"""For how many of the latest records the node remembers which peer sent them, to tell its clients."""
+"""The node remembers which peer sent each of its newest records. This is the number of those records."""
 
 Notice = ExpiredEvent | SupersededEvent | PeerEvent
 """An event other than a new record, for example that a record expired or a peer connected."""
 
 
 Prefix = str | tuple[str, ...]
-"""What the id of a record must begin with, so that a client gets the record: a text, or one of several."""
+"""A filter for records: a client gets only those whose id begins with this text, or with one of these
+texts."""
 
 
 class FeedPosition(NamedTuple):
@@ -94,7 +95,7 @@ class Chunk(NamedTuple):
 
 
 class Notices:
-    """Keeps the latest events for clients that have not read them yet. New records are not among them."""
+    """Keeps recent events, such as "a record has expired", for clients that have not read them yet."""
 
     def __init__(self, notices_max: int = NOTICES_MAX) -> None:
         self._kept: deque[Notice] = deque(maxlen=notices_max)  # never a record: its text may be large
@@ -128,7 +129,7 @@ class Notices:
 
 
 class ChunkCache:
-    """Prepares the data that clients are sent, and keeps it for other clients that need the same."""
+    """Encodes records for clients, and caches the result, because many clients need the same bytes."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -147,7 +148,8 @@ class ChunkCache:
             self._sources.popitem(last=False)
 
     def source(self, seq: int) -> str:
-        """Return `here`, the id of the peer that sent a record, or an empty text if that is not known."""
+        """Return where a record came from: `here` if a client posted it to this node, or the id of the peer
+        that sent it. Return an empty text if the node does not remember."""
         return self._sources.get(seq, "")
 
     def after(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
@@ -163,12 +165,11 @@ class ChunkCache:
         return chunk
 
     def forget_texts(self) -> None:
-        """Forget the data that is kept for other clients, because it may contain a text that was taken
-        back."""
+        """Empty the cache of encoded records, because it may contain a text that was taken back."""
         self._kept.clear()
 
     def clear(self) -> None:
-        """Free the memory of the prepared data, because no client receives records now."""
+        """Empty the cache to free its memory. Call this when the last client has left."""
         self._kept.clear()
 
     def cursor(self, position: FeedPosition) -> str:

@@ -34,12 +34,11 @@ from node.exports import Node, counted_address
 
 # A feed needs half of this time on the CPU. Records that arrive during the pause are sent together.
 PAUSE_PER_FEED_S: Final = 100e-6
-"""How many seconds the node waits, for each open feed, before it looks for new records again. So a hundred
-feeds do not use more CPU time than ten."""
+"""The node pauses between two deliveries of new records. Each connected reader makes the pause this many
+seconds longer, so that more readers do not need more CPU time."""
 
 SHORTEST_PAUSE_S: Final = 0.002
-"""The shortest pause, in seconds, between two times at which the node wakes all feeds. Shorter pauses are
-left out."""
+"""The node skips the pause between two deliveries if it would be shorter than this many seconds."""
 
 LONGEST_PAUSE_S: Final = 0.1
 
@@ -69,8 +68,8 @@ class FeedLimits:
     panels."""
 
     keep_alive_s: float = 15.0
-    """After how many silent seconds a client is sent an event that only shows that the connection still
-    works. Most proxies close a connection that is silent for twice as long."""
+    """After this many seconds without an event, a client gets a keep-alive message. Most proxies close a
+    connection that is silent for twice as long."""
 
     @classmethod
     def within(cls, http: HttpLimits) -> Self:
@@ -118,8 +117,8 @@ class Reader:
         self._bell.set()
 
     def reset_bell(self) -> None:
-        """Forget earlier calls of `ring`. Call this before you look for new records, so that you miss
-        none."""
+        """Clear the signal that wakes this client's task. Call this before you look for new records, so that
+        you miss none."""
         if self._bell.is_set():
             self._bell = trio.Event()
 
@@ -155,7 +154,7 @@ class Reader:
                 due_s = trio.current_time() + silence_s
 
     def close(self, *, cut_at: str | None = None) -> None:
-        """Stop counting this client as an open feed.
+        """Remove this client from the readers of the node, because its feed has ended.
 
         Args:
             cut_at: the client's last cursor, if the server disconnected the client because it did not read.
@@ -254,7 +253,7 @@ class Feeds:
         return Feed(self._chunks, start, prefix, encoding)
 
     def remove(self, reader: Reader, cut_at: str | None) -> None:
-        """Stop counting a client as an open feed. A second call does nothing."""
+        """Remove a client whose feed has ended. A second call does nothing."""
         if reader not in self._readers:
             return
         del self._readers[reader]
@@ -293,11 +292,11 @@ class Feeds:
         )
 
     def _wanted(self, events: Sequence[Event]) -> Sequence[Event]:
-        """Choose which events the event bus keeps for the feeds. If no feed is open, keep no events."""
+        """Filter the node's events: return those that the feeds need. If no feed is open, return none."""
         return [event for event in events if self._is_wanted(event)]
 
     def _is_wanted(self, event: Event) -> bool:
-        """Return whether the event bus should keep an event until the feeds are woken."""
+        """Return whether the feeds need to know about this event."""
         if isinstance(event, RecordRetracted):
             self._chunks.forget_texts()
             return False  # the withdrawal itself comes as a new record

@@ -103,7 +103,8 @@ class ClientConnection:
         self._count_cut(self._life.cancelled_caught)
 
     async def _handle(self, event: Event) -> None:
-        """Do what the HTTP code asks: send data, close the connection, or change its time limit."""
+        """Carry out an order from the HTTP/1.1 layer: send data, close the connection, or change its time
+        limit."""
         if isinstance(event, RawData):
             await self._write(event.data)
         elif isinstance(event, Closed):
@@ -118,7 +119,7 @@ class ClientConnection:
                 self._guard.idle.discard(self._reading)
 
     async def _read(self) -> None:
-        """Read requests until the client sends no more. Then limit how long the answers may still take."""
+        """Read requests until the client stops sending. Then set a deadline for the remaining answers."""
         limits, is_stopping = self._limits, self._guard.context.terminated.is_set
         may_still_read = False
         self._guard.idle.add(self._reading)

@@ -32,7 +32,7 @@ from api.errors import Problem
 from api.http.guard import Guard
 
 CUT: Final = "slow"
-"""The reason that the application is told when the server has disconnected a client that did not read."""
+"""The reason in the disconnect message if the server dropped a client because it stopped reading."""
 
 # With a smaller number, tasks would switch more often.
 INBOX_EVENTS_MAX: Final = 64
@@ -44,8 +44,7 @@ INBOX_BYTES_MAX: Final = 64 * 1024
 client."""
 
 LAST_ANSWER_S: Final = 0.5
-"""How many seconds the server tries to send an error to a client after it has cancelled the work on a
-request."""
+"""When the server cancels a request, it tries for this many seconds to send the client an error."""
 
 _EXTENSION: Final = "dayfly"
 
@@ -53,7 +52,7 @@ _log: structlog.stdlib.BoundLogger = structlog.get_logger("api.http.server")
 
 
 class Exchange(NamedTuple):
-    """What the server tells the web application about a request, in addition to the standard data.
+    """Extra information that the server passes to the web application with each request.
 
     Attributes:
         guard: the limits and counters of the HTTP server.
@@ -238,7 +237,7 @@ class GuardedWSStream(WSStream):
     """Whether the client has sent anything since the last ping."""
     # Meanwhile, the server does not read from the client, so it cannot see the answer to a ping.
     _delivering = False
-    """True while the client's last data waits for the application."""
+    """True while we wait for the application to accept the data that the client sent last."""
 
     async def app_send(self, message: ASGISendEvent | None) -> None:
         """Send the client a message from the application. None means that the application has returned."""

@@ -28,15 +28,17 @@ from api.http.reply import Reply
 
 # A larger part is sent in a write of its own, so that it need not be copied.
 JOIN_BYTES_MAX: Final = 64 * 1024
-"""The largest first part of an answer, in bytes, that is sent in one write with the headers."""
+"""A body of up to this many bytes is sent together with the headers of its answer, in one write."""
 
 PIECES_FREE: Final = 4096
-"""How many pieces a request body may have, even if they are tiny."""
+"""A request body may always arrive in this many pieces. With more, the server refuses it if the pieces are
+tiny."""
 
 # h11 needs about 10 µs for a piece, so 8 MiB in pieces of one byte would take a minute and a half of CPU
 # time.
 PIECE_BYTES_MEAN_MIN: Final = 64
-"""How many bytes a piece of a request body must have on average, if there are very many pieces."""
+"""A request body that arrives in very many pieces is refused if their average size is below this many
+bytes."""
 
 # One read of the socket can bring 10,000 pieces, which would stop all other tasks for half a second.
 PIECES_DROPPED: Final = 16

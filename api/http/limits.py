@@ -84,8 +84,8 @@ class HttpLimits:
     # A client that posts a record may wait 60 s until other nodes have it. The time starts again whenever the
     # client accepts data.
     half_closed_timeout_s: float = 65.0
-    """How many seconds the node may go on with a request after its client has stopped sending, but may still
-    read."""
+    """A client may close its sending side and still wait for the answer. The node then has this many seconds
+    to answer."""
 
     drain_bytes_max: int = 32 * MIB
     """How many bytes of a request body the server reads and discards after it has already answered. Some

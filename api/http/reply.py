@@ -23,8 +23,8 @@ class Reply(NamedTuple):
 
     @classmethod
     def refusing(cls, problem: Problem, path: str, ntfy_paths: Container[str] = ()) -> "Reply":
-        """Make the answer for an error, in the format that the route at `path` uses. `Guard.refuse` knows the
-        `ntfy_paths`."""
+        """Make the HTTP answer for an error, in the format that clients expect at `path`. The `ntfy_paths`
+        use the error format of ntfy."""
         return cls(*render(problem, path, ntfy_paths))
 
     def wire_headers(self) -> list[tuple[bytes, bytes]]:

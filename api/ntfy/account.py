@@ -83,7 +83,8 @@ def make_blueprint(node: Node, credentials: Credentials) -> Blueprint:
     @routes.post("/v1/account/token")
     @operation(ResponseDoc(200, "The token.", {JSON: AccountTokenView}), refusal=NtfyProblemView)
     async def token() -> Response:
-        """Get a token to log in with. The node makes no new one: it is what the client has just sent."""
+        """Get a token to log in with. The node returns the credentials that the client sent with this
+        request."""
         return json_answer(AccountTokenView(_given(credentials)))
 
     return routes

@@ -17,7 +17,7 @@ ACTIONS_MAX: Final = 3
 _BAD_ACTIONS: Final = 40018
 
 _REQUIRED: Final = {"view": "url", "http": "url", "broadcast": "label", "copy": "value"}
-"""All kinds of buttons, each with a field that it needs."""
+"""For each kind of notification button, the field that a client must fill in."""
 
 _FLAGS: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 
@@ -107,7 +107,8 @@ def _parse_short(text: str) -> list[Action]:
 
 
 def _key_at(place: int, kind: str) -> str:
-    """Return the meaning of a value without a key, from its place: `view, LABEL, URL`."""
+    """Return the field name for a value that has only a position. In `view, Open, https://…`, the second
+    value is the label and the third is the URL."""
     if place < 2:
         return ("action", "label")[place]
     return {"view": "url", "http": "url", "copy": "value"}.get(kind, "") if place == 2 else ""

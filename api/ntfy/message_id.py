@@ -8,8 +8,8 @@ import re
 from typing import Final
 
 CHANCE_BITS: Final = 29
-"""How many bits of an id are not its time. Two records clash only if they have the same millisecond and these
-bits in common."""
+"""The number of random bits that follow the time in a message id. They tell apart messages from the same
+millisecond."""
 
 # 42 bits of milliseconds are enough until the year 2109.
 _TIME_MASK: Final = (1 << 42) - 1
@@ -20,7 +20,8 @@ _ID: Final = re.compile(r"[0-9A-Za-z]{12}")
 # The node chooses the id a moment before the time stamp. If it stores many records at once, their time stamps
 # run ahead of its clock by up to a second.
 CHOSEN_MS_MAX: Final = 2_000
-"""How many milliseconds the time in a chosen id may differ from the time stamp of its record."""
+"""The end of a record's id serves as its ntfy message id only if the time in it is within this many
+milliseconds of the record's time stamp."""
 
 
 def make_id(time_ms: int, chance: int) -> str:
@@ -47,7 +48,7 @@ def time_of(id: str) -> int:
 
 
 def id_of(record_id: str, time_stamp: int, digest: str) -> str:
-    """Return the id of the message that shows a record.
+    """Return the id under which clients of ntfy see a record.
 
     If a client of ntfy has posted the record, this is the last part of the record's id. So people can find
     the record. Otherwise, it is made from the time stamp and the digest.

@@ -64,7 +64,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 def message_of(record: RecordView) -> Message:
-    """Return the message that shows a record. Its topic is empty if the record belongs to no topic."""
+    """Convert a record to an ntfy message. Its topic is empty if the record belongs to no topic."""
     topic, _, last = record.id.rpartition("/")
     attributes = record.attributes
     id = id_of(record.id, record.time_stamp, record.digest)
@@ -108,8 +108,8 @@ def _withdrawn(event: RetractedEvent) -> Message:
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """Which messages a client wants. An empty value allows all. The client wants one of the `priorities`, and
-    all `tags`."""
+    """Says which messages a client wants. A message must have one of the `priorities` and all `tags`. An
+    empty field matches every message."""
 
     id: str = ""
     message: str = ""

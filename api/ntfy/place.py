@@ -15,19 +15,19 @@ from node.exports import Node
 from validator import FUTURE_MS_MAX
 
 MARGIN_MS: Final = 10_000
-"""The node repeats what was posted in this many milliseconds before the last message that a client has
-seen."""
+"""When a client reconnects, the node goes back this many milliseconds before the client's last message, so
+that the client misses nothing."""
 
 STEP_MS: Final = 10_000
-"""How many milliseconds lie at least between two marks. With smaller steps, less is repeated, but the marks
-take more memory: 1 MB for a day."""
+"""The distance, in milliseconds, between two entries in the index from times to record numbers. Smaller steps
+repeat fewer messages but need more memory. This value needs 1 MB for a day."""
 
 SCAN_RECORDS: Final = 250
 """How many records to read before other tasks run."""
 
 
 class Places:
-    """Remembers, for points in time, how many records had arrived at this node.
+    """An index from times to record numbers, used to find where a client continues.
 
     It reads each record once, and only if a client asks.
     """
@@ -52,8 +52,7 @@ class Places:
         return Position(await self._number_of(message_id, number) or number if exact else number)
 
     async def latest(self, topics: tuple[str, ...]) -> Position:
-        """Return the position before the latest message of a topic. If there are several topics, the latest
-        message of each of them follows the position."""
+        """Return the position from which a client must read to get the latest message of each topic."""
         found: dict[str, int] = {}
         number = 0
         while arrived := self._node.arrivals(number, SCAN_RECORDS):
@@ -64,7 +63,8 @@ class Places:
         return Position(min(found.values(), default=number + 1) - 1)
 
     async def _before(self, time_ms: int) -> int:
-        """Return a number of a record after which all records arrived that were posted since a time."""
+        """Return the record number after which to read, to get all records that were posted since a given
+        time."""
         await self._mark()
         # A mark has a later time than all records that arrived before it. So no record that arrived earlier
         # than the last mark before `time_ms` was posted after that time.
@@ -72,7 +72,8 @@ class Places:
         return self._numbers[index - 1] if index else 0
 
     async def _mark(self) -> None:
-        """Set marks in the records that have arrived since the last call. Forget marks of expired records."""
+        """Add the records that have arrived since the last call to the index of times. Remove expired
+        entries."""
         while arrived := self._node.arrivals(self._read, SCAN_RECORDS, withdrawals=True):
             for number, record in arrived:
                 if record is None or (self._times and record.time_stamp < self._times[-1] + STEP_MS):

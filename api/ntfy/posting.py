@@ -60,7 +60,7 @@ _NAMES: Final = {
     "sequence_id": ("x-sequence-id", "sequence-id", "sid"),
     "up": ("x-unifiedpush", "unifiedpush", "up"),
 }
-"""All values of a message, each with the headers and parameters that can contain it."""
+"""For each field of an ntfy message, the names of the headers and URL parameters that can set it."""
 
 _REFUSED: Final = {
     "delay": (40004, "this node cannot send messages later; send it when it is due"),
@@ -69,8 +69,8 @@ _REFUSED: Final = {
     "template": (40043, "this node has no templates; send the finished text"),
     "attach": (40014, "this node does not pass on files; put the link into the message, or into `click`"),
 }
-"""What the node cannot do, with the error codes of ntfy. A message that had quietly lost its delay or its
-file would be worse than an error."""
+"""Features of ntfy that this node lacks, with their error codes. The node refuses a message that uses one,
+instead of silently ignoring the feature."""
 
 
 class JsonMessage(msgspec.Struct, frozen=True):
@@ -132,12 +132,12 @@ class Sent:
         return self._json.get(name, "").strip() or self.text(*_NAMES[name])
 
     def is_set(self, name: str) -> bool:
-        """Return whether a value of the message is true."""
+        """Return whether the client has switched on this option of the message."""
         return is_true(self.value(name))
 
 
 def is_true(text: str) -> bool:
-    """Return whether a client of ntfy has switched something on with this value."""
+    """Return whether the text of an ntfy option means "yes"."""
     return text.lower() in ("1", "yes", "true")
 
 

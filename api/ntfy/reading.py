@@ -39,7 +39,8 @@ _TYPES: Final = {
 
 
 class WantedMessages(NamedTuple):
-    """What a client wants to receive. `polls` says that it wants only what there is now."""
+    """The messages that a client asks for. With `polls`, it gets the stored ones and does not wait for
+    more."""
 
     feed: Feed
     encoding: MessageEncoding
@@ -170,7 +171,7 @@ class TopicFeeds:
 
 
 async def _old(feed: Feed) -> AsyncGenerator[bytes]:
-    """Yield the messages that the node has now."""
+    """Yield the messages that are already stored, without waiting for new ones."""
     while (chunk := feed.next_chunk()) is not None:
         yield chunk.data
         del chunk
@@ -178,6 +179,6 @@ async def _old(feed: Feed) -> AsyncGenerator[bytes]:
 
 
 async def _wait_for_end(socket: Socket) -> None:
-    """Wait until a client closes its WebSocket. What it sends means nothing in ntfy."""
+    """Wait until a client closes its WebSocket. Ignore everything that it sends."""
     while await socket.receive() is not None:
         pass

@@ -206,7 +206,7 @@ def _new_id(topics: TopicFeeds, node: Node, topic: str) -> str:
 
 
 async def _store(node: Node, posted: PostedRecord) -> Response:
-    """Store a record, and answer with the message that shows it."""
+    """Store a record, and return it to the client as an ntfy message."""
     record, _ = submit(node, posted)
     await wait_until_saved(node, record)
     return json_answer(message_of(record_view(node, record)))

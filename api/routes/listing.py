@@ -31,7 +31,7 @@ PAGE_RECORDS_MAX = 1000
 # The node keeps the whole page in memory until the client has read it. In the worst case, 512 clients do not
 # read, and the node keeps 512 pages.
 PAGE_BYTES_MAX = 1024 * 1024
-"""The size, in bytes, at which a page is full, even if it has only a few records."""
+"""A page of records ends when it reaches this many bytes, even if it has only a few records."""
 
 # The list is sent in pieces, which take little memory, so there is no reason for a smaller number.
 NDJSON_RECORDS_MAX = 10**9 - 1

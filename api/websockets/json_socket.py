@@ -281,7 +281,8 @@ class Conversation:
 
 
 def _changing_op(message: ClientMessage | SocketAnswer) -> str:
-    """Return `post` or `retract` if this is what a message asks for, otherwise an empty text."""
+    """Return the operation of a client's message if it is `post` or `retract`. Otherwise return an empty
+    text."""
     return message.op if isinstance(message, ClientMessage) and message.op in ("post", "retract") else ""
 
 

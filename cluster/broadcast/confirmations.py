@@ -14,7 +14,8 @@ from cluster.protocol.items import Holdings
 from cluster.protocol.messages import CONFIRM_DIGESTS_MAX, NODES_MAX, Confirm, Held
 
 ASKED_DIGESTS_MAX = 4_096
-"""How many records one peer may ask about at the same time, to learn how many nodes hold them."""
+"""Peers can ask this node to confirm that it holds records. This is the largest number of records in the open
+requests of one peer."""
 # This is enough for 16 questions of the largest size. If a peer asks about more, its oldest question is
 # forgotten. Usually that question was answered long ago. Otherwise the client that waits for the answer gets
 # a timeout.
@@ -27,7 +28,7 @@ REPORT_S = 0.005
 # An answer passes only a few nodes, so the delay stays small.
 
 SWEEP_S = 1.0
-"""How often, in seconds, a node forgets the questions of peers for which no client waits any more."""
+"""How often, in seconds, a node deletes expired requests to confirm records."""
 
 _Key = tuple[bytes, int]
 
@@ -180,7 +181,7 @@ class Confirmations:
         return []
 
     def link_up(self, peer: bytes, now: Now) -> list[Effect]:
-        """Ask a peer again how many nodes hold our clients' records, because its link is up again."""
+        """Send our open requests for confirmation again to a peer that has reconnected."""
         # The earlier answers of the peer were removed when the link ended.
         own = self._by_asker.get(self._node_id, {}).values()
         return [effect for q in own if peer in q.asked and not q.onward for effect in q.ask([peer], now)]
@@ -198,8 +199,7 @@ class Confirmations:
         return [effect for question in shrunk for effect in self._answer(question)]
 
     def tick(self, now: Now) -> list[Effect]:
-        """Do what is due: pass on the answers of peers, and forget questions for which no client waits any
-        more."""
+        """Pass on the confirmations that peers have sent, and delete expired requests for confirmation."""
         effects: list[Effect] = []
         if self._report_s is not None and now.s >= self._report_s:
             self._report_s = None
@@ -226,7 +226,8 @@ class Confirmations:
         return [Send(question.asker, Held(*question.key, counts))]
 
     def _make_space(self, asker: bytes, digests: int, onward: bool) -> bool:
-        """Forget old questions of a peer to make space for a new one. Return whether the new one fits."""
+        """Delete a peer's old requests for confirmation to make space for a new one. Return whether the new
+        one fits."""
         while self._asker_digests[asker] + digests > ASKED_DIGESTS_MAX:
             # With `onward`, forget nothing: another peer could repeat the forgotten question, and we would be
             # counted twice.

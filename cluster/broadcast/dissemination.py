@@ -181,8 +181,8 @@ class Dissemination:
         return []
 
     def _push(self, origin: bytes, sender: bytes, digests: Sequence[bytes], now: Now) -> list[Effect]:
-        """Push new records that clients posted to the node `origin`. Plan to announce them to the peers that
-        do not get them this way."""
+        """Send new records to the peers that get them at once, and queue an announcement for the other peers.
+        `origin` is the node to which a client posted the records."""
         is_fact = self._members.has(digests[0])
         if self.partial and is_fact:
             self._trees.plant(origin, sender, self._peers)
@@ -201,7 +201,7 @@ class Dissemination:
         return self._trees.split(origin, others)  # a full mesh has no trees: push to all
 
     def _received_twice(self, event: RecordsReceived, now: Now) -> list[Effect]:
-        """React to records that arrived a second time, so that this happens less often."""
+        """Handle duplicates: adjust how this node gets records, so that fewer of them arrive twice."""
         self.duplicate_total += len(event.admitted.known)
         if not (self.partial and event.origin):
             self._pull.received_twice()
@@ -237,14 +237,14 @@ class Dissemination:
         return [SendRecords(peer, split_digests(message.digests))]
 
     def prune(self, peer: bytes, message: Prune, now: Now) -> None:
-        """Handle the message `Prune`: from now on, only announce the records of a certain node to a peer,
-        because the peer already gets them elsewhere."""
+        """Handle `Prune`: the peer gets one node's records from elsewhere. From now on, we send it only their
+        hashes."""
         if self.partial:
             self._trees.pruned(message.origin, peer, now.s)
 
     def graft(self, peer: bytes, message: Graft) -> list[Effect]:
-        """Handle the message `Graft`: from now on, push the records of certain nodes to a peer that only got
-        announcements before."""
+        """Handle `Graft`: the peer wants the full records of certain nodes from now on, not only their
+        hashes."""
         effects: list[Effect] = []
         grafted = {o for o in split_node_ids(message.origins) if self._trees.grafted(o, peer)}
         # The peer gets no more announcements of these records, so send the waiting ones now.

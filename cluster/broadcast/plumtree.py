@@ -100,7 +100,8 @@ class Trees:
         return tree is not None and tree.lazy.pop(peer, None) is not None
 
     def link_up(self, peer: bytes) -> None:
-        """Add a new peer to all trees."""
+        """Add a new peer to every broadcast tree. A tree is the set of links along which one node's records
+        travel."""
         for tree in self._trees.values():
             # Another peer already pushes these records to us. If we pushed them to the new peer, one side
             # would probably get each record twice.

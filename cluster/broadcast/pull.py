@@ -14,8 +14,8 @@ MISSING_MAX = 65_536
 """The largest number of missing records that this node keeps track of. They take about 20 MB."""
 
 FOUND_MAX = MISSING_MAX // 4
-"""How many places in the table of missing records are reserved for records that a reconciliation found. So a
-peer cannot fill the whole table with announcements of false records."""
+"""How many entries in the table of missing records are reserved for those that this node finds by comparing
+with a peer. False announcements cannot use up these entries."""
 
 SHARE_MAX = MISSING_MAX // 8
 """How many places in the table of missing records one peer can fill with its announcements."""
@@ -31,14 +31,15 @@ REQUESTED_MAX = 2_048
 GRAFT_S_MIN = 0.005
 GRAFT_S_MAX = 0.250
 GRAFT_S_START = 0.120
-"""How many seconds a new node waits for an announced record before it requests the record."""
+"""When a peer announces a record, this node waits before it requests the record. This is the initial wait, in
+seconds."""
 # If a node dies after it has sent a record to only one of 64 nodes, the record needs three or four such waits
 # to reach all nodes. That must take well under a second.
 
 GRAFT_FACTOR = 4.0
 GAP_FADE = 0.99
-"""The factor by which a node reduces the longest measured delay of a record after each message, so that old
-measurements count less and less."""
+"""The node remembers the longest delay of a record. After each message it multiplies that value by this
+factor, so that old delays fade."""
 # Not after each record: the delay would shrink within 10 ms when many records arrive. Busy nodes would then
 # request records that are already on their way.
 
@@ -52,8 +53,8 @@ them."""
 # then requested records that were already in its own socket.
 
 STREAMS_MAX = 1_024
-"""The largest number of nodes in a list that this node keeps for each peer: the nodes whose records the peer
-has pushed. It takes about 0.1 MB."""
+"""For each peer, we remember the nodes whose records it has sent us. This is the largest number of such nodes
+(about 0.1 MB)."""
 
 BEHIND_S_MAX = 20.0
 """How many seconds to wait at most for an announced record while a peer is still pushing others."""
@@ -210,8 +211,8 @@ class Pull:
         self._gap_s = graft_s / GRAFT_FACTOR
 
     def pushed_before_announced(self, count: int) -> None:
-        """Shorten the wait for announced records, because `count` records arrived before their
-        announcement."""
+        """Wait less before requesting missing records, because `count` records arrived even before a peer
+        announced them."""
         self._gap_s *= GAP_FADE ** min(count, 1_000)
 
     def received_twice(self) -> None:
@@ -293,7 +294,7 @@ class Pull:
         return list(requests.values())
 
     def _expected_s(self, entry: _Missing) -> float:
-        """Return the time until which a missing record may still arrive without a (new) request."""
+        """Return the time until which to wait for a missing record before requesting it."""
         if entry.asked is not None:  # the time counts from the peer's last delivery
             return self._delivered_s.get(entry.asked, 0.0) + ASK_TIMEOUT_S
         # A link keeps the order of records. So while the peer pushes other records of the same origin, this

@@ -105,7 +105,7 @@ class Discovery:
             try:
                 sender.sendto(datagram, (self._group, self._port))
             except OSError as error:
-                _log.debug("beacon not sent", error=str(error))
+                _log.debug("cannot send a multicast beacon", error=str(error))
 
     def _drain(
         self,

@@ -1,6 +1,6 @@
 """Remember which other clusters are on the same network, to explain to users why two nodes do not connect.
 
-Pure. A node cannot read what nodes of other clusters say in their beacons, and anybody can forge a beacon. So
+A node cannot read what nodes of other clusters say in their beacons, and anybody can forge a beacon. So
 nothing but the explanation depends on this.
 """
 
@@ -12,12 +12,12 @@ OTHER_CLUSTERS_MAX = 16
 """How many other clusters to remember."""
 
 STEADY_S = 2.0
-"""How many seconds a cluster must have sent beacons until it counts. `dayfly doctor` sends a single one with
-a key of its own, to test the network."""
+"""Another cluster is reported only after it has sent beacons for this many seconds. So the single test beacon
+of `dayfly doctor` is ignored."""
 
 SILENT_S = 90.0
-"""After how many seconds without a beacon a cluster no longer counts. Even a node that has found all others
-sends one every 36 s."""
+"""Another cluster counts as gone after this many seconds without a beacon. A running node sends one at least
+every 36 s."""
 
 
 @dataclass(slots=True)
@@ -43,7 +43,7 @@ class OtherClusters:
             known.address, known.last_s = address, now_s
 
     def addresses(self, now_s: float) -> list[str]:
-        """Return the address of one node of each cluster that is there now."""
+        """Return one node's address for each other cluster that is currently sending beacons."""
         return [
             heard.address
             for heard in self._heard.values()

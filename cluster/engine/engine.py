@@ -110,8 +110,8 @@ class Engine:
 
     @property
     def old_peer(self) -> str:
-        """The name and release of a linked peer that understands neither labels nor withdrawals. Empty if all
-        do."""
+        """The name and version of a connected peer that is too old to support labels and taking records back.
+        Empty if there is no such peer."""
         return next(iter(self._old_peers.values()), "")
 
     def totals(self) -> dict[str, int | float]:
@@ -151,8 +151,7 @@ class Engine:
         return effects + self._dissemination.tick(now) + self._readiness.tick(now)
 
     def _forget_closed(self, effects: list[Effect], now: Now) -> list[Effect]:
-        """Clean up after links that the engine has just decided to close: remove what else it wanted to do
-        with them."""
+        """Remove the planned actions for links that the engine has just decided to close."""
         closed: dict[bytes, str] = {}
         kept: list[Effect] = []
         for e in effects:

@@ -12,16 +12,18 @@ import trio
 from cluster.protocol.messages import WireRecord
 
 BEHIND_RECORDS = 512
-"""How many new records a peer may have left to process before large batches of posts wait for it."""
+"""If a peer has not yet acknowledged this many records, it counts as slow. Large batches of posts wait for
+slow peers."""
 # Our choice, measured with ten nodes on two cores. With 1,024, some peers fall so far behind that they
 # request records that already wait in their own sockets. With 256, a cluster of three nodes is a tenth
 # slower, because the sender sometimes has to wait although the peers have nothing to do.
 
 BEHIND_BYTES = 256 * 1024
-"""How many bytes of new records a peer may have left to process before large batches of posts wait for it."""
+"""If a peer has not yet acknowledged this many bytes of records, it counts as slow. Large batches of posts
+wait for slow peers."""
 
 UNACKED_FRAMES_MAX = 2 * BEHIND_RECORDS
-"""How many sent messages a node remembers until the peer has processed their records."""
+"""The largest number of sent but unacknowledged messages that a node keeps track of for one peer."""
 # The sizes of further messages are added to the last one. So a peer that never answers costs little memory.
 
 ACK_RECORDS = 128
@@ -79,7 +81,7 @@ class SendWindow:
         return True
 
     def give_up(self) -> None:
-        """Let large batches of posts no longer wait for this peer, until it has processed more records."""
+        """Stop delaying posts because of this slow peer, until it acknowledges more records."""
         self._given_up = True
 
 

@@ -16,8 +16,8 @@ from cluster.protocol.desk import Desk
 from cluster.protocol.messages import Ack, Bye, Hello, IHave, Message, Ping, Pong, WireRecord
 
 LAST_READ_S = 5.0
-"""How many seconds this node still reads the messages of a peer that accepts no more data. Then the link
-ends."""
+"""If sending to a peer fails, the node keeps reading from it for this many seconds before it ends the
+link."""
 # This is enough for a few megabytes that have arrived already.
 
 WANT_AFTER_IHAVE_S = 5.0

@@ -20,12 +20,13 @@ HINTS_PER_HOST_MAX = 32
 # second.
 
 NEW_HINTS_PER_S = 50.0
-"""How many new addresses a second this node accepts after one beacon. If there are more, it is probably an
-attack, and each further address needs a second beacon."""
+"""How many unknown addresses per second this node accepts from their first beacon. A higher rate suggests an
+attack, so further addresses must be heard twice."""
 # At this rate the table is full after 20 seconds.
 
 HEARD_ONCE_MAX = 65_536
-"""How many new addresses can wait for a second beacon during a flood of beacons."""
+"""During a flood of beacons, an address is accepted only when it is heard twice. This is how many addresses
+are remembered after the first time."""
 # They take 6 MB, which is enough for six seconds with 10,000 new addresses a second.
 
 

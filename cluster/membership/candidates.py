@@ -18,7 +18,7 @@ from cluster.protocol.engine_io import DialFailed, DialPeer, Effect, Now, Resolv
 from cluster.protocol.messages import Member
 
 BEACON_DIALS_PER_S = 5.0
-"""How many addresses a second this node may try only because a beacon named them."""
+"""The largest number of connection attempts per second to addresses that are known only from beacons."""
 # There is no such limit for addresses from other sources, because only beacons can come from strangers.
 
 BACKOFF_S_MIN, BACKOFF_S_MAX = 0.5, 30.0
@@ -26,7 +26,7 @@ HIGHER_ID_WAITS_S = 0.3
 """How many seconds the node with the higher id waits before it connects to another node. So the other one
 connects first, and there are not two connections."""
 HELD_WAIT_S = 0.1
-"""How many seconds an address waits if this node is already connecting to too many others."""
+"""How many seconds to postpone a connection attempt if too many others are in progress."""
 # With a separate timer for each address, 200 addresses that do not answer would wake the node 1,900 times a
 # second and use 12 % of a core.
 
@@ -36,8 +36,8 @@ CANDIDATES_MAX = 1024
 # link ended longest ago.
 
 BEACON_SKIPS_S = 0.1
-"""A beacon ends the wait before the next attempt to connect to its sender, if at least this many seconds are
-left."""
+"""If the next attempt to connect to a node is at least this many seconds away, a beacon from that node cuts
+the wait short."""
 BEACON_TRIES_MAX = 3
 """After how many failed attempts this node forgets an address that it knows only from beacons."""
 # If there is a living node at the address, that node will send another beacon.
@@ -53,12 +53,12 @@ OWN_S = 3600.0
 RESOLVE_S = 30.0
 """How often, in seconds, to look up the host names again that the user gave with `--join`."""
 JOINING_PAUSE_S_MAX = 5.0
-"""The longest pause, in seconds, between two attempts at a `--join` address until a new node is ready."""
+"""While a node is starting, it retries a `--join` address after at most this many seconds."""
 # With the usual pauses, a container whose network works after 16 s could try again only after 30 s. By then,
 # it no longer waits for its cluster.
 
 Choice = Callable[[Sequence[Candidate]], list[Candidate]]
-"""A function that chooses to which addresses to connect now. It gets all that could be tried."""
+"""A function that gets all addresses that could be tried, and returns those to connect to now."""
 
 
 @dataclass(slots=True)
@@ -112,7 +112,8 @@ class Candidates:
         return {name: join.error for name, join in self._join.items() if join.error}
 
     def joined(self, now: Now) -> bool:
-        """Return whether a `--join` address has led to a peer, or surely no other node is at any of them."""
+        """Return whether joining is finished: either this node has reached a peer at a `--join` address, or
+        it is certain that no other node runs at any of them."""
         return bool(self._met()) or all(
             join.listed and all(self._is_vacant(address, now) for address in join.listed)
             for join in self._join.values()
@@ -290,7 +291,7 @@ class Candidates:
             del self._known[candidate.address]
 
     def _dials(self, now: Now, choose: Choice | None) -> list[Effect]:
-        """Connect to the addresses whose time has come, as far as the limits allow."""
+        """Start the connection attempts that are due, within the limits on simultaneous attempts."""
         everybody = self._all()
         in_flight = [c for c in everybody if c.in_flight]
         due = [c for c in everybody if not c.in_flight and c.next_s <= now.s and self._is_unlinked(c)]
@@ -330,7 +331,7 @@ class Candidates:
         return [*self._known.values(), *self._hints.all()]
 
     def _missing(self) -> Iterator[Candidate]:
-        """List the addresses where a link is missing."""
+        """List the addresses to which this node should be connected but is not."""
         # If we have a link to one address of a host name, its other addresses may belong to the same node.
         # They are left out here, but still dialled now and then, because they may belong to other nodes.
         met = self._met()
@@ -364,7 +365,8 @@ class Candidates:
         return 0.0 if self._node_id < node_id else HIGHER_ID_WAITS_S
 
     def _join_pause_s(self, pause_s: float) -> float:
-        """Shorten the pause before the next attempt at a `--join` address, if this node waits for that."""
+        """Return the pause before the next attempt at a `--join` address. It is shorter while this node is
+        still joining."""
         return min(pause_s, JOINING_PAUSE_S_MAX) if self.joining else pause_s
 
     def _backoff_s(self, attempts: float) -> float:

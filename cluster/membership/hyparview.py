@@ -24,7 +24,7 @@ ACTIVE_MIN = 6
 # connected even if a third of them die at once (simulated).
 
 ACTIVE_SLACK = 2
-"""How many more links a node of a large cluster accepts than it needs."""
+"""In a large cluster, a node accepts this many links beyond the number that it needs."""
 # Otherwise a node that needs one more could be refused by all others.
 
 PASSIVE_FACTOR = 6
@@ -32,24 +32,24 @@ PASSIVE_FACTOR = 6
 # to the new one. HyParView calls the two numbers of steps ARWL and PRWL.
 JOIN_HOPS = 6
 PASSIVE_HOPS = 3
-"""The address of a new node is passed on at random. This many steps before the end, a node remembers the
-address."""
+"""The address of a new node is forwarded through several random nodes. The node that gets it with this many
+hops left keeps it as a spare peer."""
 
 SHUFFLE_S = 30.0
 SHUFFLE_ACTIVE, SHUFFLE_PASSIVE = 3, 4
-"""How many addresses of peers and of other nodes a node of a large cluster exchanges at a time with a random
-node. So it always knows nodes to replace lost links."""
+"""Nodes of a large cluster swap addresses, so that they can replace lost links. One swap contains this many
+addresses of connected nodes, and this many of unconnected ones."""
 # The numbers come from the HyParView paper.
 
 INVITED_MAX = 64
-"""The largest number of new nodes that this node remembers because it was asked to connect to them."""
+"""Peers can ask this node to connect to a new node. This is how many such requests it remembers."""
 
 TOLD_MAX = 16
 """How many addresses of other nodes to tell a new node when it connects."""
 
 LOOK_S, UNSETTLED_S = 1.0, 0.25
-"""How often, in seconds, a node of a large cluster checks its number of links. The second value applies while
-that number is wrong."""
+"""How often, in seconds, a node of a large cluster checks its number of links: normally, and while it has too
+few or too many."""
 
 PROBE_S = 10.0
 """How often, in seconds, a node of a large cluster tries an address that is not on its member list. So the
@@ -244,8 +244,8 @@ class Views:
         return [Send(peer, Shuffled(answer, message.path[:-16]))]
 
     def shuffled(self, message: Shuffled, now: Now) -> list[Effect]:
-        """Handle addresses that another node sent in answer to a `Shuffle`: keep them if this node asked, or
-        pass them back towards the node that did."""
+        """Handle the answer to an exchange of addresses (`Shuffle`). If this node started the exchange, keep
+        the addresses. Otherwise forward them towards the node that started it."""
         if not message.path:
             self._add_members(message.members, now)
             return []

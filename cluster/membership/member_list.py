@@ -29,8 +29,8 @@ message in which a node publishes its address."""
 # cost every node about 12 kB a second.
 
 FACT_LIVES = 3
-"""How many intervals after its last member fact a node is still on the member list. So it stays there even if
-two facts in a row get lost."""
+"""Each node publishes its address at regular intervals. After this many intervals of silence, it is removed
+from the member list."""
 
 FACT_BYTES_MAX = 1024
 MEMBERS_MAX = 16_384
@@ -111,8 +111,8 @@ class MemberList:
         return [] if facts.keys().isdisjoint(digests) else [d for d in digests if d in facts]
 
     def tree(self, digest: bytes) -> bytes:
-        """Return the name of the tree along which the member fact with this digest travels, or b"" if we have
-        no such fact."""
+        """Return which broadcast tree carries the member fact (a node's published address) with this hash.
+        Return b"" if the fact is unknown."""
         view = self._by_digest.get(digest)
         # The records of a node travel along another tree, whose name is the node id. So that tree can be
         # fast, and this one can save traffic.
@@ -261,8 +261,8 @@ class MemberList:
 
 
 class MemberDesk:
-    """Check, store and read records for the cluster, and keep member facts apart. Member facts are messages
-    in which nodes publish their addresses."""
+    """Sits between the cluster and the node's store. It passes records of clients to the store, and the
+    published addresses of nodes to the member list."""
 
     def __init__(self, desk: Desk, members: MemberList, clock: Callable[[], Now]) -> None:
         self._desk = desk

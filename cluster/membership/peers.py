@@ -28,8 +28,8 @@ clocks and the records of the two nodes."""
 SUSPECT_AFTER_S = 4.0
 CLOSE_AFTER_S = 6.0
 STALL_S = 0.5
-"""How many seconds late a timer must be to show that this node did not run for a while. That time is then not
-counted as silence of the peers."""
+"""If a timer fires this many seconds late, this node assumes that it was paused. It then does not blame its
+peers for their silence."""
 # For example, the machine was suspended.
 
 LINKS_MAX = 128

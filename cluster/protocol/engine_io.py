@@ -176,7 +176,7 @@ class Stopping:
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """Time has passed, and the engine must now do what is due. It is told `late_s` seconds too late."""
+    """Tells the engine that its timer has fired. `late_s` is how many seconds late it fired."""
 
     late_s: float = 0.0
 
@@ -269,7 +269,8 @@ class SendBeacon:
 
 @dataclass(frozen=True, slots=True)
 class NotifyWaiter:
-    """Tell a waiting client that more or fewer nodes hold its records now."""
+    """Wake a client that waits for confirmations, because the number of nodes that hold its records has
+    changed."""
 
     number: int
 

@@ -13,8 +13,8 @@ from msgspec import Meta
 # other.
 PROTOCOL_MIN, PROTOCOL_MAX = 1, 2
 LABELS_PROTOCOL = 2
-"""The first version of the protocol in which records can have a label or no text. An older release would take
-such a record for another one or for a lie, so it must never get one."""
+"""The first protocol version that supports labels and withdrawals. Older nodes would misread or reject such
+records, so they must never get one."""
 
 NODE_ID_BYTES = 16
 DIGEST_BYTES = 32
@@ -145,7 +145,7 @@ IHAVE_DIGESTS_MAX = 2_048
 # message.
 
 NODES_MAX = 65_535
-"""The largest number of nodes that a peer may claim to hold a record. No cluster has more nodes."""
+"""The largest count that a peer may report when it says how many nodes hold a record."""
 
 Digests = Annotated[bytes, Meta(min_length=DIGEST_BYTES, max_length=CONFIRM_DIGESTS_MAX * DIGEST_BYTES)]
 Nodes = Annotated[int, Meta(ge=0, le=NODES_MAX)]

@@ -27,10 +27,10 @@ class Cut(NamedTuple):
 
 
 REFERENCE = Cut(16, 32)
-"""The way in which the reference implementation of Negentropy searches for missing records."""
+"""The settings with which the reference implementation of Negentropy splits ranges of records."""
 
 FINE = Cut(8, 8)
-"""The way in which Dayfly searches for missing records."""
+"""The settings with which Dayfly splits ranges of records when two nodes compare them."""
 # To find 1,000 missing ids among 10^6, an exchange takes 0.7 MB, compared with 1.2 MB for `REFERENCE`
 # (measured). To find one missing id, 4 ids are listed instead of 15.
 
@@ -39,8 +39,8 @@ NEWEST_ITEMS = 16
 # Our choice: the ids take 512 bytes, and records that went missing a moment ago are found after one answer.
 
 NEWEST_GROWTH = 4
-"""How many times longer each range of older records is than the next newer one, when a comparison of records
-begins."""
+"""The first message of a comparison splits our records into ranges. Going back in time, each range is this
+many times larger than the one before."""
 # Our choice: a million records then need only nine ranges. But if an old record is missing, a long range must
 # be searched for it.
 

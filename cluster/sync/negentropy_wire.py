@@ -193,7 +193,7 @@ class RangeWriter:
 
     @property
     def end(self) -> bytes:
-        """The point in the sorted keys up to which the message describes our records so far (a bound)."""
+        """The upper bound of the last range of records in this message."""
         return self._end if self._skip is None else self._skip
 
     @property

@@ -28,8 +28,8 @@ STABLE_AGE_MS = 2_000
 is probably still on its way."""
 
 MARGIN_MS_MAX = 2 * FUTURE_MS_MAX
-"""How many milliseconds before it expires a record is left out when two nodes compare their records. One of
-the nodes may have deleted it already."""
+"""When two nodes compare their records, they skip those that are about to expire, because one node may have
+deleted them already. This is the largest such margin, in milliseconds."""
 # This is twice the largest allowed difference between two clocks.
 
 PULL_BACKLOG_MAX = 8_192
@@ -231,8 +231,8 @@ class Reconciliation:
         return self._initiate(session)
 
     def alive(self, peer: bytes, now: Now) -> None:
-        """Note that a part of a message arrived from `peer`. If this node waits for an answer of the peer, it
-        waits longer."""
+        """Extend the time limit for an answer from `peer`, because a part of a message has arrived from
+        it."""
         if self._session is not None and self._session.peer == peer:
             self._session.alive(now.s)
 

@@ -22,13 +22,13 @@ FRUITLESS_S_MAX = 60.0
 # round trip takes 100 ms.
 
 RECORD_S = 2.0
-"""How many more seconds a comparison of records may take for each new record that the peer sends."""
+"""Each new record from the peer extends the time limit of a comparison by this many seconds."""
 # There is never more than a minute left. So a comparison over a slow line may take as long as it needs, but a
 # peer that sends one record a minute is given up. Our choice: the largest record that is pushed has 64 KiB,
 # and takes 1.8 s on a line of 300 kbit/s.
 
 LARGE_S = 30.0
-"""How many more seconds a comparison of records may take for each new record over 64 KiB."""
+"""Each new record over 64 KiB extends the time limit of a comparison by this many seconds."""
 # A record of 1 MiB takes 28 s on a line of 300 kbit/s.
 
 SEARCH_S_MIN = 30.0

@@ -21,8 +21,8 @@ FULL_WARN = 0.9
 
 # People notice the smaller delay. After four seconds, other nodes suspect that the node is dead.
 LAG_WARN_MS, LAG_BAD_MS = 250.0, 2_000.0
-"""How many milliseconds late a node may react before `dayfly doctor` warns, and before it reports a
-problem."""
+"""Two limits for delays in the node's event loop, in milliseconds. Above the first, `dayfly doctor` warns.
+Above the second, it reports a problem."""
 
 # Even a million records over a slow connection take much less.
 CATCH_UP_MS = 60_000

@@ -21,7 +21,8 @@ ANSWER_S_MAX = 5.0
 """How many seconds `dayfly health` waits for the connection, and then for each part of the answer."""
 
 WILDCARDS = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - only compared, never used to listen
-"""If a node listens on all addresses of a machine, programs on the same machine reach it at these."""
+"""For each wildcard address, such as 0.0.0.0, the loopback address at which to reach a node that listens
+there."""
 
 
 def run_health(arguments: Sequence[str]) -> None:

@@ -22,7 +22,9 @@ def label_options(command: Command) -> Command:
 
     @click.option("--title", callback=text_to_send, metavar="TEXT", help="Title of the record.")
     @click.option("--priority", metavar="LEVEL", help="min, low, default, high or max.")
-    @click.option("--tag", "tags", multiple=True, metavar="WORD", help="Tag. Repeat the option for more.")
+    @click.option(
+        "--tag", "tags", multiple=True, metavar="WORD", help="Add a tag to the record. Can be repeated."
+    )
     @click.option(
         "--attribute",
         "others",

@@ -39,4 +39,8 @@ async def _send(line: str, path: str) -> None:
         try:
             await manager.sendto(line.encode(), address)
         except OSError as error:
-            _log.warning("cannot send to NOTIFY_SOCKET", line=line, reason=error.strerror)
+            _log.warning(
+                "cannot send to NOTIFY_SOCKET, so systemd does not know the state of this node",
+                line=line,
+                reason=error.strerror,
+            )

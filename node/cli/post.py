@@ -19,7 +19,9 @@ from node.client import Client, Reach, Receipt
 from node.client.request import JSON, OCTETS
 from node.terminal import EXIT_PARTIAL, EXIT_USAGE, end, plain
 
-_wait_option = click.option("--wait", metavar="all|N", help="Wait until all nodes, or N nodes, have done it.")
+_wait_option = click.option(
+    "--wait", metavar="all|N", help="Wait until all nodes, or N nodes, have confirmed the change."
+)
 _timeout_option = click.option(
     "--timeout", metavar="TIME", help="Longest time for --wait, up to 60s.  [default: 2s]"
 )
@@ -155,7 +157,7 @@ def _reached(reach: Reach | None) -> str:
 
 
 def _end_partial(reach: Reach, wait: str | None, done: str) -> NoReturn:
-    """End with an error, because fewer nodes have done something than the user asked for."""
+    """Exit with an error, because fewer nodes have confirmed the change than `--wait` asked for."""
     if reach.ok == reach.of:
         end(f"--wait asked for {wait} nodes, but the cluster has only {reach.of}", EXIT_PARTIAL)
     end(f"only {reach.ok} of {reach.of} nodes {done} so far; the others follow later", EXIT_PARTIAL)

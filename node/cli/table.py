@@ -14,7 +14,7 @@ WIDTH_MIN = 40
 """The smallest width of a table, in characters. A terminal that is still narrower wraps the lines itself."""
 
 CUT_MIN = 20
-"""How many characters of a text a table shows at least, if it cuts the text."""
+"""A table never shortens a text to fewer than this many characters."""
 
 
 def wrapped(sentence: str, head: str = "", indent: str = "  ") -> str:

@@ -27,7 +27,7 @@ twice."""
 
 # Ten times the allowed difference between the clocks of two nodes.
 FORGET_AFTER_MS = 600_000
-"""How many milliseconds after its end a client still remembers a record that it has received."""
+"""How many milliseconds a client still remembers a received record after that record has expired."""
 
 # One by one would be slow, because a Python dict must pass all deleted entries to find its first entry.
 # Measured for each record: one by one up to 36 µs with 100,000 records; in groups 1.5 µs, even with 300,000.

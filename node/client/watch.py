@@ -30,12 +30,13 @@ from node.client.request import (
 
 # A healthy node sends at least a short line every 15 s.
 SILENCE_S = 35.0
-"""After how many silent seconds a client that waits for new records asks the next node."""
+"""If a node sends nothing for this many seconds, a watching client switches to the next node."""
 
 # If the clock of a node is behind, a new record can have a time stamp that is up to 60 seconds old. If clocks
 # differ by more, the nodes do not connect.
 BEFORE_NOW_MS = 60_000
-"""How many milliseconds back a client reads at first, so that it can tell new records from old ones."""
+"""A new watch first looks this many milliseconds into the past. It notes the records there, so that it does
+not mistake them for new ones later."""
 
 # Any other status from 400 to 499 means that the request itself is wrong.
 _TRY_ANOTHER = (408, 429)

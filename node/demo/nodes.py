@@ -21,7 +21,7 @@ from node.demo.story import LOOPBACK, NAMES, NodeSnapshot, State
 ROOT = Path(__file__).resolve().parents[2]
 
 PROGRAM = __name__.partition(".")[0]
-"""`python -m` starts Dayfly by this name: `node` in a checkout, and `dayfly` where Dayfly is installed."""
+"""The module name for `python -m`: `node` in a checkout, and `dayfly` in an installation."""
 
 # The system does not use such ports for outgoing connections, so the port of a dead node stays free.
 PEER_PORT_OFFSET = 10_000
@@ -33,8 +33,8 @@ PEER_PORTS_SPARE = 500
 PORT_MAX = 65_535
 
 POLL_S, POLL_ABSENT_S = 0.5, 0.2
-"""The pauses, in seconds, before the demo asks a node again for its state: after an answer, and without
-one."""
+"""How many seconds the demo waits before it asks a node for its state again. The first value applies if the
+node answered, the second if it did not."""
 
 ANSWER_TIMEOUT_S = 2.0
 """After how many seconds without an answer the demo shows a node as silent."""

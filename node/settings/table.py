@@ -106,7 +106,7 @@ SETTINGS = (
         "Clients need this token to read. Clients that may post can also read. "
         "To take the token from a file, write file:PATH.", secret=True),
     Setting("open-retract", "false", values.flag, "",
-        "Without a password for posting, let other machines take records back, not only this one."),
+        "Let clients on other machines take records back, even if posting needs no password."),
     Setting("post-rate", "auto", values.post_rate, "COUNT",
         "Records per second that one client address may post. "
         "auto: 5000, and no limit for clients on this machine. off: no limit."),

@@ -282,8 +282,8 @@ def _connect(path: Path) -> sqlite3.Connection:
 
 
 def row_key(record: Record) -> bytes:
-    """Return the key under which the journal saves a record. It begins with the time stamp also if the record
-    has a shorter life than most, so it stays the same if the user changes `--ttl`."""
+    """Return the key of a record's row in the journal. It always begins with the record's time stamp, so it
+    does not depend on `--ttl`."""
     return record.time_stamp.to_bytes(8, "big") + record.digest if record.cut_ms else record.key
 
 
@@ -293,7 +293,8 @@ def _set_version(connection: sqlite3.Connection, version: int) -> None:
 
 
 def _insert(connection: sqlite3.Connection, records: Sequence[Record]) -> None:
-    """Write records into the table. If it is the first time that this needs version 2, change the table."""
+    """Insert records into the SQLite table. Before the first label or withdrawal, upgrade the table to format
+    version 2."""
     special = [record for record in records if isinstance(record, SpecialRecord)]
     if special:
         if connection.execute("PRAGMA user_version").fetchone()[0] < SCHEMA_VERSION:

@@ -18,7 +18,7 @@ from storage.memory.store import MemoryStore
 from validator import Record, key_bound
 
 READ_ROWS = 10_000
-"""After how many saved records a starting node reports its progress. That takes about 0.1 s."""
+"""A starting node reports its progress each time it has read this many saved records (about every 0.1 s)."""
 
 RESCUE_SLICES = 1_000
 """In how many parts to read a damaged journal, so that only the records next to the damage are lost."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from validator import Record
 
 SEGMENT_RECORDS_MAX = 170
-"""The largest number of records in one of the small dicts that hold the records in order of arrival."""
+"""The log of arrived records is split into small dicts. This is the largest number of records in one dict."""
 # A Python dict with 256 slots takes exactly this many entries before it doubles its size, so a record needs
 # the least memory.
 

@@ -13,8 +13,7 @@ grows."""
 # 20 or 40 bytes in those that find it by id (measured).
 
 _NUMBER_MASK = 2**60 - 1
-"""The largest integer that takes only 32 bytes of memory in Python. Records are found by numbers up to this
-size."""
+"""A bit mask that keeps the integer keys of the table so small that each takes only 32 bytes in Python."""
 
 
 # The keys of the dicts are not the digests, because each would take 80 bytes of memory. They are hashes of

@@ -12,8 +12,8 @@ from storage.sums import TIME_BYTES
 from validator import Record, SpecialRecord
 
 RESERVE_PARTS = 16
-"""Withdrawals may exceed the limits of a full store by one part in this many. Otherwise the node would forget
-that a text was taken back, and would list the text when it has space again."""
+"""A full store still accepts withdrawals, in extra space: its limit divided by this number. Without that, a
+full node would not remember that a text was taken back."""
 
 
 # The records are stored in a way that Python's garbage collector can skip. So its pauses stay short, even
@@ -260,7 +260,7 @@ class MemoryStore:
             self._withdrawals -= record.withdrawn
 
     def _ids(self, id: str) -> dict[str, int]:
-        """Return the dict in which this id belongs."""
+        """The table of record ids is split into several dicts. Return the dict for this id."""
         # By the high bits, because each dict itself uses the low bits.
         return self._seq_by_id[(hash(id) >> 24) % SHARDS]
 
