@@ -47,6 +47,10 @@ INVITED_MAX = 64
 TOLD_MAX = 16
 """How many addresses of other nodes to tell a new node when it connects."""
 
+REMIND_S = 20.0
+"""How often, in seconds, a node of a small cluster sends one peer the addresses of all the others. So two
+nodes find each other even if they have missed or forgotten each other's address."""
+
 LOOK_S, UNSETTLED_S = 1.0, 0.25
 """How often, in seconds, a node of a large cluster checks its number of links: normally, and while it has too
 few or too many."""
@@ -94,6 +98,8 @@ class Views:
         self._mesh_back = mesh_back
         self._look_s: float | None = None
         self._shuffle_s = 0.0
+        self._remind_s = 0.0
+        self._reminders = 0
         self._probe_s = 0.0
         self._probe_beacons = False
         self._invited: FIFOCache[bytes, None] = FIFOCache(INVITED_MAX)
@@ -179,6 +185,7 @@ class Views:
         self._invited.pop(newcomer.node_id, None)
         known = [Member(i, p.address) for i, p in others.items()]
         if not self.partial:
+            self._remind_s = self._remind_s if others else now.s + REMIND_S
             told = [i for i, p in others.items() if may_tell(newcomer.address, p.address)]
             return [*self._introduce(newcomer, known), *(Send(i, Peers([newcomer])) for i in told)]
         effects: list[Effect] = []
@@ -263,8 +270,19 @@ class Views:
             self._members.expire(now.s)
             self.resize(now)
         if not self.partial:
-            return self._candidates.tick(now)
+            return self._candidates.tick(now) + self._remind(now)
         return self._look(now) if due else []
+
+    def _remind(self, now: Now) -> list[Effect]:
+        """Send the next peer the addresses of all other peers, if it is time for that."""
+        # This needs no deadline of its own: pings cause a tick every few seconds.
+        if now.s < self._remind_s or not self._peers:
+            return []
+        self._remind_s = now.s + REMIND_S
+        self._reminders += 1
+        others = [Member(i, p.address) for i, p in self._peers.items()]
+        chosen = others.pop(self._reminders % len(others))
+        return self._introduce(chosen, others)
 
     def _look(self, now: Now) -> list[Effect]:
         """Check the links of this node in a large cluster: connect to more nodes if it has too few links, and

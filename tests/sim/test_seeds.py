@@ -10,7 +10,7 @@ from functools import cache
 import pytest
 
 from cluster.protocol.codec import encode
-from cluster.protocol.messages import Message, Ping
+from cluster.protocol.messages import Message, Peers, Ping
 from tests.sim.checks import anytime
 from tests.sim.faults import MENU
 from tests.sim.host import Host
@@ -75,6 +75,17 @@ def test_the_same_seed_gives_the_same_events_and_another_seed_others(seed: int) 
     assert (first.hash, first.events) == (second.hash, second.events)
     assert len(lines) > 100
     assert first.hash != other.hash
+
+
+def test_nodes_find_each_other_although_the_first_introductions_were_lost() -> None:
+    """Without multicast, nodes learn of each other only from the node that they have joined."""
+    world = World(0, multicast=False)
+    world.loss = {encode(Peers([]))[4]: 1.0}
+    hosts = [Host(world, Machine(f"10.0.0.{n}:7946"), ("10.0.0.1:7946",)) for n in (1, 2, 3)]
+    world.run(10)
+    assert [len(host.links) for host in hosts] == [2, 1, 1]
+    world.loss = {}
+    assert world.run_until(lambda: all(len(host.links) == 2 for host in hosts), 60)
 
 
 def test_a_record_nobody_posted_is_caught() -> None:
