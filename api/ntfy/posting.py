@@ -128,7 +128,8 @@ class Sent:
         return next((text for name in names if (text := self._query.get(name, "").strip())), "")
 
     def value(self, name: str) -> str:
-        """Return a value of the message, or an empty text if the client has not sent it."""
+        """Return one field of the posted message, such as its title. Return an empty text if the field is
+        missing."""
         return self._json.get(name, "").strip() or self.text(*_NAMES[name])
 
     def is_set(self, name: str) -> bool:

@@ -20,8 +20,8 @@ WITHOUT_V1: Final = frozenset({"records", "node", "peers", "stream", "ws"})
 otherwise answer 200, and the text would stay."""
 
 NTFY_PATHS: Final = frozenset({"/", "/v1/account", "/v1/config", "/v1/health", "/v1/stats", "/v1/version"})
-"""The paths outside of topics that clients of ntfy use. Some do not exist here, but clients expect errors in
-the format of ntfy there."""
+"""The URL paths of the ntfy API that are not topics. Errors at these paths have ntfy's format, even if Dayfly
+does not implement the path."""
 
 
 class TopicPaths:

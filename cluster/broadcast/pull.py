@@ -338,8 +338,8 @@ class Pull:
         return entry
 
     def _free_places(self, share: bytes) -> int:
-        """Return how many more missing records `share` may add to the table. `share` is a peer, or empty for
-        records that a reconciliation found."""
+        """Return how many more records the peer with the id `share` may add to our table of missing records.
+        If `share` is empty, return the space that is left for records that this node finds itself."""
         if not share:
             return FOUND_MAX - self.found
         announced = len(self._missing) - self.found
