@@ -64,10 +64,12 @@ class FileTransfer:
         self._addresses = addresses
         self._timeout_s = timeout_s
         self._on_progress = on_progress
+        self._reported_s = 0.0
         self._furthest = Counter[str]()  # by node; bytes that are sent again are no progress
 
     def report(self, progress: FileProgress) -> None:
         """Note how far the transfer has come, and tell the caller of the client."""
+        self._reported_s = time.monotonic()
         if progress.step != "read":
             self._furthest[self.address.node] = max(self._furthest[self.address.node], progress.done)
         if self._on_progress is not None:
@@ -107,10 +109,11 @@ class FileTransfer:
                     except (NodeRefused, NodeUnreachable) as error:
                         if not (_may_pass(error) or _concerns_one_node(error)):
                             raise
-                        if self._furthest.total() == before:
+                        moved, now_s = self._furthest.total() > before, time.monotonic()
+                        deadline_s = now_s + STANDSTILL_S if moved else deadline_s
+                        if not moved or now_s - self._reported_s >= self._timeout_s:  # or the node hangs
                             errors.append(error)
                             break
-                    deadline_s = time.monotonic() + STANDSTILL_S
             refusals = [error for error in errors if isinstance(error, NodeRefused)]
             if not deadline_s and any(refusal.status == 429 for refusal in refusals):
                 deadline_s = time.monotonic() + STANDSTILL_S

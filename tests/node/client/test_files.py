@@ -3,6 +3,7 @@
 import hashlib
 import io
 import os
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -160,6 +161,19 @@ def test_the_next_node_takes_over() -> None:
         with relay_to(second.port) as relay:
             relay.cut_at(5 * MIB, second.kill)
             assert (fetched(Client(relay.url, third.url), "f") == DATA, relay.cuts) == (True, 1)
+
+
+@pytest.mark.heavy
+def test_a_node_that_hangs_is_left(node: NodeProcess) -> None:
+    """Its process stops in the middle of an upload, but its connection stays open."""
+    with lone_node() as first:
+
+        def freeze(progress: FileProgress) -> None:
+            if progress.step == "upload" and progress.done > MIB:
+                first.signal(signal.SIGSTOP)
+
+        Client(first.url, node.url, timeout_s=5).send(io.BytesIO(DATA), id="hangs", on_progress=freeze)
+    assert fetched(Client(node.url), "hangs") == DATA
 
 
 @pytest.mark.heavy
