@@ -28,6 +28,7 @@ from node.data.commits import Commits
 from node.data.saved_name import saved_name
 from node.data.saved_peers import SavedPeers
 from node.files.files import Files, files_mode
+from node.files.targets.queues import Targets
 from node.files.uploads import UPLOAD_KIND, Uploads
 from node.loop_lag import LoopLag
 from node.new_name import new_name
@@ -121,6 +122,7 @@ class Node:
         self.cluster = ClusterService(self._cluster_config(), self.id, self, self.bus, clock)
         self.waiters = Waiters(self.cluster, clock)
         self.files = Files(config, self._store, self._shelf, self.cluster, self.wall_ms)
+        self.targets = Targets(config.target, self.files)
         self.uploads = Uploads(self.files, self.admission, self.wall_ms)
 
     @property
@@ -179,6 +181,7 @@ class Node:
         found = await trio.to_thread.run_sync(self._shelf.open)
         async with trio.open_nursery() as nursery:
             await nursery.start(self.files.run, self.bus, [each for each in found if each[0] != UPLOAD_KIND])
+            nursery.start_soon(self.targets.run)
             await self.uploads.run([folder for kind, folder in found if kind == UPLOAD_KIND])
 
     async def _sweep(self) -> None:

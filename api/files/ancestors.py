@@ -11,10 +11,24 @@ from api.errors import BroadcasterAnswer, Problem
 from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, visible_file
 from api.files.receive import FORM, UPLOAD_PROBLEMS, ReceivedFile, Receiver, file_path
 from api.files.routes import FORM_BODY
+from api.files.slots import Slots
+from api.http.body import client_address
 from api.http.reply import json_response
 from api.openapi.declare import JSON, NOT_MODIFIED, PLAIN, TEXT, ResponseDoc, operation
 from api.routes.records import ID
 
+# Each holds a connection while it waits for the slowest target.
+BROADCASTS_MAX, BROADCASTS_PER_ADDRESS_MAX = 64, 32
+"""How many requests to `/broadcast` can be open at the same time."""
+
+_broadcast = operation(
+    ResponseDoc(200, "All targets have the files.", {JSON: BroadcasterAnswer}),
+    ResponseDoc(207, "Only some targets have the files.", {JSON: BroadcasterAnswer}),
+    ResponseDoc(502, "Each target lacks a file, but the node has them all.", {JSON: BroadcasterAnswer}),
+    problems=UPLOAD_PROBLEMS,
+    body=FORM_BODY,
+    refusal=BroadcasterAnswer,
+)
 _upload = operation(
     ResponseDoc(200, "The files are stored.", {JSON: BroadcasterAnswer}),
     problems=UPLOAD_PROBLEMS,
@@ -34,6 +48,14 @@ _video = operation(*DOWNLOAD_ANSWERS, problems=DOWNLOAD_PROBLEMS, parameters=(ID
 def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     """Make the routes for clients of the two predecessors."""
     routes = Blueprint("ancestors", __name__)
+    broadcasts = Slots("broadcasts", BROADCASTS_MAX, BROADCASTS_PER_ADDRESS_MAX)
+
+    @routes.post("/broadcast")
+    @_broadcast
+    async def broadcast() -> Response:
+        """Store the files in a form, and wait until the node has sent them to its outside targets."""
+        with broadcasts.one(client_address(request.scope)):
+            return await _answer_broadcast(receiver)
 
     @routes.post("/upload")
     @_upload
@@ -67,6 +89,22 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
 
     page = StaticFile.of((FOLDER / "testpage.html").read_bytes(), TYPES[".html"])
     return routes
+
+
+async def _answer_broadcast(receiver: Receiver) -> Response:
+    began_s = trio.current_time()
+    files = [received.file for received in await _receive_form(receiver, None)]
+    results = await receiver.node.targets.wait(files)
+    failed = sum(result.status != 200 for result in results)
+    data = {
+        "duration": round((trio.current_time() - began_s) * 1000),
+        **{r.target: BroadcasterAnswer(r.status, r.message, {"duration": r.duration_ms}) for r in results},
+    }
+    status = 200 if not failed else 207 if failed < len(results) else 502
+    answer = BroadcasterAnswer(status, f"{failed} of {len(results)} failed" if failed else "ok", data)
+    response = json_response(answer, {"content-type": JSON, "location": file_path(files[0].record.id)})
+    response.status_code = status
+    return response
 
 
 async def _receive_form(receiver: Receiver, id: str | None) -> list[ReceivedFile]:

@@ -101,6 +101,9 @@ class Receiver:
     async def publish(self, upload: Upload) -> ReceivedFile:
         """End an upload: post the record of the file, and wait until both are on the disk."""
         record, is_new = accepted(self.node, await upload.publish())
+        # Do this before the wait, in which the request can be cancelled.
+        if _goes_to_targets() and (file := self.node.files.get(record.id)):
+            self.node.targets.add(file)
         await wait_until_saved(self.node, record)
         file = self.node.files.get(record.id)
         if file is None or file.record.raw != record.raw:
@@ -155,6 +158,12 @@ def file_view(node: Node, file: File) -> FileView:
 def file_path(id: str) -> str:
     """Return the path of the URL of a file."""
     return f"/v1/files/{quote(id, safe='')}"
+
+
+def _goes_to_targets() -> bool:
+    """Return whether to pass the current upload on. A node that is a target does not, or files could go in a
+    circle for ever."""
+    return request.path != "/upload" and not request.user_agent.string.startswith("dayfly-target/")
 
 
 def told_digest(*names: str) -> str:

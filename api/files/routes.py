@@ -166,7 +166,10 @@ async def _answer_upload(receiver: Receiver, id: str | None) -> Response:
 
 def _answer_spread(node: Node, file: File) -> Response:
     view = replace(
-        file_view(node, file), nodes=node.files.spread(file), chunks_lost=node.files.chunks(file)[1]
+        file_view(node, file),
+        nodes=node.files.spread(file),
+        chunks_lost=node.files.chunks(file)[1],
+        targets=node.targets.results(file),
     )
     return json_response(view, {"content-type": JSON, "cache-control": "no-store"})
 

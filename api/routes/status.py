@@ -21,7 +21,7 @@ from node.exports import (
     Node,
     PeerView,
 )
-from node.files.views import FilesView
+from node.files.views import FilesView, TargetView
 from validator import (
     ATTRIBUTES_MAX,
     FUTURE_MS_MAX,
@@ -102,6 +102,7 @@ class NodeView(msgspec.Struct, frozen=True):
     oldest_time_stamp: int | None
     journal: JournalView | None
     files: FilesView
+    targets: list[TargetView]
     admission: dict[str, int]
     gossip: dict[str, int | float]
     loop_lag: LagView
@@ -202,6 +203,7 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics) -
         oldest_time_stamp=None if store.next_end_ms is None else store.next_end_ms - node.config.ttl_ms,
         journal=node.journal,
         files=node.files.view(),
+        targets=node.targets.latest(),
         admission={**node.admission.totals},
         gossip=status.totals,
         loop_lag=node.lag.view(),

@@ -145,14 +145,13 @@ def _print_config(gathered: dict[str, list[SettingText]], config: Config) -> Non
         texts = [_toml(setting, resolved.get(setting.key, o.text)) for o in origins]
         value = f"[{', '.join(texts)}]" if setting.many else texts[-1]
         source = origins[-1].source if origins else "default"
-        comment = "# " if value == HIDDEN else ""  # or a copied line would set the secret to ***
+        comment = "# " if HIDDEN in texts else ""  # or a copied line would set the secret to ***
         click.echo(f"{comment + setting.key + ' = ' + value:48} # {source}")
 
 
 def _toml(setting: Setting, text: str) -> str:
     """Return the value of a setting as it is written in `dayfly.toml`. Hide passwords, tokens and keys."""
-    # `file:PATH` only says where the secret is.
-    if setting.secret and text and not text.startswith("file:"):
+    if setting.is_secret(text):
         return HIDDEN
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 

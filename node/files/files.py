@@ -76,6 +76,7 @@ class Files:
         self, config: Config, store: Store, shelf: Shelf, cluster: ClusterService, wall_ms: Callable[[], int]
     ) -> None:
         self.mode = files_mode(config, shelf)
+        self._trouble = "" if config.files == "off" else shelf.trouble
         self._swarm = cluster.lines.swarm
         self.copies = Copies(shelf, self._swarm, cluster.recount, keep_all=self.mode == "all")
         self._ttl_ms = config.ttl_ms
@@ -153,7 +154,7 @@ class Files:
     def check_on(self) -> None:
         """Raise FileError if this node keeps no files."""
         if self.mode == "off":
-            why = self.copies.shelf.trouble or "it runs with --files off; use another node"
+            why = self._trouble or "it runs with --files off; use another node"
             raise FileError("files-off", f"this node keeps no files: {why}")
 
     def path(self, file: File) -> Path | None:
@@ -193,7 +194,7 @@ class Files:
         states = dict(Counter(spread.state for spread in spreads))
         no_source = sum(spread.state != COMPLETE and spread.lost > 0 for spread in spreads)
         totals = self._cluster.lines.totals | {"damaged_chunks": self.copies.damaged_total}
-        return FilesView(self.mode, shelf.trouble, states, no_source, shelf.bytes, shelf.bytes_max, totals)
+        return FilesView(self.mode, self._trouble, states, no_source, shelf.bytes, shelf.bytes_max, totals)
 
     # --- reading ----------------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from cluster.keys.cluster_key import ClusterKey
 from node.settings.key_files import read_cluster_key_file
 from node.settings.sources import ConfigError, SettingText, read_setting, setting_label
 from node.settings.table import SETTINGS
+from node.settings.targets import TARGETS_MAX, Target, named_apart
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +49,7 @@ class Config:
     files: str
     files_max: int | None
     file_rate: float
+    target: tuple[Target, ...]
     downloads_max: int
     validator: str
     validator_key_file: Path | None
@@ -77,6 +79,7 @@ def load(gathered: Mapping[str, Sequence[SettingText]]) -> Config:
     found["ttl_ms"], found["sync_interval_s"] = found.pop("ttl"), found.pop("sync_interval")
     found["join_timeout_s"] = found.pop("join_timeout")
     found["http_host"], found["http_origin"] = frozenset(found["http_host"]), frozenset(found["http_origin"])
+    found["target"] = named_apart(found["target"])
     return Config(**found)
 
 
@@ -95,6 +98,10 @@ def _check_together(found: Mapping[str, Any], labels: Mapping[str, str]) -> None
     ):
         if found[key] and not found[needed]:
             raise ConfigError(f"{labels[key]}: also set --{needed.replace('_', '-')}")
+    if len(found["target"]) > TARGETS_MAX:
+        raise ConfigError(f"{labels['target']}: there are too many targets; use at most {TARGETS_MAX}")
+    if found["target"] and found["files"] == "off":
+        raise ConfigError(f"{labels['target']}: this node accepts no files; set --files to on-demand")
     kind, has_keys = found["validator"], found["validator_key_file"] is not None
     if has_keys and kind == "md5":
         raise ConfigError(

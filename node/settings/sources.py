@@ -18,6 +18,8 @@ FILE_NAME = "dayfly.toml"
 FILES = (Path(FILE_NAME), Path("~/.config/dayfly") / FILE_NAME, Path("/etc/dayfly") / FILE_NAME)
 """Where a node looks for its settings file. It reads only the first file that exists."""
 
+_OLD_PORTS, _OLD_HOSTS = ("BROADCASTER_HTTP_PORT", "READER_HTTP_PORT"), "BROADCASTER_HOST_LIST"
+
 
 class ConfigError(ValueError):
     """A setting cannot be used. The message tells the user why, and what to write instead."""
@@ -59,7 +61,27 @@ def gather(
         else:
             texts, source = [] if setting.many else [setting.default], "default"
         gathered[setting.key] = [SettingText(text, source) for text in texts]
-    return gathered
+    return gathered | _old_variables(gathered, environment)
+
+
+def _old_variables(
+    gathered: Mapping[str, Sequence[SettingText]], environment: Mapping[str, str]
+) -> dict[str, list[SettingText]]:
+    """Return the settings that come from the variables of the old broadcaster of uploads. Flags win."""
+    found: dict[str, list[SettingText]] = {}
+    http = gathered["http"][-1]
+    name = next((name for name in _OLD_PORTS if environment.get(name)), None)
+    # Only the port changes, because the container image needs the host that it sets in DAYFLY_HTTP.
+    if name is not None and http.source != "--http":
+        host = "" if http.source == "default" else http.text.rpartition(":")[0]
+        found["http"] = [SettingText(f"{host}:{environment[name]}", name)]
+    hosts = environment.get(_OLD_HOSTS, "").replace(";", " ").split()
+    if odd := [host for host in hosts if "/" in host or "," in host]:
+        number = hosts.index(odd[0]) + 1
+        raise ConfigError(f"{_OLD_HOSTS}: entry {number} is not HOST:PORT; write HOST:PORT;HOST:PORT")
+    if hosts and not any(given.source in ("--target", "DAYFLY_TARGET") for given in gathered["target"]):
+        found["target"] = [SettingText(f"http://{host}/upload", _OLD_HOSTS) for host in hosts]
+    return found
 
 
 def read_setting(gathered: Mapping[str, Sequence[SettingText]], key: str) -> Any:
@@ -86,7 +108,7 @@ def setting_label(key: str, source: str) -> str:
 
     For example `--ttl`, `DAYFLY_TTL` or `ttl in dayfly.toml`.
     """
-    named = source.startswith("--") or any(source in s.envs for s in SETTINGS)
+    named = source.startswith(("--", *_OLD_PORTS, _OLD_HOSTS)) or any(source in s.envs for s in SETTINGS)
     return source if named else f"{key} in {source}"
 
 
@@ -103,8 +125,8 @@ def _read_file(file: Path | None) -> tuple[dict[str, Any], Path | None]:
         status = path.stat()
     except (OSError, ValueError) as error:
         raise ConfigError(f"{path}: {getattr(error, 'strerror', None) or error}") from None
-    texts = {s.key: str(table.get(s.key, "")) for s in SETTINGS if s.secret}
-    secret = next((key for key, text in texts.items() if text and not text.startswith("file:")), None)
+    given = [(s, text) for s in SETTINGS if s.key in table for text in _texts(s, table[s.key], path)]
+    secret = next((s.key for s, text in given if s.is_secret(text)), None)
     if secret is not None and (trouble := access_trouble(path, status, os.geteuid())):
         raise ConfigError(f"{secret} in {path}: {trouble}")
     unknown = sorted(set(table) - {s.key for s in SETTINGS})

@@ -3,10 +3,12 @@
 `dayfly up --help` and `dayfly up --print-config` print this table. node/settings/sources.py finds the values.
 """
 
+import re
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from node.settings import values
+from node.settings.targets import parse_target
 
 ENV_PREFIX = "DAYFLY_"
 
@@ -35,6 +37,11 @@ class Setting(NamedTuple):
     alias: str = ""
     secret: bool = False
     flag: bool = True
+
+    def is_secret(self, text: str) -> bool:
+        """Return whether a value of this setting is a secret. `file:PATH` only says where the secret is."""
+        has_login = self.parse is parse_target and re.search(r"@|^(?!s3:|gs:).*\?", text)
+        return bool(text and (self.secret or has_login)) and not text.startswith("file:")
 
     @property
     def key(self) -> str:
@@ -124,6 +131,9 @@ SETTINGS = (
         "auto: a quarter of the free space but at most 16GiB, or 1GiB without --data-dir."),
     Setting("file-rate", "off", values.file_rate, "SIZE",
         "How many bytes of files this node sends to other nodes in a second, such as 20MB. off: no limit."),
+    Setting("target", "", parse_target, "URL",
+        "Also send each uploaded file to this server: http://, tus+http://, s3:// or gs://. "
+        "Repeat the flag for more servers.", many=True),
     Setting("downloads-max", "256", values.positive, "COUNT",
         "Largest number of files that clients can download at the same time."),
     Setting("connections-max", "512", values.positive, "COUNT",

@@ -10,7 +10,9 @@ FROM ${PYTHON} AS build
 WORKDIR /source
 RUN python3 -m venv /opt/dayfly
 # The packages come first, so that a change of Dayfly itself does not install them again.
-COPY requirements.lock .
+# For buckets as targets, build with --build-arg LOCK=requirements-s3.lock
+ARG LOCK=requirements.lock
+COPY ${LOCK} requirements.lock
 RUN /opt/dayfly/bin/pip install --no-cache-dir --require-hashes -r requirements.lock
 COPY . .
 RUN /opt/dayfly/bin/pip install --no-cache-dir --no-deps . \

@@ -20,6 +20,7 @@ DEPLOY = ROOT / "scripts" / "deploy"
 CHECKS = {
     "Dockerfile": ("hadolint",),
     "compose.yaml": ("check-jsonschema", "--builtin-schema", "vendor.compose-spec"),
+    "broadcaster.compose.yaml": ("check-jsonschema", "--builtin-schema", "vendor.compose-spec"),
     "kubernetes/network.yaml": ("kubernetes-validate", "--strict"),
     "kubernetes/statefulset.yaml": ("kubernetes-validate", "--strict"),
     "kubernetes/daemonset.yaml": ("kubernetes-validate", "--strict"),

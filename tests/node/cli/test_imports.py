@@ -63,4 +63,4 @@ def test_a_node_without_a_key_loads_no_cryptography_and_no_tables() -> None:
     # standard input has already ended, so the node stops after its start
     packages = loaded("up", *ANYWHERE, "--parent-pipe", "0")
     assert {"quart", "structlog", "trio"} <= packages
-    assert not packages & {"cryptography", "pygments"}  # pygments comes with rich
+    assert not packages & {"cryptography", "obstore", "pygments"}  # pygments comes with rich

@@ -16,6 +16,7 @@ from node.settings import values
 from node.settings.config import Config, load
 from node.settings.sources import ConfigError, gather
 from node.settings.table import SETTINGS
+from node.settings.targets import parse_target
 from node.settings.values import TTL_MS_MAX
 
 ONE, TWO = ClusterKey(b"1" * 32), ClusterKey(b"2" * 32)
@@ -57,6 +58,7 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "files": ("all", "off", "on-demand", "on-demand"),
     "files_max": ("1GiB", "2GB", "3TiB", 3 << 40),
     "file_rate": ("1MB", "2MiB", "3MB/s", 3_000_000),
+    "target": ("http://a", "http://b", "http://c", (parse_target("http://c"),)),
     "downloads_max": ("4", "5", "6", 6),
     "validator": ("md5", "ed25519", "hmac-sha256", "hmac-sha256"),
     "validator_key_file": ("one", "/two", "/three/3", Path("/three/3")),
@@ -174,6 +176,7 @@ def test_without_anything_a_node_stays_on_this_machine() -> None:
         files="auto",
         files_max=None,
         file_rate=float("inf"),
+        target=(),
         downloads_max=256,
         validator="md5",
         validator_key_file=None,

@@ -1,0 +1,111 @@
+"""Send a file to an HTTP server, as a form or with tus. These functions block, so they run in a thread."""
+
+import base64
+import http.client
+import secrets
+import ssl
+import time
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing, suppress
+from email.message import Message
+from functools import partial
+from itertools import chain
+from urllib.parse import SplitResult, unquote_to_bytes
+
+from node.client.request import NodeRefused, NodeUnreachable
+from node.client.tus import TusUpload
+from node.files.targets.parcel import Parcel, TargetError
+from node.version import VERSION
+
+TARGET_SILENCE_S = 30.0
+"""How many seconds a target may neither take bytes nor answer."""
+
+_PAUSES_S = (0.5, 1.5)
+"""The pauses before the second and the third attempt."""
+
+_BUSY = (423, 429, 503)
+
+
+def send_to_server(url: SplitResult, parcel: Parcel) -> None:
+    """Send a file. Try again if that is safe. Raises TargetError."""
+    path = (url.path or "/") + f"?{url.query}" * bool(url.query)
+    attempt = partial(_send_form, url, path, parcel)
+    if url.scheme.startswith("tus+"):
+        attempt = partial(_send_rest, TusUpload(partial(_ask, url), parcel.manifest.size), path, parcel)
+    for pause_s in (*_PAUSES_S, None):
+        if (error := _failure(attempt)) is None:
+            return
+        if pause_s is None or not error.repeatable:
+            raise error
+        time.sleep(pause_s)
+        parcel.check()
+
+
+def _failure(attempt: Callable[[], None]) -> TargetError | None:
+    try:
+        attempt()
+    except NodeRefused as refused:
+        words = f"{refused.status} {http.client.responses.get(refused.status, '')}".strip()
+        return TargetError(refused.status, f"the target answered {words}", refused.status in _BUSY)
+    except NodeUnreachable as error:
+        return TargetError(502, str(error), repeatable=True)
+    except TargetError as error:
+        return error
+    return None
+
+
+def _send_form(url: SplitResult, path: str, parcel: Parcel) -> None:
+    boundary, name = secrets.token_hex(16), parcel.manifest.name.replace('"', "%22")
+    head = (
+        f'--{boundary}\r\nContent-Disposition: form-data; name="file"; filename="{name}"\r\n'
+        f"Content-Type: {parcel.manifest.type}\r\n\r\n"
+    ).encode()
+    tail = f"\r\n--{boundary}--\r\n".encode()
+    headers = {
+        "content-type": f"multipart/form-data; boundary={boundary}",
+        "content-length": str(len(head) + parcel.manifest.size + len(tail)),
+    }
+    _ask(url, "POST", path, chain([head], parcel.blocks(), [tail]), headers)
+
+
+def _send_rest(tus: TusUpload, path: str, parcel: Parcel) -> None:
+    if (offset := tus.offset()) is None:
+        tus.begin(path, parcel.manifest.name, parcel.manifest.type)
+        offset = 0
+    if offset < tus.size:
+        tus.finish(offset, parcel.blocks(offset))
+
+
+def _ask(
+    url: SplitResult, method: str, path: str, body: Iterable[bytes] | None, headers: Mapping[str, str]
+) -> Message:
+    """Send one request, and return the headers of the answer. Redirects are not followed."""
+    headers = {**headers, "user-agent": f"dayfly-target/{VERSION}"}
+    if url.username is not None:
+        login = unquote_to_bytes(f"{url.username}:{url.password or ''}")
+        headers["authorization"] = f"Basic {base64.b64encode(login).decode()}"
+    kind = http.client.HTTPSConnection if url.scheme.endswith("https") else http.client.HTTPConnection
+    connected = sent = False
+    try:
+        with closing(kind(url.netloc.rpartition("@")[2], timeout=TARGET_SILENCE_S)) as connection:
+            connection.connect()
+            connected = True
+            with suppress(ConnectionError, ssl.SSLEOFError):  # a server can refuse before it has read all
+                connection.request(method, path, body, headers)
+                sent = True
+            response = connection.getresponse()
+            response.close()
+    except TimeoutError:
+        what = "did not answer" if sent or not connected else "took nothing"
+        raise TargetError(504, f"the target {what} for {TARGET_SILENCE_S:.0f} s") from None
+    except ssl.SSLCertVerificationError as error:
+        raise TargetError(502, f"the certificate is not trusted ({error.verify_message})") from None
+    except (OSError, ValueError, http.client.HTTPException) as error:
+        what = "the connection broke" if connected else "cannot connect"
+        why = getattr(error, "strerror", None) or "there was no valid answer"
+        raise TargetError(502, f"{what} ({why})", repeatable=not sent or method != "POST") from None
+    if not 200 <= response.status < 300:
+        raise NodeRefused(response.status)
+    if not sent:
+        raise TargetError(502, f"the target answered {response.status}, but did not take the whole file")
+    return response.headers
