@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from cluster.address import is_loopback
+from node.cli.table import byte_size
 from node.terminal import EXIT_UNREACHABLE
 
 Level = Literal["good", "warning", "bad"]
@@ -156,6 +157,9 @@ def findings(facts: Facts) -> Iterator[Finding]:
         yield _links(facts, node)
         yield _store(node)
         yield _journal(node)
+        if "files" in node:  # nodes of release 0.1.0 know no files
+            yield from _files(node["files"])
+            yield from map(_target, node["targets"])
         yield _lag(node)
 
 
@@ -318,6 +322,38 @@ def _journal(node: dict[str, Any]) -> Finding:
     return Finding(
         "journal", "good", f"records are saved in {journal['path']}; {journal['waiting']} still wait"
     )
+
+
+def _files(files: dict[str, Any]) -> Iterator[Finding]:
+    if files["trouble"]:
+        found = f"the node keeps no files: {files['trouble']}"
+        yield Finding("files", "warning", found, "give the node a folder, or start it with --files off")
+        return
+    if files["mode"] == "off":
+        yield Finding("files", "good", "the node keeps no files, as --files off says")
+        return
+    states, keeps_all = files["states"], files["mode"] == "all"
+    count, used = sum(states.values()), f"{byte_size(files['bytes'])} of {byte_size(files['bytes_max'])}"
+    found = f"{states.get('complete', 0)} of {count} files are here, {used}"
+    fix = "start the node with a larger --files-max, free space on its disk, or take files back"
+    if left_out := states.get("no-room"):
+        yield Finding("files", "warning", f"no room for {left_out} of {count} files; {used} are used", fix)
+    elif keeps_all and files["bytes"] >= FULL_WARN * files["bytes_max"]:  # other nodes make room themselves
+        yield Finding("files", "warning", f"nearly full: {found}", fix)
+    else:
+        yield Finding("files", "good", found if keeps_all else f"{found}; others are fetched on demand")
+    if files["no_source"]:
+        found = f"parts of {files['no_source']} of {count} files are on no connected node"
+        yield Finding("files", "warning", found, "start the node that has them, or send the files again")
+    if damaged := files["totals"].get("damaged_chunks"):
+        yield Finding("files", "warning", f"damaged chunks on the disk: {damaged}", "check the disk")
+
+
+def _target(latest: dict[str, Any]) -> Finding:
+    found = f"{latest['target']}: {latest['message']}"
+    if latest["status"] in (0, 200):
+        return Finding("target", "good", found)
+    return Finding("target", "warning", found, "check this server and --target, then send the file again")
 
 
 def _lag(node: dict[str, Any]) -> Finding:

@@ -68,7 +68,7 @@ def test_two_nodes_that_are_well_are_found_well() -> None:
         assert level(result) == {
             "good": {
                 *("node", "ready", "peer port", "multicast", "announced", "peers", "clock", "links"),
-                *("store", "journal", "loop lag"),
+                *("store", "journal", "files", "loop lag"),
             }
         }
         without_settings = dayfly("doctor", "--node", first.url)
@@ -277,6 +277,30 @@ def test_trouble_with_the_journal_is_bad_and_a_damaged_one_a_warning(shown: dict
     damaged = facts(shown, journal=well | {"set_aside": aside})
     fix = f"check the disk, then delete {aside} and, if it exists, {aside}-wal"
     assert of("journal", damaged) == [("warning", fix)]
+
+
+@pytest.mark.parametrize(
+    ("changed", "advice"),
+    [
+        ({"mode": "off"}, ""),
+        ({"mode": "off", "trouble": "cannot write"}, "--files off"),
+        ({"states": {"no-room": 1}}, "--files-max"),
+        ({"mode": "all", "bytes": 9, "bytes_max": 10}, "--files-max"),
+        ({"mode": "on-demand", "bytes": 9, "bytes_max": 10}, ""),
+        ({"no_source": 1}, "send the files again"),
+        ({"totals": {"damaged_chunks": 1}}, "check the disk"),
+    ],
+)
+def test_trouble_with_files_is_a_warning(shown: dict[str, Any], changed: dict[str, Any], advice: str) -> None:
+    """It is not bad, because records still work."""
+    level, fix = of("files", facts(shown, files=shown["files"] | changed))[-1]
+    assert (level, advice in fix) == ("warning" if advice else "good", True)
+
+
+def test_a_target_that_failed_last_is_a_warning(shown: dict[str, Any]) -> None:
+    """Each target gets a finding."""
+    targets = [{"target": "a:1", "status": status, "message": ""} for status in (0, 200, 504)]
+    assert [level for level, _ in of("target", facts(shown, targets=targets))] == ["good", "good", "warning"]
 
 
 def test_silent_multicast_closed_ports_and_other_settings_are_told(shown: dict[str, Any]) -> None:
