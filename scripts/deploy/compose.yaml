@@ -13,6 +13,8 @@ x-settings: &settings
   DAYFLY_JOIN: one:7946, two:7946, three:7946
   DAYFLY_HTTP_HOST: one, two, three
   DAYFLY_OPEN: "true"
+  # Each node keeps every file, and all three volumes are on one disk.
+  DAYFLY_FILES_MAX: 4GiB
 
 x-node: &node
   image: dayfly
