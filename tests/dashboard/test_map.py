@@ -99,10 +99,13 @@ def test_a_new_record_shows_a_moving_dot_unless_motion_is_unwanted(demo: Cluster
 
 def test_a_peers_name_gives_no_orders_to_the_page(open_tab: OpenTab) -> None:
     """A node can choose any name. Control characters in it are shown as text and have no effect."""
-    with single() as node, Insider.to(node) as insider:
-        insider.hello = msgspec.structs.replace(insider.hello, name="a\u202eb\x1b")
-        insider.link()
-        tab = open_tab(node)
-        mark = tab.page.locator("#map .node").nth(1)
-        expect(mark).to_have_attribute("aria-label", re.compile(r"^a\\u202eb\u241b: "), timeout=FOLLOWS_MS)
+    with single() as node:
+        tab = open_tab(node)  # first, because the node soon drops a silent peer
+        with Insider.to(node) as insider:
+            insider.hello = msgspec.structs.replace(insider.hello, name="a\u202eb\x1b")
+            insider.link()
+            mark = tab.page.locator("#map .node").nth(1)
+            expect(mark).to_have_attribute(
+                "aria-label", re.compile(r"^a\\u202eb\u241b: "), timeout=FOLLOWS_MS
+            )
         tab.close()
