@@ -196,7 +196,7 @@ class Access:
             problem = check_posting_get(headers, self._origins_allowed)
         if path in self.ntfy_paths:
             headers = [*headers, *credentials_in(headers, query)]
-        problem = problem or self._check_credentials(headers, writes, address, now_s)
+        problem = problem or self.check_credentials(headers, writes, address, now_s)
         # In ntfy, DELETE takes a notification off the screen, and the record stays.
         # An unfinished upload has no record yet.
         retracts = method == "DELETE" and path not in self.ntfy_paths and not path.startswith("/v1/uploads/")
@@ -267,9 +267,8 @@ class Access:
         # The node needs no credentials. Then a client that sends some anyway wants to publish.
         return not self.credentials.protect_reading and any(name == b"authorization" for name, _ in headers)
 
-    def _check_credentials(
-        self, headers: Headers, writes: bool, address: str, now_s: float
-    ) -> Problem | None:
+    def check_credentials(self, headers: Headers, writes: bool, address: str, now_s: float) -> Problem | None:
+        """Return an error if a password or token is wrong, or is missing for posting or reading."""
         known = self.credentials
         if not (known.protect_writing or known.protect_reading):
             return None

@@ -42,7 +42,7 @@ SHORTEST_PAUSE_S: Final = 0.002
 
 LONGEST_PAUSE_S: Final = 0.1
 
-FEED_KINDS: Final = ("sse", "ndjson", "poll", "ws", "raw", "publish", "ntfy")
+FEED_KINDS: Final = ("sse", "ndjson", "poll", "ws", "raw", "publish", "ntfy", "redis")
 
 _RETRY_LATER = {"retry-after": "5"}
 

@@ -76,10 +76,7 @@ async def serve(
     async def run_connection(stream: trio.SocketStream) -> None:
         await ClientConnection(guard, wrapped, tls, stream).run()
 
-    with _listen(bind) as listener:
-        # Accepted connections inherit this limit for data that the client's machine does not acknowledge.
-        vanished_ms = round(limits.vanished_timeout_s * 1000)
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, vanished_ms)
+    with listen_for_clients(bind, limits) as listener:
         async with trio.open_nursery() as connections:
             listeners = [trio.SocketListener(listener)]
             accept = partial(trio.serve_listeners, run_connection, listeners, handler_nursery=connections)
@@ -93,13 +90,17 @@ async def serve(
             connections.cancel_scope.deadline = trio.current_time() + limits.graceful_timeout_s
 
 
-def _listen(bind: str) -> trio.socket.SocketType:
+def listen_for_clients(bind: str, limits: HttpLimits) -> trio.socket.SocketType:
+    """Open a port for clients. `serve` explains `bind` and the errors."""
     host, colon, port = bind.rpartition(":")
     if not colon or not port.isdecimal():
         raise ValueError(f"{bind!r} is not a valid address; write host:port, for example 127.0.0.1:8080")
     host = host.removeprefix("[").removesuffix("]")
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listener = socket.create_server((host, int(port)), family=family, backlog=BACKLOG)
+    # Accepted connections inherit this limit for data that the client's machine does not acknowledge.
+    vanished_ms = round(limits.vanished_timeout_s * 1000)
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, vanished_ms)
     return trio.socket.from_stdlib_socket(listener)
 
 

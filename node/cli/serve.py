@@ -30,6 +30,7 @@ from api import (
     serve,
     server_context,
 )
+from api.http.guard import Guard
 from cluster.address import format_address, is_loopback
 from node.cli.greeting import greeting
 from node.cli.notify import notify
@@ -201,11 +202,9 @@ async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event) -> tri
         raise StartError(
             f"cannot listen for clients on {bind}: {why}; choose another port with --http"
         ) from None
-    # Let the garbage collector ignore all objects that exist now, because they stay until the end: modules,
-    # classes, routes. Measured with a million records: a full run takes 13 ms instead of more than 40.
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
+    if config.redis is not None:
+        await nursery.start(_run_redis, feeds, Guard(limits, statistics, access), config.redis, stopping)
+    _calm_garbage_collector()
     reason = ""
     try:
         await nursery.start(node.run)
@@ -215,6 +214,45 @@ async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event) -> tri
         raise StartError(f"{reason}; choose another port with --peer")
     _log_start(node)
     return http_stopped
+
+
+def _calm_garbage_collector() -> None:
+    # Let the garbage collector ignore all objects that exist now, because they stay until the end: modules,
+    # classes, routes. Measured with a million records: a full run takes 13 ms instead of more than 40.
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(*GC_THRESHOLDS)
+
+
+async def _run_redis(
+    feeds: Feeds,
+    guard: Guard,
+    address: tuple[str, int],
+    stopping: trio.Event,
+    task_status: trio.TaskStatus[None],
+) -> None:
+    """Serve clients of Redis until the node begins to stop. Raises StartError if the port cannot be used."""
+    from api.redis.server import serve_redis  # most nodes do not need it
+
+    bind, known = format_address(*address), guard.access.credentials
+    async with trio.open_nursery() as nursery:
+        try:
+            port = await nursery.start(serve_redis, feeds, guard, bind, _tls(feeds.node.config))
+        except OSError as error:
+            why = os.strerror(error.errno) if error.errno else str(error)
+            raise StartError(f"cannot listen on {bind}: {why}; choose another address with --redis") from None
+        _log.info("clients of Redis can connect", address=format_address(address[0], port))
+        if not (
+            address[0] == "localhost"
+            or is_loopback(bind)
+            or (known.protect_writing and known.protect_reading)
+        ):
+            _log.warning(
+                "anybody who can reach the Redis port can use it; set --write-token and --read-token"
+            )
+        task_status.started()
+        await stopping.wait()
+        nursery.cancel_scope.cancel()
 
 
 def _access(config: Config, statistics: ServerStatistics) -> Access:

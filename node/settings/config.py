@@ -21,6 +21,7 @@ class Config:
 
     http: tuple[str, int]
     peer: tuple[str, int]
+    redis: tuple[str, int] | None
     join: tuple[str, ...]
     join_timeout_s: float
     cluster: str

@@ -66,6 +66,8 @@ SETTINGS = (
         "Address for clients. With --lan the default is 0.0.0.0:8080."),
     Setting("peer", "127.0.0.1:0", values.peer_address, "HOST:PORT",
         "Address for other nodes. Port 0 means any free port."),
+    Setting("redis", "", values.redis_address, "HOST:PORT",
+        "Address where clients of Redis can publish and subscribe. A port alone is for this machine only."),
     Setting("join", "", values.join_address, "HOST:PORT",
         "Peer address of a node that is already in the cluster. Repeat the flag for more nodes.", many=True),
     Setting("join-timeout", "30s", values.duration_s, "DURATION",

@@ -81,6 +81,14 @@ def http_address(text: str) -> tuple[str, int]:
     return peer_address(f":{text}" if text.isascii() and text.isdigit() else text)
 
 
+def redis_address(text: str) -> tuple[str, int] | None:
+    """Split the address for clients of Redis (`--redis`) into host and port. Return None if there is none."""
+    if text in ("", "off"):
+        return None
+    host, port = http_address(text)
+    return host or "127.0.0.1", port
+
+
 def peer_address(text: str) -> tuple[str, int]:
     """Split the value of `--peer`, for example `0.0.0.0:7946`, into host and port.
 

@@ -1,0 +1,108 @@
+"""Know which client listens to which channels. The channel of a record is its id up to the last slash."""
+
+import fnmatch
+import glob
+import re
+from collections import Counter
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Final
+
+from api.errors import Problem
+from validator import ID_BYTES_MAX
+
+CHANNELS_MAX: Final = 1024
+"""To how many channels one client can subscribe."""
+
+# Each new record is compared with each pattern.
+PATTERNS_MAX, NODE_PATTERNS_MAX = 32, 256
+"""To how many patterns one client can subscribe, and to how many different ones all clients together."""
+
+
+class Audience:
+    """How many clients of this node have subscribed to each channel and each pattern."""
+
+    def __init__(self) -> None:
+        self.channels: Counter[bytes] = Counter()
+        self.patterns: Counter[bytes] = Counter()
+
+    def receivers(self, channel: bytes) -> int:
+        """Return how many subscriptions get a message on this channel."""
+        return self.channels[channel] + sum(n for p, n in self.patterns.items() if matches(p, channel))
+
+
+class Listening:
+    """The subscriptions of one client. Each has the number of the last record that is too old for it."""
+
+    def __init__(self, audience: Audience) -> None:
+        self._audience = audience
+        self._channels: dict[bytes, int] = {}
+        self._patterns: dict[bytes, int] = {}
+
+    def __len__(self) -> int:
+        return len(self._channels) + len(self._patterns)
+
+    def names(self, is_pattern: bool) -> list[bytes]:
+        """Return all channels, or all patterns."""
+        return list(self._tables(is_pattern)[0])
+
+    def check(self, names: list[bytes], is_pattern: bool) -> None:
+        """Raise Problem if the client cannot subscribe to all of these."""
+        own, everybody = self._tables(is_pattern)
+        if max(map(len, names)) > ID_BYTES_MAX:
+            raise Problem("too-large", f"the name of a channel can have at most {ID_BYTES_MAX} bytes")
+        if len(own.keys() | names) > (PATTERNS_MAX if is_pattern else CHANNELS_MAX):
+            raise Problem(
+                "too-many", f"a connection can have {CHANNELS_MAX} channels and {PATTERNS_MAX} patterns"
+            )
+        if is_pattern and len(everybody.keys() | names) > NODE_PATTERNS_MAX:
+            raise Problem("busy", f"all clients of a node can have {NODE_PATTERNS_MAX} different patterns")
+
+    def add(self, name: bytes, is_pattern: bool, after_seq: int) -> None:
+        """Subscribe to the records that arrive after the one with this number."""
+        own, everybody = self._tables(is_pattern)
+        if name not in own:
+            own[name] = after_seq
+            everybody[name] += 1
+
+    def remove(self, name: bytes, is_pattern: bool) -> None:
+        """End a subscription, if it exists."""
+        own, everybody = self._tables(is_pattern)
+        if own.pop(name, None) is not None:
+            everybody[name] -= 1
+            if not everybody[name]:
+                del everybody[name]
+
+    def clear(self) -> None:
+        """End all subscriptions."""
+        for is_pattern in (False, True):
+            for name in self.names(is_pattern):
+                self.remove(name, is_pattern)
+
+    def heads(self, seq: int, id: str) -> Iterator[tuple[bytes, ...]]:
+        """For each subscription that gets a record, yield the words that come before its text."""
+        channel = id.rpartition("/")[0].encode()
+        if "/" in id and self._channels.get(channel, seq) < seq:
+            yield b"message", channel
+        for pattern, after_seq in self._patterns.items():
+            if after_seq < seq and matches(pattern, channel):
+                yield b"pmessage", pattern, channel
+
+    def _tables(self, is_pattern: bool) -> tuple[dict[bytes, int], Counter[bytes]]:
+        audience = self._audience
+        return (self._patterns, audience.patterns) if is_pattern else (self._channels, audience.channels)
+
+
+def matches(pattern: bytes, channel: bytes) -> bool:
+    """Return whether a channel fits a pattern with `*`, `?`, `[a-z]`, `[^a]` and backslashes."""
+    return _compiled(pattern).match(channel) is not None
+
+
+# Unlike a simple translation, that of `fnmatch` never takes exponential time.
+@lru_cache(NODE_PATTERNS_MAX)
+def _compiled(pattern: bytes) -> re.Pattern[bytes]:
+    def shell_form(found: re.Match[str]) -> str:
+        return "[!" if found[1] is None else glob.escape(found[1])
+
+    shell = re.sub(r"\\(.)|\[\^", shell_form, pattern.decode("latin-1"))
+    return re.compile(fnmatch.translate(shell).encode("latin-1"))

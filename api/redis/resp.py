@@ -1,0 +1,123 @@
+"""Read the commands of Redis clients, and write the answers, in the versions 2 and 3 of their protocol."""
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from validator import RAW_BYTES_MAX
+
+COMMAND_BYTES_MAX: Final = RAW_BYTES_MAX + 4096
+"""The largest length of all words of one command. This is enough for the largest record."""
+
+COMMAND_WORDS_MAX: Final = 1 + 1024
+"""After a reconnection, clients name all their channels in one command."""
+
+RESP_LINE_BYTES_MAX: Final = 4096
+
+OK: Final = b"+OK\r\n"
+
+Words = list[bytes]
+Value = bytes | str | int | None
+
+_LENGTH = re.compile(rb"[*$]([0-9]{1,9})")
+
+
+class RespError(Exception):
+    """A client has sent something that is not a command. Its connection must end."""
+
+
+class CommandReader:
+    """Finds the commands in the bytes of one client. It checks each length before it waits for the bytes."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+        self._words: Words = []
+        self._words_bytes = 0
+        self._lacking = 0  # words of the current command
+        self._length: int | None = None  # of the next word
+
+    @property
+    def held_bytes(self) -> int:
+        """How many bytes have arrived that were not returned as a command yet."""
+        return len(self._buffer) + self._words_bytes
+
+    def feed(self, data: bytes | bytearray) -> None:
+        """Add bytes that have arrived."""
+        self._buffer += data
+
+    def next_command(self) -> Words | None:
+        """Return the next complete command, or None. An empty line has no words. Raises RespError."""
+        if not self._lacking:
+            line = self._line()
+            if line is None or not line.startswith(b"*"):
+                return None if line is None else _typed(line)
+            self._lacking = _length(line, b"*", COMMAND_WORDS_MAX)
+        while self._lacking:
+            if not self._read_word():
+                return None
+        words, self._words, self._words_bytes = self._words, [], 0
+        return words
+
+    def _read_word(self) -> bool:
+        if self._length is None:
+            if (line := self._line()) is None:
+                return False
+            self._length = _length(line, b"$", COMMAND_BYTES_MAX - self._words_bytes)
+        if len(self._buffer) < self._length + 2:
+            return False
+        if not self._buffer.startswith(b"\r\n", self._length):
+            raise RespError("Protocol error: a value is longer than announced")
+        self._words.append(bytes(self._buffer[: self._length]))
+        del self._buffer[: self._length + 2]
+        self._words_bytes += self._length
+        self._length, self._lacking = None, self._lacking - 1
+        return True
+
+    def _line(self) -> bytes | None:
+        end = self._buffer.find(b"\n", 0, RESP_LINE_BYTES_MAX)
+        if end < 0:
+            if len(self._buffer) >= RESP_LINE_BYTES_MAX:
+                raise RespError(f"Protocol error: a line has more than {RESP_LINE_BYTES_MAX} bytes")
+            return None
+        line = bytes(self._buffer[:end]).removesuffix(b"\r")
+        del self._buffer[: end + 1]
+        return line
+
+
+def _length(line: bytes, mark: bytes, most: int) -> int:
+    found = _LENGTH.fullmatch(line)
+    if found is None or not line.startswith(mark):
+        raise RespError(f"Protocol error: expected {mark.decode()} and a length")
+    if int(found[1]) > most:
+        raise RespError(
+            f"too-large a command has at most {COMMAND_WORDS_MAX} values and {RAW_BYTES_MAX} bytes"
+        )
+    return int(found[1])
+
+
+def _typed(line: bytes) -> Words:
+    """Split a command that a person or a health check has typed."""
+    # Any web page can make a browser send a request to this port, with commands in its body.
+    if b" HTTP/" in line:
+        raise RespError("this port speaks the protocol of Redis, not HTTP")
+    return line.split()
+
+
+def value(item: Value) -> bytes:
+    """Encode a text or a number. Clients of both versions understand this form of None."""
+    if item is None:
+        return b"$-1\r\n"
+    if isinstance(item, int):
+        return b":%d\r\n" % item
+    data = item.encode() if isinstance(item, str) else item
+    return b"$%d\r\n%b\r\n" % (len(data), data)
+
+
+def array(items: Sequence[Value], mark: bytes = b"*") -> bytes:
+    """Encode a list. In version 3, the mark `>` says that it is not the answer to a command."""
+    return b"%b%d\r\n%b" % (mark, len(items), b"".join(map(value, items)))
+
+
+def error(text: str, kind: str = "ERR") -> bytes:
+    """Encode an error."""
+    return f"-{kind} {' '.join(text.split())}\r\n".encode()

@@ -1,0 +1,148 @@
+"""Accept the connections of Redis clients. They count against the same limits as those of HTTP clients."""
+
+import math
+import socket
+import ssl
+from contextlib import aclosing, suppress
+from typing import Final
+
+import trio
+
+from api.errors import Problem
+from api.feeds.hub import Feeds, Reader
+from api.http.connection import RECEIVE_BYTES_MAX, WRITE_BYTES
+from api.http.exchange import log_failure
+from api.http.guard import Guard
+from api.http.server import listen_for_clients
+from api.redis.channels import Audience
+from api.redis.resp import CommandReader, RespError, Words, error
+from api.redis.session import RedisSession
+from api.routes.posting import SLICE_LINES
+
+LOGIN_S: Final = 60.0
+"""How many seconds a client has to log in, if it can do nothing without. Others may be idle for ever."""
+
+_GONE = (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, OSError)
+
+
+async def serve_redis(
+    feeds: Feeds, guard: Guard, bind: str, tls: ssl.SSLContext | None, task_status: trio.TaskStatus[int]
+) -> None:
+    """Serve Redis clients until this task is cancelled. `task_status` gets the port. Raises OSError."""
+    audience = Audience()
+
+    async def accept(stream: trio.SocketStream) -> None:
+        try:
+            address = stream.socket.getpeername()[0]
+            if guard.add_connection(address):
+                secure = tls and trio.SSLStream(stream, tls, server_side=True, https_compatible=True)
+                session = RedisSession(feeds, guard.access, audience, address)
+                try:
+                    await _Connection(secure or stream, session, guard).run()
+                finally:
+                    guard.remove_connection(address)
+        except* _GONE:
+            pass
+        except* Exception as failed:  # a bug ends only this connection
+            guard.statistics.connections_failed += 1
+            log_failure("client connection failed", failed)
+
+    with listen_for_clients(bind, guard.limits) as listener:
+        # An idle client sends nothing, so only TCP can notice that its machine is gone.
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 60)
+        task_status.started(listener.getsockname()[1])
+        await trio.serve_listeners(accept, [trio.SocketListener(listener)])
+
+
+class _Connection:
+    def __init__(self, stream: trio.abc.Stream, session: RedisSession, guard: Guard) -> None:
+        self._stream = stream
+        self._session = session
+        self._guard = guard
+        self._commands = CommandReader()
+        self._reserved = 0
+        self._output = bytearray()
+        self._turn = trio.Lock()  # so that no message overtakes the confirmation of its subscription
+        self._login_s = trio.current_time() + LOGIN_S
+        self._cut = False
+
+    async def run(self) -> None:
+        try:
+            async with trio.open_nursery() as nursery:
+                try:
+                    await self._answer(nursery)
+                except (RespError, Problem) as trouble:
+                    await self._refuse(str(trouble))
+                nursery.cancel_scope.cancel()
+        finally:
+            self._guard.release_body(self._reserved)
+            self._session.close(cut=self._cut)
+
+    async def _answer(self, nursery: trio.Nursery) -> None:
+        session = self._session
+        while not session.ended and (commands := await self._receive()):
+            followed = session.reader
+            async with self._turn, aclosing(session.answers(commands)) as answers:
+                async for answer in answers:
+                    await self._write(answer)
+                    await trio.lowlevel.checkpoint()
+                await self._flush()
+            if session.reader is not None and followed is None:
+                nursery.start_soon(self._follow, session.reader)
+            del commands  # do not keep a text that may be taken back
+
+    async def _receive(self) -> list[Words]:
+        """Wait for commands. Return none if the client has closed the connection."""
+        commands: list[Words] = []
+        with trio.fail_at(math.inf if self._session.is_known else self._login_s) as scope:
+            while True:
+                while len(commands) < SLICE_LINES and (words := self._commands.next_command()) is not None:
+                    commands.append(words)
+                self._guard.reserve_body(self._commands.held_bytes - self._reserved)
+                self._reserved = self._commands.held_bytes
+                if self._reserved:
+                    scope.deadline = min(
+                        scope.deadline, trio.current_time() + self._guard.limits.body_timeout_s
+                    )
+                if commands or not (data := await self._stream.receive_some(RECEIVE_BYTES_MAX)):
+                    break
+                self._commands.feed(data)
+        return commands
+
+    async def _follow(self, reader: Reader) -> None:
+        while True:
+            reader.reset_bell()
+            await (self._send_messages() if self._session.is_behind else reader.wait_for_bell())
+
+    async def _send_messages(self) -> None:
+        async with self._turn:
+            for message in self._session.messages():
+                await self._write(message)
+            await self._flush()
+
+    async def _refuse(self, why: str) -> None:
+        """Send a last error. Then read on for a moment, or the kernel would throw the error away."""
+        async with self._turn:
+            await self._write(error(why))
+            await self._flush()
+            if isinstance(self._stream, trio.SocketStream):
+                await self._stream.send_eof()
+            with trio.move_on_after(1), suppress(*_GONE):
+                while await self._stream.receive_some(RECEIVE_BYTES_MAX):
+                    pass
+
+    async def _write(self, data: bytes) -> None:
+        self._output += data
+        if len(self._output) >= WRITE_BYTES:
+            await self._flush()
+
+    async def _flush(self) -> None:
+        while part := self._output[:WRITE_BYTES]:
+            del self._output[:WRITE_BYTES]
+            try:
+                with trio.fail_after(self._guard.limits.write_timeout_s):
+                    await self._stream.send_all(part)
+            except trio.TooSlowError:
+                self._cut = True
+                raise

@@ -1,0 +1,242 @@
+"""Answer the commands of one Redis client, and choose the messages for it."""
+
+from base64 import b64encode
+from collections.abc import AsyncGenerator, Iterator
+from functools import cache
+from itertools import groupby
+from typing import Final
+
+import trio
+
+from api.access.rules import Access
+from api.errors import Problem
+from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES
+from api.feeds.hub import Feeds, Reader
+from api.redis.channels import Audience, Listening
+from api.redis.resp import COMMAND_BYTES_MAX, OK, RespError, Value, Words, array, error, value
+from api.routes.posting import SLICE_LINES, refuse_unsaved, store_many
+from node.exports import VERSION, PostedRecord
+from node.new_id import new_ids
+
+REDIS_VERSION: Final = "6.2.0"
+"""Clients choose their commands by this number."""
+
+_INFO = f"redis_version:{REDIS_VERSION}\r\ndayfly_version:{VERSION}\r\nloading:0\r\nrole:master\r\n"
+_NO_AUTH = error("Authentication required; send AUTH with a token or password of this node", "NOAUTH")
+
+
+class RedisSession:
+    """What the node knows about one client.
+
+    Attributes:
+        reader: counts the client as an open feed, from its first subscription on.
+        ended: whether the client has said QUIT.
+    """
+
+    def __init__(self, feeds: Feeds, access: Access, audience: Audience, address: str) -> None:
+        self.reader: Reader | None = None
+        self.ended = False
+        self._feeds = feeds
+        self._access = access
+        self._audience = audience
+        self._address = address
+        self._listening = Listening(audience)
+        self._seq = 0  # the last record that was looked at
+        self._protocol = 2
+        self._ids = new_ids(feeds.node.wall_ms)
+        self._may_read = not access.credentials.protect_reading
+        self._may_post = not access.credentials.protect_writing
+        self._queued: list[Words] | None = None  # between MULTI and EXEC
+        self._queued_bytes = 0
+
+    @property
+    def is_known(self) -> bool:
+        """Whether the client may do anything here."""
+        return self._may_read or self._may_post
+
+    def close(self, *, cut: bool) -> None:
+        """End all subscriptions. `cut` says whether the client did not read."""
+        self._listening.clear()
+        if self.reader is not None:
+            self.reader.close(cut_at="" if cut else None)
+
+    # --- commands ---------------------------------------------------------------------------------------
+
+    async def answers(self, commands: list[Words]) -> AsyncGenerator[bytes]:
+        """Carry out commands in their order, and yield the answers. Raises RespError."""
+        for publishes, group in groupby(filter(None, commands), _is_publish):
+            if publishes and self._queued is None:
+                yield await self._publish(list(group))  # together, so that they share one write to the disk
+                continue
+            for name, *rest in group:
+                words = [name.upper(), *rest]
+                yield self._answer(words) if self._queued is None else await self._queue(self._queued, words)
+                if self.ended:
+                    return
+
+    def _answer(self, words: Words) -> bytes:
+        match words:
+            case [b"AUTH", *login] if 1 <= len(login) <= 2:
+                return self._log_in(login)
+            case [b"HELLO", *options]:
+                return self._hello(options)
+            case [b"QUIT"]:
+                self.ended = True
+                return OK
+            case _ if not self.is_known:
+                return _NO_AUTH
+            case [b"SUBSCRIBE" | b"PSUBSCRIBE" as kind, *names] if names:
+                return self._subscribe(kind, names)
+            case [b"UNSUBSCRIBE" | b"PUNSUBSCRIBE" as kind, *names]:
+                return self._unsubscribe(kind, names)
+            case [b"PING", *text] if self._listening and self._protocol == 2:
+                return array(["pong", b"".join(text)])
+            case [b"PING"]:
+                return b"+PONG\r\n"
+            case [b"PING" | b"ECHO", echo]:
+                return value(echo)
+            case [b"INFO", *_]:
+                return value(_INFO)
+            case [b"CLIENT", setting, *_] if setting.upper() in (b"SETNAME", b"SETINFO"):
+                return OK
+            case [b"SELECT", _]:  # in Redis, too, all databases have the same channels
+                return OK
+            case [b"MULTI"]:
+                self._queued, self._queued_bytes = [], 0
+                return OK
+            case [b"PUBLISH" | b"SUBSCRIBE" | b"PSUBSCRIBE" | b"AUTH" as name, *_]:
+                return error(f"wrong number of arguments for '{name.decode().lower()}' command")
+            case _:
+                shown = words[0][:32].decode(errors="replace")
+                return error(f"unknown command {shown!r}; this is Dayfly: publish and subscribe only")
+
+    def _log_in(self, login: Words) -> bytes:
+        is_named = len(login) == 2 and login[0] != b"default"
+        user = login[0] if is_named else self._access.credentials.user.encode()
+        headers = [(b"authorization", b"Basic " + b64encode(user + b":" + login[-1]))]
+        if problem := self._access.check_credentials(headers, False, self._address, trio.current_time()):
+            return error(problem.detail, "WRONGPASS")
+        self._may_read, self._may_post = True, self._access.may_post(headers)
+        return OK
+
+    def _hello(self, options: Words) -> bytes:
+        if options and options[0] not in (b"2", b"3"):
+            return error("unsupported protocol version; use 2 or 3", "NOPROTO")
+        for place in (1, 3):  # before or after SETNAME
+            match options[place : place + 3]:
+                case [word, user, password] if word.upper() == b"AUTH":
+                    if (answer := self._log_in([user, password])) != OK:
+                        return answer
+                    break
+                case _:
+                    pass
+        if not self.is_known:
+            return _NO_AUTH
+        self._protocol = int(options[0]) if options else self._protocol
+        about: dict[str, Value] = {"server": "dayfly", "version": REDIS_VERSION, "proto": self._protocol}
+        about |= {"id": 1, "mode": "standalone", "role": "master"}
+        pairs = [value(name) + value(item) for name, item in about.items()] + [value("modules") + array([])]
+        head = b"%%%d\r\n" % len(pairs) if self._protocol == 3 else b"*%d\r\n" % (2 * len(pairs))
+        return head + b"".join(pairs)
+
+    # The pipelines of redis-py use MULTI and EXEC by default.
+    async def _queue(self, queued: list[Words], words: Words) -> bytes:
+        if words in ([b"EXEC"], [b"DISCARD"]):
+            self._queued = None
+            return b"*%d\r\n" % len(queued) + await self._publish(queued) if words == [b"EXEC"] else OK
+        self._queued_bytes += sum(map(len, words)) + 64
+        if not _is_publish(words) or self._queued_bytes > COMMAND_BYTES_MAX:
+            raise RespError("nothing was published: only PUBLISH can follow MULTI, with 1 MiB in all")
+        queued.append(words)
+        return b"+QUEUED\r\n"
+
+    async def _publish(self, commands: list[Words]) -> bytes:
+        if not self._may_post:
+            return error("publishing needs AUTH with the write token or password", "NOAUTH") * len(commands)
+        node, answers, receivers = self._feeds.node, list[bytes](), cache(self._audience.receivers)
+        for start in range(0, len(commands), SLICE_LINES):
+            some = commands[start : start + SLICE_LINES]
+            await self._wait_for_rate(len(some))
+            await node.wait_for_room()
+            receipts = store_many(
+                node, [_posted(channel, next(self._ids), text) for _, channel, text in some]
+            )
+            number = node.commit_number(record for _, record in receipts if record is not None)
+            if number and (trouble := await node.wait_until_saved(number)):
+                receipts = refuse_unsaved(node, receipts, trouble)
+            for (view, _), (_, channel, _) in zip(receipts, some, strict=True):
+                answers.append(
+                    error(f"{view.code} {view.detail}") if view.code else value(receivers(channel))
+                )
+        return b"".join(answers)
+
+    # Clients of Redis do not try again after an error, so a fast one is slowed down instead.
+    async def _wait_for_rate(self, records: int) -> None:
+        while True:
+            try:
+                return self._access.charge_records(self._address, records, trio.current_time())
+            except Problem:
+                await trio.sleep(0.1)
+
+    def _subscribe(self, kind: bytes, names: Words) -> bytes:
+        if not self._may_read:
+            return _NO_AUTH
+        is_pattern, newest = kind.startswith(b"P"), self._feeds.node.store_statistics().seq
+        try:
+            self._listening.check(names, is_pattern)
+            if self.reader is None:
+                self.reader, self._seq = self._feeds.open("redis", self._address), newest
+        except Problem as problem:
+            return error(f"{problem.code} {problem.detail}")
+        answers: list[bytes] = []
+        for name in names:
+            self._listening.add(name, is_pattern, newest)
+            answers.append(self._push(kind.lower(), name, len(self._listening)))
+        return b"".join(answers)
+
+    def _unsubscribe(self, kind: bytes, names: Words) -> bytes:
+        is_pattern, answers = kind.startswith(b"P"), list[bytes]()
+        for name in names or self._listening.names(is_pattern):
+            self._listening.remove(name, is_pattern)
+            answers.append(self._push(kind.lower(), name, len(self._listening)))
+        return b"".join(answers) or self._push(kind.lower(), None, len(self._listening))
+
+    # --- messages ---------------------------------------------------------------------------------------
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether records have arrived since the last call of `messages`."""
+        return self._seq < self._feeds.node.store_statistics().seq
+
+    # One record can be a message for many patterns, so each message is made only when it is sent.
+    def messages(self) -> Iterator[bytes]:
+        """Return the messages for the next few records."""
+        node, size = self._feeds.node, 0
+        arrived = node.arrivals(self._seq, CHUNK_RECORDS)
+        found: list[tuple[Value, ...]] = []
+        if not arrived:  # the rest has expired
+            self._seq = node.store_statistics().seq
+        for self._seq, record in arrived:
+            if record is not None:
+                for head in self._listening.heads(self._seq, record.id):
+                    found.append((*head, record.raw))
+                    size += len(record.raw)
+            if size >= FEED_CHUNK_BYTES:
+                break
+        if self.reader is not None:
+            self.reader.count_sent(len(found))
+        return (self._push(*message) for message in found)
+
+    def _push(self, *items: Value) -> bytes:
+        return array(items, b">" if self._protocol == 3 else b"*")
+
+
+def _is_publish(words: Words) -> bool:
+    return len(words) == 3 and words[0].upper() == b"PUBLISH"
+
+
+def _posted(channel: bytes, id: str, text: bytes) -> PostedRecord | Problem:
+    try:
+        return PostedRecord(text.decode(), f"{channel.decode()}/{id}")
+    except UnicodeDecodeError:
+        return Problem("bad-request", "channel and message must be UTF-8; encode binary data as base64")

@@ -1,0 +1,205 @@
+"""Real clients of Redis publish on one node and receive from another."""
+
+import socket
+import subprocess
+import sys
+from collections.abc import Generator, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+
+from api.redis.resp import array
+from tests.api.nodes import lone_node
+from tests.certificates import make_certificate
+from tests.processes import NodeProcess, cluster, free_port, wait_until
+from tests.programs import need, running
+from tests.system.test_ntfy_clients import install
+
+TOKENS = ("--write-token", "writer", "--read-token", "reader")
+
+
+def door(node: NodeProcess) -> int:
+    return int(node.arguments[node.arguments.index("--redis") + 1])
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[NodeProcess]]:
+    with cluster("--write-token", "writer") as c:
+        c.add("--redis", str(free_port()), "--data-dir", str(tmp_path_factory.mktemp("data")))
+        c.add("--redis", str(free_port()))
+        c.wait_linked()
+        yield c.nodes
+        assert not any("failed" in node.log.read_text() for node in c.nodes)
+
+
+def client(node: NodeProcess, **options: Any) -> Any:
+    return redis.Redis("127.0.0.1", door(node), socket_timeout=60, **{"password": "writer", **options})
+
+
+class Wire:
+    """A connection on which a test sees every byte."""
+
+    def __init__(self, line: socket.socket) -> None:
+        self.line = line
+
+    def says(self, expected: bytes, *command: str) -> None:
+        """Send a command, if there is one, and check the next bytes."""
+        self.line.sendall(array(command) if command else b"")
+        got = b""
+        while len(got) < len(expected) and (more := self.line.recv(len(expected) - len(got))):
+            got += more
+        assert got == expected
+
+
+@contextmanager
+def wire(node: NodeProcess) -> Generator[Wire]:
+    with socket.create_connection(("127.0.0.1", door(node)), 60) as line:
+        yield Wire(line)
+
+
+def test_the_commands_of_the_old_broadcaster(nodes: list[NodeProcess]) -> None:
+    """Its two services use go-redis 7, which writes in lower case and pings while it listens."""
+    with wire(nodes[0]) as publisher, wire(nodes[1]) as listener:
+        for service in (publisher, listener):
+            service.says(b"+OK\r\n", "auth", "writer")
+            service.says(b"+PONG\r\n", "ping")
+        listener.says(b"*3\r\n$9\r\nsubscribe\r\n$9\r\ncore-tech\r\n:1\r\n", "subscribe", "core-tech")
+        listener.says(b"*2\r\n$4\r\npong\r\n$0\r\n\r\n", "ping")
+        publisher.says(b":0\r\n", "publish", "core-tech", "hi")
+        listener.says(b"*3\r\n$7\r\nmessage\r\n$9\r\ncore-tech\r\n$2\r\nhi\r\n")
+    assert nodes[1].get("/v1/records?prefix=core-tech/")["records"][0]["raw"] == "hi"
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_a_subscriber_gets_what_comes_while_it_listens(nodes: list[NodeProcess], protocol: int) -> None:
+    name = f"p{protocol}"
+    with client(nodes[0], protocol=protocol, client_name="test", db=1) as one, one.pubsub() as listener:
+
+        def heard(count: int) -> list[object]:
+            return [listener.get_message(timeout=60)["data"] for _ in range(count)]
+
+        assert one.publish(name, "too early") == 0
+        listener.subscribe(name)
+        listener.psubscribe(f"{name}*")
+        assert heard(2) == [1, 2]
+        assert one.pipeline().publish(name, "both").publish(f"{name}/below", "pattern").execute() == [2, 1]
+        assert heard(3) == [b"both", b"both", b"pattern"]
+        listener.punsubscribe()
+        assert heard(1) == [1]
+        many = one.pipeline(transaction=False)
+        for number in range(450):
+            many.publish(name, number)
+        assert many.execute() == [1] * 450
+        assert heard(450) == [b"%d" % number for number in range(450)]
+
+
+@pytest.mark.parametrize(
+    ("command", "says"),
+    [
+        (("GET", "key"), "publish and subscribe only"),
+        (("PUBLISH", "a"), "wrong number"),
+        (("PUBLISH", "a", ""), "empty-field"),
+        (("PUBLISH", "a", b"\xff"), "must be UTF-8"),
+        (("PUBLISH", ".media", "x"), "bad-id"),
+        (("PUBLISH", "a" * 230, "x"), "256"),
+        (("PUBLISH", "a", "x" * (2**20 + 1)), "too-large"),
+        (("PSUBSCRIBE", *range(33)), "32 patterns"),
+    ],
+)
+def test_an_error_leaves_the_connection_open(
+    nodes: list[NodeProcess], command: tuple[object], says: str
+) -> None:
+    with client(nodes[0]) as one:
+        refused, pong = one.pipeline(transaction=False).execute_command(*command).ping().execute(False)
+    assert says in str(refused)
+    assert pong is True
+
+
+def test_posting_needs_the_token(nodes: list[NodeProcess]) -> None:
+    for expected, command in ((b"-NOAUTH", "PUBLISH a b"), (b"-WRONGPASS", "HELLO 3 AUTH default wrong")):
+        with wire(nodes[0]) as stranger:
+            stranger.says(expected, *command.split())
+
+
+@pytest.mark.heavy
+def test_a_protected_door_uses_tls_and_slows_down_guesses(tmp_path: Path) -> None:
+    certificate, key = map(str, make_certificate(tmp_path))
+    options = ("--redis", str(free_port()), "--http-cert", certificate, "--http-key", key)
+    with lone_node(*options, *TOKENS, "--auth-user", "anna", "--auth-password", "pass", tls=True) as node:
+
+        def answer(*lines: str) -> str:
+            need("redis-cli")
+            command = ["redis-cli", "--tls", "--cacert", certificate, "-p", str(door(node))]
+            return subprocess.check_output(command, input="\n".join(lines), text=True, timeout=60)
+
+        assert answer("INFO").startswith("NOAUTH")
+        assert answer("AUTH reader", "PUBLISH a b").startswith("OK\nNOAUTH")
+        assert answer("AUTH anna pass", "PUBLISH a b") == answer("AUTH pass", "PUBLISH a b") == "OK\n0\n"
+        assert "too many wrong passwords" in answer(*["AUTH guess"] * 40)
+
+
+@pytest.mark.heavy
+def test_a_subscriber_that_does_not_read_is_cut(nodes: list[NodeProcess]) -> None:
+    with wire(nodes[1]) as deaf, client(nodes[1]) as one:
+        deaf.says(array(["subscribe", "deaf", 1]), "SUBSCRIBE", "deaf")
+        for _ in range(20):
+            one.publish("deaf", "x" * 2**20)
+        wait_until(lambda: nodes[1].get("/v1/node")["feeds"]["cut"].get("redis") == 1, "it is cut")
+        assert one.publish("deaf", "x") == 0
+    assert nodes[1].get("/v1/node")["clients"]["body_bytes"] == 0
+
+
+REDIS_PY = """
+import sys, redis
+port, command, *words = sys.argv[1:]
+client = redis.Redis(port=int(port))
+if command == "publish":
+    sys.exit(client.publish(*words))
+listener = client.pubsub()
+listener.subscribe(*words)
+for message in listener.listen():
+    print(message, flush=True)
+"""
+NODE_REDIS = """
+const [port, command, channel, text] = process.argv.slice(1);
+require("redis").createClient({ url: `redis://127.0.0.1:${port}` }).connect().then((client) =>
+  command === "publish" ? client.publish(channel, text).then(() => client.quit())
+    : client.subscribe(channel, console.log).then(() => console.log("subscribed")));
+"""
+IOREDIS = """
+const [port, command, ...words] = process.argv.slice(1);
+const client = new (require("ioredis"))(Number(port), "127.0.0.1").on("message", console.log);
+client[command](...words).then(() => (command === "publish" ? client.quit() : console.log("subscribed")));
+"""
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(1200)
+def test_four_clients_go_on_at_another_node_when_theirs_is_killed(tmp_path: Path) -> None:
+    need("redis-cli", "npm")
+    install("npm", "install", "--no-audit", "--no-fund", "--prefix", tmp_path, "redis", "ioredis")
+    in_node = ("env", f"NODE_PATH={tmp_path}/node_modules", "node", "-e")
+    clients = [
+        ("redis-cli", "-p"),
+        (sys.executable, "-c", REDIS_PY),
+        (*in_node, NODE_REDIS),
+        (*in_node, IOREDIS),
+    ]
+    with cluster() as c, ExitStack() as stack:
+        first, second, third = (c.add("--redis", str(free_port())) for _ in range(3))
+        c.wait_linked()
+        listeners = [
+            stack.enter_context(running(*each, door(second), "subscribe", "news")) for each in clients
+        ]
+        for listener in listeners:
+            listener.wait_for("subscribe")
+        for node in (first, third):
+            for number, each in enumerate(clients):
+                text = f"client {number} at {node.port}"
+                subprocess.run([*each, str(door(node)), "publish", "news", text], check=True, timeout=120)
+                for listener in listeners:
+                    listener.wait_for(text)
+            first.kill()
