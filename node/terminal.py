@@ -24,6 +24,11 @@ def end(message: str, code: int) -> NoReturn:
     sys.exit(code)
 
 
+def tell(sentence: str) -> None:
+    """Print one line to standard error, and go on."""
+    sys.stderr.write(f"dayfly: {plain(sentence)}\n")
+
+
 # Otherwise the text of a record could move the cursor, change colours or reverse the direction of a line.
 def plain(text: str) -> str:
     """Replace all control characters and line breaks in a text by dots, so that the text is safe to print."""

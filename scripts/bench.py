@@ -42,6 +42,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from node.settings.values import duration_s
 from scripts.benches.batch import BATCH_REQUIRED, measure_batch
 from scripts.benches.catchup import CATCHUP_REQUIRED, measure_catchup
+from scripts.benches.doors import LINES_REQUIRED, REDIS_REQUIRED, measure_lines, measure_redis
 from scripts.benches.durable import measure_durable
 from scripts.benches.fanout import BATCH_RECORDS, FANOUT_REQUIRED, measure_bare, measure_fanout
 from scripts.benches.files import FILES_REQUIRED, measure_race, runners
@@ -451,6 +452,25 @@ def retract(nodes: int, **report: Any) -> None:
     """
     case = Case(f"{nodes} nodes", partial(measure_retract, nodes), RETRACT_REQUIRED)
     run_cases("retract", [case], **report)
+
+
+@bench.command()
+@click.option("--thousands", default=50, show_default=True, type=click.IntRange(1, 1000))
+@reported
+def redis(thousands: int, **report: Any) -> None:
+    """Measure how many messages one client of Redis can publish in a second."""
+    run_cases("redis", [Case("pipelined", partial(measure_redis, thousands), REDIS_REQUIRED)], **report)
+
+
+@bench.command()
+@click.option("--rate", default=10_000, show_default=True, type=click.IntRange(100), help="Lines a second.")
+@click.option("--seconds", default=60, show_default=True, type=click.IntRange(1))
+@reported
+def lines(rate: int, seconds: int, **report: Any) -> None:
+    """Measure whether `dayfly post --lines` keeps up with a busy log."""
+    if rate * seconds > 1_000_000:
+        raise click.UsageError("a node holds a million records; lower --rate or --seconds")
+    run_cases("lines", [Case(f"{rate}/s", partial(measure_lines, rate, seconds), LINES_REQUIRED)], **report)
 
 
 @bench.command()

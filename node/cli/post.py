@@ -4,8 +4,10 @@ Import as little as possible here, because even `dayfly --help` loads this file.
 """
 
 import json
+import os
 import sys
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 from urllib.parse import quote, urlencode
@@ -17,7 +19,8 @@ from node.cli.options import json_option, node_options, text_to_send
 from node.cli.records import now_ms, wants_json
 from node.client import Client, Reach, Receipt
 from node.client.request import JSON, OCTETS
-from node.terminal import EXIT_PARTIAL, EXIT_USAGE, end, plain
+from node.new_id import new_id, new_ids
+from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, plain, tell
 
 _wait_option = click.option(
     "--wait", metavar="all|N", help="Wait until all nodes, or N nodes, have confirmed the change."
@@ -31,6 +34,14 @@ _timeout_option = click.option(
 @click.argument("words", nargs=-1, metavar="[TEXT]...")
 @click.option(
     "--id", callback=text_to_send, metavar="ID", help="Id of the record. By default, Dayfly creates a new id."
+)
+@click.option(
+    "--prefix", callback=text_to_send, default="", metavar="TEXT", help="Begin each id with this text."
+)
+@click.option(
+    "--lines",
+    is_flag=True,
+    help='Post each line as a record. With --json, a line is {"raw": ..., "id": ...}.',
 )
 @click.option(
     "--file",
@@ -49,6 +60,8 @@ _timeout_option = click.option(
 def post(
     words: tuple[str, ...],
     id: str | None,
+    prefix: str,
+    lines: bool,
     file: Path | None,
     key_file: Path | None,
     attributes: dict[str, str],
@@ -64,18 +77,20 @@ def post(
     dayfly post hello
     dayfly post --id alerts/door --title Door --priority high "the door is open"
     date | dayfly post --ttl 10m
+    journalctl -f -o cat | dayfly post --lines --prefix logs/
 
     With --wait, the exit code is 4 if too few nodes have the record before the time is over.
     """
     if words and file is not None:
         end("give a text or --file, not both", EXIT_USAGE)
     query = _waiting(wait, timeout)
-    if file is not None and file != Path("-"):
-        body = file.read_bytes()
-    elif words and words != ("-",):
-        body = " ".join(words).encode("utf-8", "surrogateescape")
-    else:
-        body = _standard_input()
+    if lines:
+        if words not in ((), ("-",)) or id is not None or wait is not None:
+            end("--lines reads standard input or --file; leave out the text, --id and --wait", EXIT_USAGE)
+        _post_lines(client, file, {"id": prefix, "attributes": attributes, "ttl": ttl}, key_file, as_json)
+    if prefix:
+        id = prefix + (id or new_id(now_ms()))
+    body = _text(words, file)
     path = "/v1/records" if id is None else f"/v1/records/{quote(id, safe='')}"
     method, kind = "POST" if id is None else "PUT", OCTETS
     if key_file is not None or attributes or ttl is not None:
@@ -95,8 +110,37 @@ def post(
         _end_partial(receipt.reach, wait, "have the record")
 
 
-def _standard_input() -> bytes:
-    """Read the text to post from standard input. At a terminal, tell the user how to end the text."""
+def _post_lines(
+    client: Client, file: Path | None, common: dict[str, Any], key_file: Path | None, is_json: bool
+) -> NoReturn:
+    """Post each line as a record. `common` has the attributes, the life and the prefix of the id for all."""
+    from node.bridges.lines import parse_line, post_lines
+
+    ids = new_ids(now_ms)
+
+    def record_of(line: bytes) -> dict[str, Any]:
+        own = parse_line(line, is_json)
+        record = common | own | {"id": common["id"] + (own.get("id") or next(ids))}
+        record["attributes"] = common["attributes"] | own.get("attributes", {})
+        if key_file is not None:
+            _sign(record, key_file)
+        return {name: value for name, value in record.items() if value not in (None, {})}
+
+    with click.open_file(file or "-", "rb") as source:
+        if source.isatty():
+            tell("each line that you type is posted; Ctrl-D ends")
+        posted, refused = post_lines(client, partial(os.read, source.fileno()), record_of, tell)
+    if sys.stdout.isatty():
+        click.echo(f"{posted} of {posted + refused} lines posted")
+    sys.exit(EXIT_REFUSED if refused else 0)
+
+
+def _text(words: tuple[str, ...], file: Path | None) -> bytes:
+    """Return the text to post. If it comes from a terminal, tell the user how to end it."""
+    if file is not None and file != Path("-"):
+        return file.read_bytes()
+    if words and words != ("-",):
+        return " ".join(words).encode("utf-8", "surrogateescape")
     if sys.stdin.isatty():
         click.echo("Type the text. To post it, press Ctrl-D on an empty line. Ctrl-C cancels.", err=True)
     return sys.stdin.buffer.read()
@@ -179,7 +223,6 @@ def _record_json(record: dict[str, Any], body: bytes, key_file: Path | None) -> 
 def _sign(record: dict[str, Any], key_file: Path) -> None:
     """Add a signature to a record. If the record has no id, create one first, because the signature covers
     the id, too."""
-    from node.new_id import new_id
     from node.settings.key_files import KeyFileError
     from node.settings.signing_keys import read_signer
     from node.settings.values import duration_s
@@ -189,12 +232,12 @@ def _sign(record: dict[str, Any], key_file: Path) -> None:
     try:
         signer = read_signer(key_file)
         if record["ttl"] is not None:
-            attributes["ttl"] = str(round(duration_s(record["ttl"])))
+            attributes["ttl"] = str(round(duration_s(str(record["ttl"]))))
         label = write_label(attributes)
     except (KeyFileError, LabelError, ValueError) as error:
         end(str(error), EXIT_USAGE)
     if record["id"] is None:
         record["id"] = signer.prefix + new_id(now_ms())
     if not record["id"].startswith(signer.prefix):
-        end(f"--id: with this key, an id must begin with {signer.prefix!r}", EXIT_USAGE)
+        end(f"with this key, an id must begin with {signer.prefix!r}; change --id or --prefix", EXIT_USAGE)
     record["signature"] = signer.sign(record["id"], record["raw"], label)

@@ -5,10 +5,10 @@ Import as little as possible here, because even `dayfly --help` loads this file.
 
 import json
 import shutil
-import signal
 import sys
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
@@ -19,14 +19,9 @@ import msgspec
 from node.cli.labels import headline, manifest_in
 from node.cli.options import json_option, node_options, text_to_send
 from node.cli.table import byte_size, table_lines, time_span, wrapped
-from node.client import Client, FileView, ReceivedRecord, WatchState
-from node.client.progress import Progress
+from node.client import Client, FileView, ReceivedRecord
 from node.client.request import NDJSON
-from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, EXIT_USAGE, end, plain
-
-# Even with the maximum of 16,384 records and with a hundred nodes.
-STATE_BYTES_MAX = 1 << 20
-"""How many bytes the state file of `dayfly watch` may have. Normal files are less than half as large."""
+from node.terminal import EXIT_USAGE, end, plain
 
 
 @click.command("list")
@@ -120,6 +115,20 @@ def _age_and_left(item: ReceivedRecord | FileView) -> tuple[str, str]:
     return time_span(at_ms - item.time_stamp), time_span(item.expires_at - at_ms)
 
 
+since_option = click.option(
+    "--since",
+    callback=text_to_send,
+    default="now",
+    metavar="WHEN",
+    help="Where to start: now, all, a time span (10m: last ten minutes) or a Unix time.  [default: now]",
+)
+state_option = click.option(
+    "--state",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Save the position in this file. After a restart, continue from there.",
+)
+
+
 @click.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
 @click.option(
@@ -129,17 +138,12 @@ def _age_and_left(item: ReceivedRecord | FileView) -> tuple[str, str]:
     metavar="TEXT",
     help="Print only records whose id begins with TEXT.",
 )
+@since_option
+@state_option
+@click.option("--post", "url", metavar="URL", help="Post each record to this webhook, as JSON.")
+@click.option("--plain", "only_text", is_flag=True, help="With --post: send only the text of the record.")
 @click.option(
-    "--since",
-    callback=text_to_send,
-    default="now",
-    metavar="WHEN",
-    help="Where to start: now, all, a time span (10m: last ten minutes) or a Unix time.  [default: now]",
-)
-@click.option(
-    "--state",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="Save the position in this file. After a restart, continue from there.",
+    "--secret", default="", metavar="file:PATH", help="With --post: sign with this secret (whsec_...)."
 )
 @click.option(
     "--parallel",
@@ -147,7 +151,7 @@ def _age_and_left(item: ReceivedRecord | FileView) -> tuple[str, str]:
     default=1,
     show_default=True,
     metavar="N",
-    help="Run up to N commands at the same time.",
+    help="Run up to N commands or webhooks at the same time.",
 )
 @click.option(
     "--retries",
@@ -155,7 +159,7 @@ def _age_and_left(item: ReceivedRecord | FileView) -> tuple[str, str]:
     default=3,
     show_default=True,
     metavar="N",
-    help="If COMMAND fails, run it again, up to N times.",
+    help="If COMMAND or the webhook fails, try again up to N times.",
 )
 @node_options
 @json_option
@@ -164,17 +168,21 @@ def watch(
     prefix: str,
     since: str,
     state: Path | None,
+    url: str | None,
+    only_text: bool,
+    secret: str,
     parallel: int,
     retries: int,
     client: Client,
     as_json: bool,
 ) -> None:
-    """Print new records as they arrive, or run a command for each.
+    """Print new records as they arrive, run a command for each, or post each to a URL.
 
     \b
     dayfly watch
     dayfly watch --prefix alerts/
     dayfly watch --state seen.json -- ./on-record
+    dayfly watch --state seen.json --post https://example.org/hook
 
     COMMAND runs once for each record, without a shell. It gets the text of the record on standard input, the
     id in the environment variable DAYFLY_ID, and the title in DAYFLY_ATTRIBUTE_TITLE. If COMMAND fails, it
@@ -184,41 +192,18 @@ def watch(
         hint = f", or write --prefix {command[0]} to see only records whose id begins with that"
         trouble = f"there is no program {command[0]!r}; check its name and PATH"
         end(trouble + hint * (len(command) == 1), EXIT_USAGE)
-    try:
-        resume = None if state is None else _read_state(state)
-    except (OSError, ValueError) as error:
-        why = getattr(error, "strerror", None) or error
-        end(f"--state: cannot continue from {state} ({why}); delete the file to start again", EXIT_REFUSED)
-    from node.cli.watch import RecordCommand, run_watch
+    if command and url is not None:
+        end("give a command or --post, not both", EXIT_USAGE)
+    if url is None and (only_text or secret):
+        end("--plain and --secret work only with --post", EXIT_USAGE)
+    from node.bridges.outlet import Outlet, run_command
+    from node.bridges.webhook import Webhook
+    from node.cli.watch import run_watch
 
-    run = RecordCommand(command, parallel, retries) if command else None
-    stopped_by = run_watch(
-        client.watch(since=since, prefix=prefix, resume=resume),
-        Progress(resume),
-        state,
-        run,
-        as_json=wants_json(as_json),
-    )
-    if stopped_by == signal.SIGINT:
-        sys.exit(EXIT_INTERRUPTED)
-
-
-def _read_state(path: Path) -> WatchState | None:
-    """Read the state file of `dayfly watch --state`. It lists the records that were already processed.
-
-    Return None if the file does not exist yet. Raises OSError if it cannot be read, and ValueError if it is
-    damaged.
-    """
-    try:
-        with path.open("rb") as file:
-            data = file.read(STATE_BYTES_MAX + 1)
-    except FileNotFoundError:
-        return None
-    if len(data) > STATE_BYTES_MAX:
-        raise ValueError("it is too large")
-    state = msgspec.json.decode(data, type=WatchState)
-    Progress(state)  # raises ValueError if the file is damaged
-    return state
+    outlet = Outlet(partial(run_command, command), parallel, retries) if command else None
+    if url is not None:
+        outlet = Outlet(Webhook(url, secret, now_ms, plain=only_text).send, parallel, retries)
+    run_watch(client, since, prefix, state, outlet, as_json=wants_json(as_json))
 
 
 class _Peer(msgspec.Struct):

@@ -52,12 +52,14 @@ class NodeRefused(Exception):
     Attributes:
         status: int, the HTTP status.
         code: str, the error code of the HTTP API; empty if the response did not come from a Dayfly node.
+        pause_s: how many seconds the node asks the client to wait; 0 if it does not say.
     """
 
-    def __init__(self, status: int, code: str = "", detail: str = "") -> None:
+    def __init__(self, status: int, code: str = "", detail: str = "", pause_s: float = 0.0) -> None:
         super().__init__(f"refused ({code}): {detail}" if code else f"refused with HTTP status {status}")
         self.status = status
         self.code = code
+        self.pause_s = pause_s
 
 
 class NodeUnreachable(Exception):
@@ -244,11 +246,17 @@ def _no_answer(address: NodeAddress, error: Exception) -> NodeUnreachable:
     return NodeUnreachable(f"no node answers at {address.node} ({why}); start one with: dayfly up")
 
 
+def asked_pause_s(response: http.client.HTTPResponse) -> float:
+    """Return the seconds in the header `Retry-After`, but at most an hour. Return 0 if there are none."""
+    text = response.headers.get("retry-after", "")
+    return min(float(text), 3600.0) if text.isdecimal() else 0.0
+
+
 def _refusal(response: http.client.HTTPResponse) -> NodeRefused:
     """Turn an error response into the exception NodeRefused, with the reason that the node gives."""
     try:
         problem = json.loads(response.read(65536))
-        return NodeRefused(response.status, problem["code"], problem["detail"])
+        return NodeRefused(response.status, problem["code"], problem["detail"], asked_pause_s(response))
     except (ValueError, KeyError, TypeError):
         return NodeRefused(response.status)
 

@@ -13,7 +13,7 @@ ANYWHERE = ("--http", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--no-multicast")
 
 
 def loaded(*arguments: str, code: int = 0) -> set[str]:
-    """Run a command that ends with `code`. Returns the packages that it imports."""
+    """Run a command that ends with `code`. Returns the modules that it imports."""
     python, *module = COMMAND
     done = subprocess.run(
         [python, "-X", "importtime", *module, *arguments],
@@ -26,7 +26,7 @@ def loaded(*arguments: str, code: int = 0) -> set[str]:
         check=False,
     )
     assert done.returncode == code, done.stderr
-    return set(re.findall(r"^import time: .*\| +([a-z]\w*)$", done.stderr, re.MULTILINE))
+    return set(re.findall(r"^import time: .*\| +([a-z][\w.]*)$", done.stderr, re.MULTILINE))
 
 
 @pytest.mark.parametrize(
@@ -64,3 +64,4 @@ def test_a_node_without_a_key_loads_no_cryptography_and_no_tables() -> None:
     packages = loaded("up", *ANYWHERE, "--parent-pipe", "0")
     assert {"quart", "structlog", "trio"} <= packages
     assert not packages & {"cryptography", "obstore", "pygments"}  # pygments comes with rich
+    assert not packages & {"api.redis", "node.bridges", "paho"}

@@ -5,13 +5,14 @@ import signal
 import subprocess
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
 
-from node.cli.records import STATE_BYTES_MAX
-from node.cli.watch import CommandRunner, RecordCommand
+from node.bridges.outlet import Outlet, OutletRunner, run_command
+from node.cli.watch import STATE_BYTES_MAX
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
 from tests.api.nodes import lone_node
@@ -190,7 +191,7 @@ def test_a_command_that_fails_is_run_again_and_then_skipped(node: NodeProcess, t
         said = it.err.read_text().splitlines()
     assert noted(notes) == ["fail/bad", "fail/bad", "fail/good"]
     failed = "dayfly: fail/bad: the command failed (exit code 3); "
-    assert said == [failed + "it will run again", failed + "the record is skipped"]
+    assert said == [failed + "trying again", failed + "the record is skipped"]
     with watching(tmp_path, state, node, *arguments) as it:
         node.post("x", "fail/next")
         wait_until(lambda: len(noted(notes)) == 4, "the next record has been handled")
@@ -237,8 +238,8 @@ async def test_no_more_run_at_once_than_asked_for(tmp_path: Path) -> None:
     """If the command is slow, the client reads more slowly, so that memory does not fill."""
     running = 'mkdir "$0/run.$$"; ls "$0" | grep -c ^run >> "$0/counts"; sleep 0.05; rmdir "$0/run.$$"'
     done: list[Delivery] = []
-    runner = CommandRunner(
-        RecordCommand(["sh", "-c", running, str(tmp_path)], parallel=3), done.append, ignore
+    runner = OutletRunner(
+        Outlet(partial(run_command, ["sh", "-c", running, str(tmp_path)]), parallel=3), done.append, ignore
     )
     batches = [[delivery(f"{i}") for i in range(12)], []]
 
@@ -259,8 +260,8 @@ async def test_a_stop_waits_for_running_commands(tmp_path: Path) -> None:
     done: list[Delivery] = []
     failed: list[str] = []
     wait = 'touch "$0/$DAYFLY_ID"; while [ ! -e "$0/go" ]; do sleep 0.01; done; [ "$DAYFLY_ID" = good ]'
-    command = RecordCommand(["sh", "-c", wait, str(tmp_path)], parallel=2)
-    runner = CommandRunner(command, done.append, lambda record, trouble, skipped: failed.append(record.id))
+    command = Outlet(partial(run_command, ["sh", "-c", wait, str(tmp_path)]), parallel=2)
+    runner = OutletRunner(command, done.append, lambda record, trouble, skipped: failed.append(record.id))
     batches = [[delivery("good"), delivery("bad"), delivery("never")]]
 
     async def next_batch() -> list[Delivery]:

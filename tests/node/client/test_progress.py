@@ -9,7 +9,7 @@ from random import Random
 import msgspec
 import pytest
 
-from node.cli.records import STATE_BYTES_MAX
+from node.cli.watch import STATE_BYTES_MAX
 from node.client.progress import (
     FORGET_AFTER_MS,
     PURGE_SHARE,

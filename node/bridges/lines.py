@@ -1,0 +1,80 @@
+"""Post each line that a program prints as a record. A program that prints too fast waits in its pipe."""
+
+import time
+from collections.abc import Callable, Iterator
+
+import msgspec
+
+from node.bridges.inlet import NewRecord, Report, post_patiently
+from node.client import Client
+from validator import RAW_BYTES_MAX
+
+LINES_AT_ONCE = 500
+LINES_READ_BYTES = 64 * 1024
+
+LINES_PAUSE_S = 0.05
+"""After a small batch, how many seconds to let more lines gather. Each batch costs a connection."""
+
+
+class _JsonLine(msgspec.Struct, omit_defaults=True):
+    raw: str
+    id: str | None = None
+    attributes: dict[str, str] = {}
+    ttl: str | int | None = None
+
+
+def parse_line(line: bytes, is_json: bool) -> NewRecord:
+    """Return the parts of a record that a line contains. Raises ValueError."""
+    if len(line) > RAW_BYTES_MAX:
+        raise ValueError(f"it has more than {RAW_BYTES_MAX} bytes")
+    try:
+        return (
+            dict(msgspec.to_builtins(msgspec.json.decode(line, type=_JsonLine)))
+            if is_json
+            else {"raw": line.decode()}
+        )
+    except UnicodeError:
+        raise ValueError("it is not UTF-8") from None
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise ValueError(f'{error}; with --json, write lines like {{"raw": "text"}}') from None
+
+
+def post_lines(
+    client: Client, read: Callable[[int], bytes], record_of: Callable[[bytes], NewRecord], report: Report
+) -> tuple[int, int]:
+    """Post lines until the input ends. Return how many were posted, and how many were refused.
+
+    Args:
+        read: returns the bytes that are there, or no bytes at the end.
+        record_of: makes the record for a line. It raises ValueError if the line is wrong.
+    """
+    posted = refused = number = 0
+    for lines in _batches(read):
+        numbers, records, troubles = list[int](), list[NewRecord](), dict[int, str]()
+        for line in lines:
+            number += 1
+            try:
+                if line:
+                    records.append(record_of(line))
+                    numbers.append(number)
+            except ValueError as error:
+                troubles[number] = str(error)
+        receipts = post_patiently(client, records.copy, report)
+        troubles |= {n: receipt.detail for n, receipt in zip(numbers, receipts, strict=True) if receipt.code}
+        for n, trouble in sorted(troubles.items()):
+            report(f"line {n} is skipped: {trouble}")
+        posted += sum(not receipt.code for receipt in receipts)
+        refused += len(troubles)
+    return posted, refused
+
+
+def _batches(read: Callable[[int], bytes]) -> Iterator[list[bytes]]:
+    rest = b""
+    while data := read(LINES_READ_BYTES):
+        *lines, rest = (rest + data).split(b"\n")
+        rest = rest[: RAW_BYTES_MAX + 2]  # this is enough to see that the line is too long
+        for start in range(0, len(lines), LINES_AT_ONCE):
+            yield [line.removesuffix(b"\r") for line in lines[start : start + LINES_AT_ONCE]]
+        if len(data) < LINES_READ_BYTES // 16:
+            time.sleep(LINES_PAUSE_S)
+    yield [rest]

@@ -1,0 +1,145 @@
+"""Pass each new record to another system, and try again if that fails."""
+
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from typing import NamedTuple
+
+import trio
+
+from node.client import ReceivedRecord
+from node.client.progress import Delivery
+
+OUTLET_RETRY_S = (1.0, 60.0)
+"""The first and the longest pause, in seconds, before a record is passed on again."""
+
+# A command then gets SIGTERM, and 5 s later SIGKILL.
+OUTLET_STOP_S = 5.0
+"""How many seconds records that are on their way may still take after Ctrl-C."""
+
+
+class BridgeError(Exception):
+    """A bridge cannot go on. The text tells the user why."""
+
+
+class Failure(NamedTuple):
+    """Why a record was not passed on.
+
+    Attributes:
+        final: whether another attempt would not help.
+        away: whether the other system is away or busy. Such attempts do not count as retries.
+        pause_s: how long the other system asks us to wait.
+    """
+
+    reason: str
+    final: bool = False
+    away: bool = False
+    pause_s: float = 0.0
+
+
+class Outlet(NamedTuple):
+    """Where records go.
+
+    Attributes:
+        send: passes one record on. It may raise BridgeError.
+        parallel: how many records may be on their way. With 1, they keep their order.
+        retries: how often to try again before a record is skipped.
+    """
+
+    send: Callable[[ReceivedRecord], Awaitable[Failure | None]]
+    parallel: int = 1
+    retries: int = 3
+
+
+class OutletRunner:
+    """Passes each record that arrives to an outlet.
+
+    Args:
+        done: called when a record is passed on or skipped.
+        failed: called after each failure, with the record, the reason, and whether the record is skipped.
+    """
+
+    def __init__(
+        self,
+        outlet: Outlet,
+        done: Callable[[Delivery], None],
+        failed: Callable[[ReceivedRecord, str, bool], None],
+    ) -> None:
+        self._outlet = outlet
+        self._done = done
+        self._failed = failed
+        self._free = trio.Semaphore(outlet.parallel)
+        self._stopping = trio.Event()
+
+    async def run(self, wait_for_batch: Callable[[], Awaitable[list[Delivery]]]) -> None:
+        """Pass records on until `stop` is called or no more records can come.
+
+        Args:
+            wait_for_batch: waits for the next records and returns them. An empty list means that no more
+                come.
+        """
+        async with trio.open_nursery() as running:
+            async with trio.open_nursery() as reading:
+                reading.start_soon(self._cancel_at_stop, reading.cancel_scope)
+                while batch := await wait_for_batch():
+                    for delivery in batch:
+                        if delivery.record is not None:
+                            await self._free.acquire()  # wait here while too many are on their way
+                            running.start_soon(self._process, delivery, delivery.record)
+                reading.cancel_scope.cancel()
+            if self._stopping.is_set():
+                running.cancel_scope.deadline = trio.current_time() + OUTLET_STOP_S
+
+    def stop(self) -> None:
+        """Pass no more records on, because the user wants to stop."""
+        self._stopping.set()
+
+    async def _cancel_at_stop(self, scope: trio.CancelScope) -> None:
+        await self._stopping.wait()
+        scope.cancel()
+
+    async def _process(self, delivery: Delivery, record: ReceivedRecord) -> None:
+        (pause_s, longest_s), retries = OUTLET_RETRY_S, self._outlet.retries
+        try:
+            while failure := await self._outlet.send(record):
+                if self._stopping.is_set():
+                    return
+                retries -= not failure.away
+                skipped = failure.final or retries < 0
+                self._failed(record, failure.reason, skipped)
+                if skipped:
+                    break
+                with trio.move_on_after(failure.pause_s or pause_s):
+                    await self._stopping.wait()
+                    return
+                pause_s = min(2 * pause_s, longest_s)
+            self._done(delivery)
+        finally:
+            self._free.release()
+
+
+async def run_command(command: Sequence[str], record: ReceivedRecord) -> Failure | None:
+    """Run a program for one record. It gets the text on standard input, and the rest in its environment."""
+    fields = {
+        "DAYFLY_ID": record.id,
+        "DAYFLY_TIME": str(record.time_stamp),
+        "DAYFLY_EXPIRES": str(record.expires_at),
+        "DAYFLY_SIGNATURE": record.signature,
+        "DAYFLY_DIGEST": record.digest,
+        "DAYFLY_SIZE": str(record.size),
+    }
+    # With a prefix of their own, so that no attribute can replace another variable.
+    fields |= {
+        f"DAYFLY_ATTRIBUTE_{name.upper().replace('-', '_')}": text for name, text in record.attributes.items()
+    }
+    try:
+        ended = await trio.run_process(
+            command,
+            stdin=record.raw.encode(),
+            env=os.environ | fields,
+            check=False,
+            process_group=0,  # Ctrl-C must not end the command, only this program
+        )
+    except (OSError, ValueError) as error:
+        return Failure(f"the command failed ({getattr(error, 'strerror', None) or error})")
+    how = f"signal {-ended.returncode}" if ended.returncode < 0 else f"exit code {ended.returncode}"
+    return Failure(f"the command failed ({how})") if ended.returncode else None

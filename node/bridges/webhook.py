@@ -1,0 +1,104 @@
+"""Post each record to a URL, with the headers and the signature of Standard Webhooks."""
+
+import hmac
+import http.client
+import ssl
+from base64 import b64decode, b64encode
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
+from urllib.parse import quote, unquote, urlsplit
+
+import msgspec
+import trio
+
+from node.bridges.outlet import BridgeError, Failure
+from node.client import BadOption, ReceivedRecord
+from node.client.request import JSON, asked_pause_s
+from node.settings.values import secret_text
+from node.version import VERSION
+
+WEBHOOK_TIMEOUT_S = 30.0
+
+_AWAY = (408, 429, 502, 503, 504)
+"""With these statuses, the receiver or its proxy says that it cannot take anything now."""
+
+_CLOSED = (401, 410)
+"""After these statuses, every further record would be refused, too. So would it after a redirection."""
+
+
+class Webhook:
+    """One receiver. Errors name only its host, because the rest of a URL is often a secret.
+
+    Args:
+        secret: `whsec_…` or `file:PATH`; empty to send no signature.
+        plain: whether to send only the text of a record, instead of the record as JSON.
+
+    Raises:
+        BadOption: the URL or the secret cannot be used.
+    """
+
+    def __init__(self, url: str, secret: str, wall_ms: Callable[[], int], *, plain: bool) -> None:
+        try:
+            parts = urlsplit(url)
+            self._host = (parts.hostname or "").encode("idna").decode()
+            if not self._host or parts.scheme not in ("http", "https"):
+                raise ValueError
+            self._connect = partial(http.client.HTTPConnection, self._host, parts.port or 80)
+            if parts.scheme == "https":
+                context = ssl.create_default_context()
+                self._connect = partial(
+                    http.client.HTTPSConnection, self._host, parts.port or 443, context=context
+                )
+        except ValueError:
+            raise BadOption("--post: this is not a URL; write for example https://example.org/hook") from None
+        self._target = quote((parts.path or "/") + (parts.query and f"?{parts.query}"), "/?%&=+:@,;!$'()*")
+        self._headers = {"user-agent": f"dayfly/{VERSION}"}
+        self._headers["content-type"] = "text/plain; charset=utf-8" if plain else JSON
+        if parts.password is not None:
+            login = unquote(f"{parts.username}:{parts.password}").encode()
+            self._headers["authorization"] = f"Basic {b64encode(login).decode()}"
+        self._key = _key(secret) if secret else b""
+        self._plain = plain
+        self._wall_ms = wall_ms
+
+    async def send(self, record: ReceivedRecord) -> Failure | None:
+        """Post one record. Raises BridgeError if the receiver wants no more."""
+        if record.expires_at <= self._wall_ms():
+            return Failure("it has expired meanwhile", final=True)
+        try:
+            status, pause_s = await trio.to_thread.run_sync(self._post, record, abandon_on_cancel=True)
+        except (OSError, http.client.HTTPException) as error:
+            why = getattr(error, "strerror", None) or error
+            return Failure(f"{self._host} does not answer ({why})", away=True)
+        reason = f"{self._host} answered {status} {http.client.responses.get(status, '')}".strip()
+        if status in _CLOSED or 300 <= status < 400:
+            raise BridgeError(f"{reason}; check the URL and the secret")
+        if status in _AWAY:
+            return Failure(reason, away=True, pause_s=pause_s)
+        return None if 200 <= status < 300 else Failure(reason, final=status < 500)
+
+    def _post(self, record: ReceivedRecord) -> tuple[int, float]:
+        body = record.raw.encode() if self._plain else msgspec.json.encode(record)
+        id, now = quote(record.id), str(self._wall_ms() // 1000)
+        headers = self._headers | {"webhook-id": id, "webhook-timestamp": now}
+        if self._key:
+            signature = hmac.digest(self._key, f"{id}.{now}.".encode() + body, "sha256")
+            headers["webhook-signature"] = f"v1,{b64encode(signature).decode()}"
+        with closing(self._connect(timeout=WEBHOOK_TIMEOUT_S)) as connection:
+            connection.connect()
+            with suppress(ConnectionError):  # it may refuse a large body before it has read all
+                connection.request("POST", self._target, body, headers)
+            with connection.getresponse() as response:
+                return response.status, asked_pause_s(response)
+
+
+def _key(secret: str) -> bytes:
+    try:
+        text = secret_text(secret).removeprefix("whsec_")
+    except ValueError as error:
+        raise BadOption(f"--secret: {error}") from None
+    with suppress(ValueError):
+        if key := b64decode(text + "=" * (-len(text) % 4), validate=True):
+            return key
+    raise BadOption("--secret: write whsec_ and then base64, such as the output of `openssl rand -base64 32`")

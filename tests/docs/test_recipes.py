@@ -1,0 +1,149 @@
+"""Run each recipe of `docs/recipes.md` with the real program. Only addresses are replaced."""
+
+import json
+import re
+import shlex
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+import pytest
+
+from tests.api.nodes import lone_node
+from tests.node.commands import COMMAND
+from tests.processes import ROOT, NodeProcess, free_port, wait_until
+from tests.programs import Program, hook, need, running, wait_for_port
+
+pytestmark = pytest.mark.heavy
+
+PAGE = (ROOT / "docs" / "recipes.md").read_text()
+TEXT = 'the "door" is öpen'
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[NodeProcess]:
+    with lone_node() as node:
+        node.post(TEXT, "alerts/1")
+        yield node
+
+
+def recipe(name: str, addresses: dict[str, object]) -> str:
+    text = re.findall(rf"^## {name}\n.*?```\w+\n(.*?)```", PAGE, re.DOTALL | re.MULTILINE)[0]
+    return re.sub("|".join(addresses) or "(?!)", lambda found: str(addresses[found[0]]), str(text))
+
+
+def shell(
+    node: NodeProcess, lines: str, *before: object, **environment: str
+) -> AbstractContextManager[Program]:
+    """Run lines side by side. A watch begins before the record of the fixture."""
+    jobs = lines.replace("dayfly watch", "dayfly watch --since all").replace("\n", " &\n")
+    script = f'dayfly() {{ {shlex.join(COMMAND)} "$@"; }}\n{jobs}wait'
+    return running(*before, "sh", "-c", script, port=0, DAYFLY_NODE=node.url, **environment)
+
+
+def wait_for_record(node: NodeProcess, prefix: str) -> None:
+    wait_until(lambda: bool(node.get(f"/v1/records?prefix={prefix}&search=hello")["records"]), "it came in")
+
+
+def call(*command: object) -> None:
+    subprocess.run([*map(str, command)], check=True)
+
+
+def test_mosquitto(node: NodeProcess) -> None:
+    need("mosquitto_sub", "mosquitto_pub")
+    port = free_port()
+    with (
+        running("mosquitto", "-v", "-p", port, port=port) as broker,
+        running("mosquitto_sub", "-p", port, "-t", "alerts") as listener,
+    ):
+        broker.wait_for("SUBACK")
+        call("mosquitto_pub", "-p", port, "-t", "sensors/a", "-r", "-m", "hello")
+        with shell(node, recipe("mosquitto", {"1883": port})):
+            listener.wait_for(TEXT)
+            wait_for_record(node, "sensors/")
+
+
+def test_journald(node: NodeProcess) -> None:
+    need("/lib/systemd/systemd-journald", "unshare", "nsenter")
+    if subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode:
+        pytest.skip("a journal of its own needs root")
+    own = """mount -t tmpfs none /run && mount -t tmpfs none /var/log || exit
+        systemd-id128 new > /run/id && mount --bind /run/id /etc/machine-id
+        /lib/systemd/systemd-journald &
+        until systemd-cat -t dayfly echo begun && journalctl -t dayfly | grep -q begun; do sleep 0.1; done
+        journalctl -f -o cat -t dayfly"""
+    with running("unshare", "--mount", "sh", "-c", own) as journal:
+        journal.wait_for("begun")
+        inside = ("nsenter", "--mount", "--target", journal.process.pid)
+        call(*inside, "systemd-cat", "-t", "backup", "echo", "hello")
+        with shell(node, recipe("journald", {}), *inside):
+            journal.wait_for(TEXT)
+            wait_for_record(node, "backup/")
+
+
+def test_syslog(node: NodeProcess) -> None:
+    need("logger")
+    ours, theirs = free_port(), free_port()
+    with (
+        running("socat", "-u", f"TCP-LISTEN:{theirs},bind=127.0.0.1,fork", "-", port=theirs) as server,
+        shell(node, recipe("syslog", {"5514": ours, "601": theirs})),
+    ):
+        wait_for_port(ours)
+        call("logger", "--server", "127.0.0.1", "--port", ours, "--tcp", "hello")
+        server.wait_for(TEXT)
+        wait_for_record(node, "syslog/")
+
+
+def test_alertmanager(node: NodeProcess, tmp_path: Path) -> None:
+    port, config = free_port(), tmp_path / "config.yaml"
+    config.write_text(recipe("Alertmanager", {"8080": node.port}))
+    options = (
+        f"--config.file={config}",
+        f"--storage.path={tmp_path}",
+        f"--web.listen-address=127.0.0.1:{port}",
+    )
+    with running("prometheus-alertmanager", *options, "--cluster.listen-address=", port=port):
+        call("amtool", f"--alertmanager.url=http://127.0.0.1:{port}", "alert", "add", "hello")
+        wait_for_record(node, "alertmanager/")
+
+
+def test_slack(node: NodeProcess) -> None:
+    """Slack itself cannot run here, so this checks only the request."""
+    need("jq", "curl")
+    with hook() as (url, requests), shell(node, recipe("Slack", {}), SLACK_URL=url):
+        wait_until(lambda: bool(requests), "it went out")
+    assert (requests[0][0]["Content-Type"], json.loads(requests[0][1])) == (
+        "application/json",
+        {"text": TEXT},
+    )
+
+
+def test_ntfy(node: NodeProcess) -> None:
+    need("curl")
+    port = free_port()
+    url = f"http://127.0.0.1:{port}"
+    lines = recipe("ntfy", {"https://ntfy.example": url, "/raw": "/raw?since=all"})
+    with running("ntfy", "serve", "--listen-http", f"127.0.0.1:{port}", port=port):
+        call("curl", "-sd", "hello", f"{url}/phone")
+        with shell(node, lines), running("curl", "-sN", f"{url}/alerts/raw?since=all") as phone:
+            phone.wait_for(TEXT)
+            wait_for_record(node, "phone/")
+
+
+def test_nats(node: NodeProcess) -> None:
+    need("socat")
+    port = free_port()
+    with (
+        running("nats-server", "-a", "127.0.0.1", "-p", port, port=port),
+        socket.create_connection(("127.0.0.1", port), 60) as client,
+        client.makefile(encoding="utf-8") as lines,
+    ):
+        client.sendall(b"CONNECT {}\r\nSUB alerts 1\r\nPING\r\n")
+        assert "PONG\n" in lines
+        node.post("the next", "alerts/2")
+        with shell(node, recipe("NATS", {"4222": port})) as watch:
+            assert f"{TEXT}\n" in lines
+            assert "the next\n" in lines
+            assert not watch.log.read_text()
