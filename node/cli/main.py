@@ -14,6 +14,7 @@ from typing import Any, NoReturn
 import click
 
 from cluster.address import format_address
+from node.cli.bridge import bridge
 from node.cli.files import get, send
 from node.cli.health import check_health
 from node.cli.keygen import keygen
@@ -197,7 +198,21 @@ def health(flags: dict[str, Sequence[str]], file: Path | None, ready: bool) -> N
     check_health(flags, file, ready=ready)
 
 
-for _command in (demo, up, post, send, retract, get, list_records, watch, peers, doctor, health, keygen):
+for _command in (
+    demo,
+    up,
+    post,
+    send,
+    retract,
+    get,
+    list_records,
+    watch,
+    bridge,
+    peers,
+    doctor,
+    health,
+    keygen,
+):
     cli.add_command(_command)
 
 if __name__ == "__main__":

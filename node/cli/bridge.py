@@ -1,0 +1,154 @@
+"""The command `dayfly bridge`. Import little here, because even `dayfly --help` loads this file."""
+
+import os.path
+import re
+import socket
+import ssl
+from functools import partial
+from hashlib import sha256
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import unquote, urlsplit
+
+import click
+
+from node.cli.options import node_options
+from node.cli.records import now_ms, since_option, state_option
+from node.client import BadOption, Client
+from node.settings.values import secret_text
+from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell
+
+if TYPE_CHECKING:
+    from node.bridges.mqtt import Broker
+
+_FILTER = re.compile(r"(([^/+#]*|\+)/)*([^/+#]*|[+#])")
+
+
+@click.command()
+@click.argument("url", metavar="mqtt://[USER@]HOST[:PORT]")
+@click.option(
+    "--topic",
+    "topics",
+    multiple=True,
+    required=True,
+    metavar="FILTER",
+    help="Topics to carry, such as 'alerts/#'. Repeat the option for more.",
+)
+@click.option("--in", "only_in", is_flag=True, help="Carry only from the broker to Dayfly.")
+@click.option("--out", "only_out", is_flag=True, help="Carry only from Dayfly to the broker.")
+@click.option(
+    "--broker-password",
+    "password",
+    envvar="DAYFLY_BROKER_PASSWORD",
+    default="",
+    metavar="SECRET",
+    help="Password of USER. file:PATH reads it from a file.  [DAYFLY_BROKER_PASSWORD]",
+)
+@click.option("--broker-ca", metavar="FILE", help="For mqtts://: trust the certificates in this PEM file.")
+@click.option(
+    "--name",
+    default="mqtt",
+    metavar="WORD",
+    help="Marks what comes from this broker. Give each broker its own.  [default: mqtt]",
+)
+@click.option(
+    "--client-id",
+    default="",
+    metavar="ID",
+    help="The broker keeps messages under this id. By default, it depends on host name and options.",
+)
+@since_option
+@state_option
+@node_options
+def bridge(
+    url: str,
+    topics: tuple[str, ...],
+    only_in: bool,
+    only_out: bool,
+    password: str,
+    broker_ca: str | None,
+    name: str,
+    client_id: str,
+    since: str,
+    state: Path | None,
+    client: Client,
+) -> None:
+    """Carry records to an MQTT broker, and its messages to all nodes.
+
+    \b
+    dayfly bridge mqtt://localhost --topic 'alerts/#' --state mqtt.json
+    dayfly bridge mqtts://anna@broker.example --topic 'sensors/+' --in
+
+    A message on alerts/door becomes a record whose id begins with alerts/door/, and the other way round. The
+    broker must speak MQTT 5. With --state, a restart of the bridge loses no record.
+    """
+    _check(topics, name)
+    from node.bridges.mqtt import MqttBridge
+    from node.bridges.mqtt_rules import MqttRules
+    from node.bridges.outlet import BridgeError, Outlet
+    from node.cli.watch import run_watch
+
+    receives, sends = only_in or not only_out, only_out or not only_in
+    who = (
+        socket.gethostname(),
+        [address.node for address in client.addresses],
+        sorted(topics),
+        receives,
+        sends,
+    )
+    broker = _broker(
+        url, password, broker_ca, client_id or f"dayfly-{sha256(repr(who).encode()).hexdigest()[:16]}"
+    )
+    rules = MqttRules(name, client.show("/v1/node")["limits"]["ttl_ms"])
+    mqtt = MqttBridge(broker, topics, rules, now_ms, tell)
+    try:
+        mqtt.connect(receives=receives)
+    except BridgeError as error:
+        end(str(error), EXIT_REFUSED)
+    ways = " and ".join(["from"] * receives + ["to"] * sends)
+    tell(f"carrying {', '.join(topics)} {ways} {broker.host}:{broker.port}; Ctrl-C stops")
+    if not sends:
+        mqtt.carry_in(client)
+    prefix = os.path.commonprefix([re.split("[+#]", topic)[0] for topic in topics])  # noqa: RUF071 - no paths
+    run_watch(client, since, prefix, state, Outlet(mqtt.send), beside=partial(mqtt.carry_in, client))
+
+
+def _check(topics: tuple[str, ...], name: str) -> None:
+    if wrong := [
+        topic for topic in topics if not (topic.isprintable() and topic and _FILTER.fullmatch(topic))
+    ]:
+        raise BadOption(f"--topic: {wrong[0]!r} is not valid; write for example 'alerts/#' or 'rooms/+/door'")
+    if not re.fullmatch(r"\w{1,32}", name):
+        raise BadOption(f"--name: {name!r} is not valid; use up to 32 letters and digits")
+    if find_spec("paho") is None:
+        end(
+            "the bridge needs the extra [mqtt]; install it in a clone with: pipx install '.[mqtt]'",
+            EXIT_USAGE,
+        )
+
+
+def _broker(url: str, password: str, ca: str | None, client_id: str) -> "Broker":
+    from node.bridges.mqtt import Broker
+
+    try:
+        parts = urlsplit(url)
+        port = parts.port or (8883 if parts.scheme == "mqtts" else 1883)
+        if parts.scheme not in ("mqtt", "mqtts") or not parts.hostname or parts.path.strip("/"):
+            raise ValueError
+    except ValueError:
+        raise BadOption(
+            "this is not the address of a broker; write mqtt://HOST or mqtts://USER@HOST"
+        ) from None
+    if parts.password is not None or (password and not parts.username):
+        raise BadOption("to log in, write mqtt://USER@HOST and --broker-password file:PATH")
+    if ca is not None and parts.scheme != "mqtts":
+        raise BadOption("--broker-ca works only with mqtts://")
+    try:
+        tls = ssl.create_default_context(cafile=ca) if parts.scheme == "mqtts" else None
+        password = password and secret_text(password)
+    except OSError as error:
+        raise BadOption(f"--broker-ca: cannot read certificates from {ca!r}: {error.strerror}") from None
+    except ValueError as error:
+        raise BadOption(f"--broker-password: {error}") from None
+    return Broker(parts.hostname, port, tls, unquote(parts.username or ""), password, client_id)
