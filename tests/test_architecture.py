@@ -313,6 +313,17 @@ def test_what_is_allowed_passes(path: str, source: str) -> None:
     assert [what for rule in rules for what in rule(path, ast.parse(source))] == []
 
 
+def test_bridges_are_only_clients() -> None:
+    """A bridge uses no part of a running node, so it could live in another project."""
+    allowed = ("node.bridges.", "node.client.", "node.new_id.", "node.settings.values.", "node.version.")
+    names = {
+        name for path in room_files() if path.startswith("node/bridges/") for name in imported(parsed(path))
+    }
+    ours = {name for name in names if name.split(".")[0] in FLOORS.keys() - {"validator"}}
+    assert ours
+    assert [name for name in ours if not name.startswith(allowed)] == []
+
+
 def test_no_imports_go_in_a_circle() -> None:
     """No file imports itself through other files, so the code can be read from the bottom up."""
     modules = {
