@@ -80,10 +80,14 @@ class Downloads:
                 if elsewhere := await self._wait_for_byte(file, start):
                     return elsewhere
 
+        slot = ExitStack()
+
+        def over(_cut: bool) -> None:
+            slot.close()
+
         def begin() -> Live:
-            slot = ExitStack()
             slot.enter_context(self._slots.one(address))
-            return Live(self._files.pieces(file, start, stop), lambda _cut: slot.close())
+            return Live(self._files.pieces(file, start, stop), over)
 
         response = LiveResponse(headers, begin)
         response.headers["content-length"] = str(stop - start)

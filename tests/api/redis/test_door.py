@@ -36,7 +36,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[NodeProcess
 
 
 def client(node: NodeProcess, **options: Any) -> Any:
-    return redis.Redis("127.0.0.1", door(node), socket_timeout=60, **{"password": "writer", **options})
+    return redis.Redis("127.0.0.1", door(node), socket_timeout=60, password="writer", **options)
 
 
 class Wire:
