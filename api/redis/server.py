@@ -99,13 +99,16 @@ class _Connection:
             while True:
                 while len(commands) < SLICE_LINES and (words := self._commands.next_command()) is not None:
                     commands.append(words)
-                self._guard.reserve_body(self._commands.held_bytes - self._reserved)
-                self._reserved = self._commands.held_bytes
+                if commands:
+                    break
+                held = self._session.held_bytes(self._commands.held_bytes)
+                self._guard.reserve_body(held - self._reserved)
+                self._reserved = held
                 if self._reserved:
                     scope.deadline = min(
                         scope.deadline, trio.current_time() + self._guard.limits.body_timeout_s
                     )
-                if commands or not (data := await self._stream.receive_some(RECEIVE_BYTES_MAX)):
+                if not (data := await self._stream.receive_some(RECEIVE_BYTES_MAX)):
                     break
                 self._commands.feed(data)
         return commands

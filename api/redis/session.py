@@ -2,7 +2,6 @@
 
 from base64 import b64encode
 from collections.abc import AsyncGenerator, Iterator
-from functools import cache
 from itertools import groupby
 from typing import Final
 
@@ -20,6 +19,12 @@ from node.new_id import new_ids
 
 REDIS_VERSION: Final = "6.2.0"
 """Clients choose their commands by this number."""
+
+READER_BYTES_MAX: Final = 32 * 1024
+"""The largest command of a client that may not post. All such clients together cannot use up the memory."""
+
+REDIS_TURN_S: Final = 0.002
+"""How many seconds to compare records with patterns before other tasks run. Odd patterns are slow."""
 
 _INFO = f"redis_version:{REDIS_VERSION}\r\ndayfly_version:{VERSION}\r\nloading:0\r\nrole:master\r\n"
 _NO_AUTH = error("Authentication required; send AUTH with a token or password of this node", "NOAUTH")
@@ -54,6 +59,12 @@ class RedisSession:
         """Whether the client may do anything here."""
         return self._may_read or self._may_post
 
+    def held_bytes(self, unparsed: int) -> int:
+        """Return how much memory the unfinished commands take. Raises RespError if the client may not."""
+        if unparsed > READER_BYTES_MAX and not self._may_post:
+            raise RespError(f"too-large a command of over {READER_BYTES_MAX} bytes needs the write token")
+        return unparsed + (0 if self._queued is None else self._queued_bytes)
+
     def close(self, *, cut: bool) -> None:
         """End all subscriptions. `cut` says whether the client did not read."""
         self._listening.clear()
@@ -70,6 +81,9 @@ class RedisSession:
                 continue
             for name, *rest in group:
                 words = [name.upper(), *rest]
+                # Until then, the node copies the records of the last day. They are no new messages.
+                while words[0] in (b"SUBSCRIBE", b"PSUBSCRIBE") and not self._feeds.node.ready:  # noqa: ASYNC110 - there is no event for this
+                    await trio.sleep(0.05)
                 yield self._answer(words) if self._queued is None else await self._queue(self._queued, words)
                 if self.ended:
                     return
@@ -101,6 +115,8 @@ class RedisSession:
                 return OK
             case [b"SELECT", _]:  # in Redis, too, all databases have the same channels
                 return OK
+            case [b"MULTI"] if not self._may_post:
+                return _NO_AUTH
             case [b"MULTI"]:
                 self._queued, self._queued_bytes = [], 0
                 return OK
@@ -144,7 +160,7 @@ class RedisSession:
         if words in ([b"EXEC"], [b"DISCARD"]):
             self._queued = None
             return b"*%d\r\n" % len(queued) + await self._publish(queued) if words == [b"EXEC"] else OK
-        self._queued_bytes += sum(map(len, words)) + 64
+        self._queued_bytes += sum(map(len, words)) + 200  # Python needs that much for the objects
         if not _is_publish(words) or self._queued_bytes > COMMAND_BYTES_MAX:
             raise RespError("nothing was published: only PUBLISH can follow MULTI, with 1 MiB in all")
         queued.append(words)
@@ -153,7 +169,7 @@ class RedisSession:
     async def _publish(self, commands: list[Words]) -> bytes:
         if not self._may_post:
             return error("publishing needs AUTH with the write token or password", "NOAUTH") * len(commands)
-        node, answers, receivers = self._feeds.node, list[bytes](), cache(self._audience.receivers)
+        node, answers, receivers = self._feeds.node, list[bytes](), dict[bytes, int]()
         for start in range(0, len(commands), SLICE_LINES):
             some = commands[start : start + SLICE_LINES]
             await self._wait_for_rate(len(some))
@@ -165,8 +181,11 @@ class RedisSession:
             if number and (trouble := await node.wait_until_saved(number)):
                 receipts = refuse_unsaved(node, receipts, trouble)
             for (view, _), (_, channel, _) in zip(receipts, some, strict=True):
+                if not view.code and channel not in receivers:
+                    receivers[channel] = self._audience.receivers(channel)
+                    await trio.lowlevel.checkpoint()
                 answers.append(
-                    error(f"{view.code} {view.detail}") if view.code else value(receivers(channel))
+                    error(f"{view.code} {view.detail}") if view.code else value(receivers[channel])
                 )
         return b"".join(answers)
 
@@ -211,7 +230,7 @@ class RedisSession:
     # One record can be a message for many patterns, so each message is made only when it is sent.
     def messages(self) -> Iterator[bytes]:
         """Return the messages for the next few records."""
-        node, size = self._feeds.node, 0
+        node, size, end_s = self._feeds.node, 0, trio.current_time() + REDIS_TURN_S
         arrived = node.arrivals(self._seq, CHUNK_RECORDS)
         found: list[tuple[Value, ...]] = []
         if not arrived:  # the rest has expired
@@ -221,7 +240,7 @@ class RedisSession:
                 for head in self._listening.heads(self._seq, record.id):
                     found.append((*head, record.raw))
                     size += len(record.raw)
-            if size >= FEED_CHUNK_BYTES:
+            if size >= FEED_CHUNK_BYTES or trio.current_time() > end_s:
                 break
         if self.reader is not None:
             self.reader.count_sent(len(found))

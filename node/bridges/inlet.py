@@ -1,7 +1,7 @@
 """Post what another system has sent. If no node can take it now, wait, so that nothing is lost."""
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
@@ -27,45 +27,44 @@ class LineReceipt(msgspec.Struct, frozen=True):
 
 
 def post_patiently(
-    client: Client, batch: Callable[[], Sequence[NewRecord]], report: Report
-) -> list[LineReceipt]:
+    client: Client, batch: Callable[[], Mapping[int, NewRecord]], report: Report
+) -> dict[int, LineReceipt]:
     """Post records until a node has stored each of them or refused it for good. Return the receipts.
 
     Args:
-        batch: returns the records. It is called for each attempt, because their lives may be shorter by then.
+        batch: returns the records, each under a number. Each attempt calls it, because lives get shorter.
 
     Raises:
         NodeRefused: the request itself is wrong, for example its credentials.
     """
-    (pause_s, longest_s), reported = RECONNECT_S, False
-    while records := batch():
+    (pause_s, longest_s), reported, done = RECONNECT_S, False, dict[int, LineReceipt]()
+    while records := {number: record for number, record in batch().items() if number not in done}:
         try:
-            receipts = _post(client, records)
+            _post(client, records, done)
         except (NodeRefused, NodeUnreachable) as trouble:
-            status, asked_s = (
-                (trouble.status, trouble.pause_s) if isinstance(trouble, NodeRefused) else (503, 0)
-            )
-            if status < 500 and status not in (408, 429):
+            refused = trouble if isinstance(trouble, NodeRefused) else NodeRefused(503)
+            if refused.status < 500 and refused.status not in (408, 429):
                 raise
-            if not reported and status != 429:  # a rate limit only slows us down
-                report(f"waiting: {trouble}")
-                reported = True
-            time.sleep(asked_s or pause_s)
+            if refused.status != 429:  # a rate limit only slows us down
+                if not reported:
+                    report(f"waiting: {trouble}")
+                reported, client.addresses = True, [*client.addresses[1:], client.addresses[0]]
+            time.sleep(refused.pause_s or pause_s)
             pause_s = min(2 * pause_s, longest_s)
         else:
             if reported:
                 report("a node takes records again")
-            return receipts
-    return []
+    return done
 
 
-def _post(client: Client, records: Sequence[NewRecord]) -> list[LineReceipt]:
-    body = msgspec.json.Encoder().encode_lines(records)
+def _post(client: Client, records: Mapping[int, NewRecord], done: dict[int, LineReceipt]) -> None:
+    """Post records once. Add the final receipts to `done`, and raise an error if some are missing."""
+    body = msgspec.json.Encoder().encode_lines(records.values())
     with client.ask("POST", "/v1/records", body, content_type=NDJSON, repeatable=True) as response:
         receipts = [receipt for _, receipt in response.items(LineReceipt)]
     if len(receipts) != len(records):
         raise NodeUnreachable("the answer of the node broke off")
+    done |= {number: each for number, each in zip(records, receipts, strict=True) if each.status < 500}
     for receipt in receipts:
         if receipt.status >= 500:
             raise NodeRefused(receipt.status, receipt.code, receipt.detail)
-    return receipts

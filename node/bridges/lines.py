@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from node.bridges.inlet import NewRecord, Report, post_patiently
-from node.client import Client
+from node.client import Client, NodeRefused
 from validator import RAW_BYTES_MAX
 
 LINES_AT_ONCE = 500
@@ -23,7 +23,7 @@ class _JsonLine(msgspec.Struct, omit_defaults=True):
     ttl: str | int | None = None
 
 
-def parse_line(line: bytes, is_json: bool) -> NewRecord:
+def _parse(line: bytes, is_json: bool) -> NewRecord:
     """Return the parts of a record that a line contains. Raises ValueError."""
     if len(line) > RAW_BYTES_MAX:
         raise ValueError(f"it has more than {RAW_BYTES_MAX} bytes")
@@ -40,30 +40,36 @@ def parse_line(line: bytes, is_json: bool) -> NewRecord:
 
 
 def post_lines(
-    client: Client, read: Callable[[int], bytes], record_of: Callable[[bytes], NewRecord], report: Report
+    client: Client,
+    read: Callable[[int], bytes],
+    complete: Callable[[NewRecord], NewRecord],
+    report: Report,
+    is_json: bool,
 ) -> tuple[int, int]:
     """Post lines until the input ends. Return how many were posted, and how many were refused.
 
     Args:
         read: returns the bytes that are there, or no bytes at the end.
-        record_of: makes the record for a line. It raises ValueError if the line is wrong.
+        complete: adds the id and the rest to what a line contains. It raises ValueError if the line is wrong.
     """
     posted = refused = number = 0
     for lines in _batches(read):
-        numbers, records, troubles = list[int](), list[NewRecord](), dict[int, str]()
+        records, troubles = dict[int, NewRecord](), dict[int, str]()
         for line in lines:
             number += 1
             try:
                 if line:
-                    records.append(record_of(line))
-                    numbers.append(number)
+                    records[number] = complete(_parse(line, is_json))
             except ValueError as error:
                 troubles[number] = str(error)
         receipts = post_patiently(client, records.copy, report)
-        troubles |= {n: receipt.detail for n, receipt in zip(numbers, receipts, strict=True) if receipt.code}
+        for receipt in receipts.values():
+            if receipt.status == 400 and not is_json:  # an option is wrong, so every line would be refused
+                raise NodeRefused(receipt.status, receipt.code, receipt.detail)
+        troubles |= {n: receipt.detail for n, receipt in receipts.items() if receipt.code}
         for n, trouble in sorted(troubles.items()):
             report(f"line {n} is skipped: {trouble}")
-        posted += sum(not receipt.code for receipt in receipts)
+        posted += sum(not receipt.code for receipt in receipts.values())
         refused += len(troubles)
     return posted, refused
 

@@ -145,9 +145,8 @@ class MqttBridge:
             return None
 
     def _post(self, client: Client, batch: list[Incoming]) -> None:
-        for receipt in post_patiently(
-            client, lambda: self._rules.living(batch, self._wall_ms()), self._report
-        ):
+        receipts = post_patiently(client, lambda: self._rules.living(batch, self._wall_ms()), self._report)
+        for receipt in receipts.values():
             # A record that comes twice has a shorter life the second time, so the node sees a conflict.
             if receipt.code not in ("", "id-conflict", "retracted"):
                 self._report(

@@ -66,13 +66,13 @@ class MqttRules:
         ends_ms = min(wall_ms + life_s * 1000, int(end) if re.fullmatch("[0-9]{1,15}", end) else math.inf)
         return Incoming({"id": id, "raw": raw, "attributes": attributes}, ends_ms)
 
-    def living(self, batch: list[Incoming], wall_ms: int) -> list[NewRecord]:
-        """Return the records that have not ended, each with the rest of its life."""
-        records: list[NewRecord] = []
-        for record, ends_ms in batch:
+    def living(self, batch: list[Incoming], wall_ms: int) -> dict[int, NewRecord]:
+        """Return the records that have not ended, by their place, with the rest of their life."""
+        records: dict[int, NewRecord] = {}
+        for place, (record, ends_ms) in enumerate(batch):
             if ends_ms > wall_ms:
                 life_ms = max(ends_ms - wall_ms, LIFE_S_MIN * 1000)
-                records.append(record | {"ttl": int(life_ms // 1000)} if life_ms < self._ttl_ms else record)
+                records[place] = record | {"ttl": int(life_ms // 1000)} if life_ms < self._ttl_ms else record
         return records
 
     def goes_out(self, record: ReceivedRecord) -> bool:
@@ -87,7 +87,9 @@ def properties_of(record: ReceivedRecord) -> list[tuple[str, str]]:
         (key, record.attributes[name]) for key, name in _ATTRIBUTES.items() if name in record.attributes
     ]
     properties += [(_ID, record.id), (_END, str(record.expires_at))]
-    # A broker ends the connection for such a character, each time that the message is sent again.
+    # mosquitto ends the connection for such messages, each time that they are sent again.
+    if record.id.count("/") > 200:
+        raise ValueError("its topic has more than 200 levels")
     points = [ord(character) for _, text in properties if not text.isascii() for character in text]
     if any(0xFDD0 <= point <= 0xFDEF or point == 0xFEFF or point & 0xFFFE == 0xFFFE for point in points):
         raise ValueError("its id or an attribute has a character that MQTT does not allow")

@@ -14,8 +14,7 @@ import trio
 
 from node.bridges.outlet import BridgeError, Failure
 from node.client import BadOption, ReceivedRecord
-from node.client.request import JSON, asked_pause_s
-from node.settings.values import secret_text
+from node.client.request import JSON, asked_pause_s, secret_option
 from node.version import VERSION
 
 WEBHOOK_TIMEOUT_S = 30.0
@@ -23,7 +22,7 @@ WEBHOOK_TIMEOUT_S = 30.0
 _AWAY = (408, 429, 502, 503, 504)
 """With these statuses, the receiver or its proxy says that it cannot take anything now."""
 
-_CLOSED = (401, 410)
+_CLOSED = (401, 404, 405, 410)
 """After these statuses, every further record would be refused, too. So would it after a redirection."""
 
 
@@ -39,6 +38,7 @@ class Webhook:
     """
 
     def __init__(self, url: str, secret: str, wall_ms: Callable[[], int], *, plain: bool) -> None:
+        url = secret_option("--post", url) if url.startswith("file:") else url
         try:
             parts = urlsplit(url)
             self._host = (parts.hostname or "").encode("idna").decode()
@@ -94,10 +94,7 @@ class Webhook:
 
 
 def _key(secret: str) -> bytes:
-    try:
-        text = secret_text(secret).removeprefix("whsec_")
-    except ValueError as error:
-        raise BadOption(f"--secret: {error}") from None
+    text = secret_option("--secret", secret).removeprefix("whsec_")
     with suppress(ValueError):
         if key := b64decode(text + "=" * (-len(text) % 4), validate=True):
             return key

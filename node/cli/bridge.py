@@ -7,6 +7,7 @@ import ssl
 from functools import partial
 from hashlib import sha256
 from importlib.util import find_spec
+from itertools import combinations, zip_longest
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
@@ -16,7 +17,7 @@ import click
 from node.cli.options import node_options
 from node.cli.records import now_ms, since_option, state_option
 from node.client import BadOption, Client
-from node.settings.values import secret_text
+from node.client.request import secret_option
 from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell
 
 if TYPE_CHECKING:
@@ -119,6 +120,11 @@ def _check(topics: tuple[str, ...], name: str) -> None:
         topic for topic in topics if not (topic.isprintable() and topic and _FILTER.fullmatch(topic))
     ]:
         raise BadOption(f"--topic: {wrong[0]!r} is not valid; write for example 'alerts/#' or 'rooms/+/door'")
+    for one, other in combinations(topics, 2):
+        if _overlap(one, other):
+            raise BadOption(
+                f"--topic: {one!r} and {other!r} overlap, so messages would come twice; change one"
+            )
     if not re.fullmatch(r"\w{1,32}", name):
         raise BadOption(f"--name: {name!r} is not valid; use up to 32 letters and digits")
     if find_spec("paho") is None:
@@ -126,6 +132,16 @@ def _check(topics: tuple[str, ...], name: str) -> None:
             "the bridge needs the extra [mqtt]; install it in a clone with: pipx install '.[mqtt]'",
             EXIT_USAGE,
         )
+
+
+def _overlap(one: str, other: str) -> bool:
+    """Return whether a topic can fit both filters."""
+    for levels in zip_longest(one.split("/"), other.split("/")):
+        if "#" in levels:
+            return True
+        if None in levels or ("+" not in levels and levels[0] != levels[1]):
+            return False
+    return True
 
 
 def _broker(url: str, password: str, ca: str | None, client_id: str) -> "Broker":
@@ -146,9 +162,7 @@ def _broker(url: str, password: str, ca: str | None, client_id: str) -> "Broker"
         raise BadOption("--broker-ca works only with mqtts://")
     try:
         tls = ssl.create_default_context(cafile=ca) if parts.scheme == "mqtts" else None
-        password = password and secret_text(password)
     except OSError as error:
         raise BadOption(f"--broker-ca: cannot read certificates from {ca!r}: {error.strerror}") from None
-    except ValueError as error:
-        raise BadOption(f"--broker-password: {error}") from None
+    password = password and secret_option("--broker-password", password)
     return Broker(parts.hostname, port, tls, unquote(parts.username or ""), password, client_id)

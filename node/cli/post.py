@@ -6,6 +6,7 @@ Import as little as possible here, because even `dayfly --help` loads this file.
 import json
 import os
 import sys
+from collections.abc import Callable
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -17,7 +18,7 @@ import click
 from node.cli.labels import label_options
 from node.cli.options import json_option, node_options, text_to_send
 from node.cli.records import now_ms, wants_json
-from node.client import Client, Reach, Receipt
+from node.client import BadOption, Client, Reach, Receipt
 from node.client.request import JSON, OCTETS
 from node.new_id import new_id, new_ids
 from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, plain, tell
@@ -114,22 +115,21 @@ def _post_lines(
     client: Client, file: Path | None, common: dict[str, Any], key_file: Path | None, is_json: bool
 ) -> NoReturn:
     """Post each line as a record. `common` has the attributes, the life and the prefix of the id for all."""
-    from node.bridges.lines import parse_line, post_lines
+    from node.bridges.lines import post_lines
 
-    ids = new_ids(now_ms)
+    ids, sign = new_ids(now_ms), key_file and _signing(key_file)
 
-    def record_of(line: bytes) -> dict[str, Any]:
-        own = parse_line(line, is_json)
+    def complete(own: dict[str, Any]) -> dict[str, Any]:
         record = common | own | {"id": common["id"] + (own.get("id") or next(ids))}
         record["attributes"] = common["attributes"] | own.get("attributes", {})
-        if key_file is not None:
-            _sign(record, key_file)
+        if sign:
+            sign(record)
         return {name: value for name, value in record.items() if value not in (None, {})}
 
     with click.open_file(file or "-", "rb") as source:
         if source.isatty():
             tell("each line that you type is posted; Ctrl-D ends")
-        posted, refused = post_lines(client, partial(os.read, source.fileno()), record_of, tell)
+        posted, refused = post_lines(client, partial(os.read, source.fileno()), complete, tell, is_json)
     if sys.stdout.isatty():
         click.echo(f"{posted} of {posted + refused} lines posted")
     sys.exit(EXIT_REFUSED if refused else 0)
@@ -171,7 +171,7 @@ def retract(
     """
     request: dict[str, Any] = {"id": id, "raw": "", "attributes": {}, "ttl": None}
     if key_file is not None:
-        _sign(request, key_file)
+        _signing(key_file)(request)
     headers = {"dayfly-signature": request["signature"]} if key_file is not None else {}
     path = f"/v1/records/{quote(id, safe='')}{_waiting(wait, timeout)}"
     with client.ask("DELETE", path, headers=headers) as response:
@@ -216,28 +216,37 @@ def _record_json(record: dict[str, Any], body: bytes, key_file: Path | None) -> 
             "with these options, the text must be UTF-8; encode binary data first, such as base64", EXIT_USAGE
         )
     if key_file is not None:
-        _sign(record, key_file)
+        _signing(key_file)(record)
     return json.dumps({name: value for name, value in record.items() if value is not None}).encode()
 
 
-def _sign(record: dict[str, Any], key_file: Path) -> None:
-    """Add a signature to a record. If the record has no id, create one first, because the signature covers
-    the id, too."""
+def _signing(key_file: Path) -> Callable[[dict[str, Any]], None]:
+    """Return a function that adds a signature to a record, or raises BadOption. If the record has no id, it
+    creates one first, because the signature covers the id, too."""
     from node.settings.key_files import KeyFileError
     from node.settings.signing_keys import read_signer
     from node.settings.values import duration_s
-    from validator import LabelError, write_label
+    from validator import write_label
 
-    attributes: dict[str, str] = {**record["attributes"]}
     try:
         signer = read_signer(key_file)
-        if record["ttl"] is not None:
-            attributes["ttl"] = str(round(duration_s(str(record["ttl"]))))
-        label = write_label(attributes)
-    except (KeyFileError, LabelError, ValueError) as error:
+    except (KeyFileError, ValueError) as error:
         end(str(error), EXIT_USAGE)
-    if record["id"] is None:
-        record["id"] = signer.prefix + new_id(now_ms())
-    if not record["id"].startswith(signer.prefix):
-        end(f"with this key, an id must begin with {signer.prefix!r}; change --id or --prefix", EXIT_USAGE)
-    record["signature"] = signer.sign(record["id"], record["raw"], label)
+
+    def sign(record: dict[str, Any]) -> None:
+        attributes: dict[str, str] = {**record["attributes"]}
+        try:
+            if record["ttl"] is not None:
+                attributes["ttl"] = str(round(duration_s(str(record["ttl"]))))
+            label = write_label(attributes)
+        except ValueError as error:
+            raise BadOption(str(error)) from None
+        if record["id"] is None:
+            record["id"] = signer.prefix + new_id(now_ms())
+        if not record["id"].startswith(signer.prefix):
+            end(
+                f"with this key, an id must begin with {signer.prefix!r}; change --id or --prefix", EXIT_USAGE
+            )
+        record["signature"] = signer.sign(record["id"], record["raw"], label)
+
+    return sign

@@ -124,12 +124,13 @@ class NodeAddress:
             name, colon, password = self.user.partition(":")
             if not colon:
                 raise BadOption("--user: the password is missing; write NAME:PASSWORD or NAME:file:PATH")
-            pair = f"{name}:{_secret('--user', password)}"
+            pair = f"{name}:{secret_option('--user', password)}"
             return {"authorization": f"Basic {base64.b64encode(pair.encode()).decode()}"}
-        return {"authorization": f"Bearer {_secret('--token', self.token)}"} if self.token else {}
+        return {"authorization": f"Bearer {secret_option('--token', self.token)}"} if self.token else {}
 
 
-def _secret(option: str, text: str) -> str:
+def secret_option(option: str, text: str) -> str:
+    """Return the secret that an option gives, directly or as `file:PATH`. Raises BadOption."""
     try:
         return secret_text(text)
     except ValueError as error:

@@ -1,5 +1,6 @@
 """Real clients of Redis publish on one node and receive from another."""
 
+import signal
 import socket
 import subprocess
 import sys
@@ -14,9 +15,9 @@ import redis
 from api.redis.resp import array
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
+from tests.foreign import install
 from tests.processes import NodeProcess, cluster, free_port, wait_until
-from tests.programs import need, running
-from tests.system.test_ntfy_clients import install
+from tests.programs import need, running, wait_for_port
 
 TOKENS = ("--write-token", "writer", "--read-token", "reader")
 
@@ -180,7 +181,7 @@ client[command](...words).then(() => (command === "publish" ? client.quit() : co
 @pytest.mark.timeout(1200)
 def test_four_clients_go_on_at_another_node_when_theirs_is_killed(tmp_path: Path) -> None:
     need("redis-cli", "npm")
-    install("npm", "install", "--no-audit", "--no-fund", "--prefix", tmp_path, "redis", "ioredis")
+    install("npm", "install", "--no-audit", "--no-fund", "--prefix", tmp_path, "redis@6", "ioredis@6")
     in_node = ("env", f"NODE_PATH={tmp_path}/node_modules", "node", "-e")
     clients = [
         ("redis-cli", "-p"),
@@ -203,3 +204,28 @@ def test_four_clients_go_on_at_another_node_when_theirs_is_killed(tmp_path: Path
                 for listener in listeners:
                     listener.wait_for(text)
             first.kill()
+
+
+def test_a_client_that_may_not_post_cannot_take_memory(nodes: list[NodeProcess]) -> None:
+    with wire(nodes[0]) as stranger:
+        stranger.says(b"-NOAUTH", "MULTI")
+    with wire(nodes[0]) as stranger:
+        stranger.says(b"-ERR too-large", "ECHO", "x" * 200_000)
+
+
+@pytest.mark.heavy
+def test_a_node_that_catches_up_sends_no_old_messages() -> None:
+    with cluster() as c:
+        old = c.add(multicast=False).wait_ready()
+        old.post("old", "news/1")
+        address = old.get("/v1/node")["peer"]
+        old.signal(signal.SIGSTOP)
+        new = c.add("--redis", str(free_port()), "--join", address, "--join-timeout", "10m", multicast=False)
+        wait_for_port(door(new))
+        with wire(new) as listener:
+            listener.says(b"", "SUBSCRIBE", "news")
+            assert not new.answers
+            old.signal(signal.SIGCONT)
+            listener.says(array(["subscribe", "news", 1]))
+            new.wait_ready().post("new", "news/2")
+            listener.says(array(["message", "news", "new"]))

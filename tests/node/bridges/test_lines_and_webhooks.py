@@ -85,3 +85,16 @@ def test_a_webhook_into_dayfly_makes_no_circle(node: NodeProcess) -> None:
     watch = ("watch", "--node", node.url, "--prefix", "circle/", "--since", "all")
     with running(*COMMAND, *watch, "--post", f"{node.url}/v1/records"):
         wait_until(lambda: node.get("/v1/node")["admission"]["duplicate"] > before, "the record came back")
+
+
+@pytest.mark.heavy
+def test_a_full_node_gets_only_the_lines_that_it_has_refused() -> None:
+    with lone_node("--records-max", "2", "--ttl", "1s") as node:
+        assert dayfly("post", "--lines", "--node", node.url, stdin=b"1\n2\n3\n").code == 0
+        assert node.get("/v1/node")["admission"]["accepted"] == 3
+
+
+@pytest.mark.heavy
+def test_an_option_that_spoils_every_line_ends_the_command(node: NodeProcess) -> None:
+    done = dayfly("post", "--lines", "--ttl", "5s", "--node", node.url, stdin=b"1\n2\n")
+    assert (done.code, len(done.err.splitlines())) == (1, 1)

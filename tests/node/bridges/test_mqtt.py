@@ -41,7 +41,9 @@ def test_a_message_gets_no_longer_life_and_no_id_under_another_topic() -> None:
     told = {"dayfly-id": "other/1", "dayfly-expires-at": "100000"}
     batch = [rules.incoming("a", b"x", told, 500, 0), rules.incoming("a", b"x", {}, math.inf, 0)]
     assert all(each.record["id"].startswith("a/mqtt-") for each in batch)
-    lives = [[record.get("ttl") for record in rules.living(batch, ms)] for ms in (40_000, 99_000, 100_000)]
+    lives = [
+        [record.get("ttl") for record in rules.living(batch, ms).values()] for ms in (40_000, 99_000, 100_000)
+    ]
     assert lives == [[60, None], [10, None], [None]]
 
 
@@ -89,13 +91,14 @@ def test_neither_a_kill_nor_a_bad_message_stops_the_line(tmp_path: Path) -> None
         publish(port, "a/door", b"open", "-D", "publish", "message-expiry-interval", "600")
         for id, raw in (("a/+/1", "x"), ("a/\uffff/1", "x"), ("a/large/1", "x" * 60_000), ("b/other/1", "x")):
             client.post(raw, id=id)
+        client.post("too deep", id="a" + "/" * 210 + "1")
         with running(*listen) as listener:
             listener.wait_for("SUBACK")
             with bridge(node, url, *state) as again:
                 wait_until(lambda: any(client.list(prefix="a/door/mqtt-")), "the message has waited for us")
                 client.post("out", id="a/out/1", attributes={"title": "Hi"}, ttl=900)
                 listener.wait_for("dayfly-title:Hi dayfly-id:a/out/1")
-                wait_until(lambda: again.log.read_text().count("is skipped") == 5, "all five are named")
+                wait_until(lambda: again.log.read_text().count("is skipped") == 6, "all six are named")
             (got,) = [
                 line.split() for line in listener.log.read_text().splitlines() if line.startswith("got")
             ]
@@ -120,3 +123,9 @@ def test_a_login_over_tls(tmp_path: Path) -> None:
             assert (done.code, says in done.err) == (1, True)
         with bridge(node, url, *trust, "--broker-password", "right", "--in") as right:
             right.wait_for("carrying a/# from localhost")
+
+
+@pytest.mark.heavy
+def test_filters_that_would_bring_a_message_twice_are_refused() -> None:
+    done = dayfly("bridge", "mqtt://localhost", "--topic", "b/c", "--topic", "a/#", "--topic", "+/door")
+    assert (done.code, "'a/#' and '+/door' overlap" in done.err) == (2, True)
