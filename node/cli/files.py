@@ -18,7 +18,7 @@ from node.cli.labels import label_options, manifest_in
 from node.cli.options import json_option, node_options, text_to_send
 from node.cli.records import wants_json
 from node.cli.table import byte_size
-from node.client import Client, FileView
+from node.client import Client, FileView, NodeRefused
 from node.client.download import destination
 from node.client.transfer import OnFileProgress, file_path
 from node.settings.values import duration_s, positive
@@ -65,8 +65,8 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
     dayfly send holiday.mp4 notes.pdf
     tar c src | dayfly send --name src.tar --ttl 1h
 
-    If an upload breaks off, run the same command again. It continues where it stopped. The exit code is 4 if
-    too few nodes get a file.
+    If an upload breaks off, run the same command again. It continues where it stopped; a pipe needs --name
+    for that. The exit code is 4 if too few nodes get a file.
     """
     if not paths and sys.stdin.isatty():
         end("name a file to send, for example: dayfly send photo.jpg", EXIT_USAGE)
@@ -74,13 +74,20 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
         end("--id and --name work only with one file; send the files one by one", EXIT_USAGE)
     for path in filter(Path.is_dir, paths):
         end(f"{path} is a folder; pack it: tar c FOLDER | dayfly send --name FOLDER.tar", EXIT_USAGE)
-    troubles: list[str] = []
+    troubles, code = list[str](), EXIT_PARTIAL
     for path in paths or [Path("-")]:
-        file = _send_one(client, path, options)
+        try:
+            file = _send_one(client, path, options)
+        except NodeRefused as refused:
+            if len(paths) < 2 or refused.status in (401, 403):
+                raise
+            troubles.append(f"{path}: {refused}")
+            code = EXIT_REFUSED
+            continue
         _print_sent(file, as_json)
         troubles += filter(None, [_shortfall(file, options["wait"])])
     if troubles:
-        end("\n".join(troubles), EXIT_PARTIAL)
+        end("\n".join(troubles), code)
 
 
 def _send_one(client: Client, path: Path, options: dict[str, Any]) -> FileView:

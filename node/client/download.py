@@ -4,11 +4,12 @@ import errno
 import fcntl
 import hashlib
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import IO
 from urllib.parse import urlsplit
 
-from node.client.request import NodeAddress, NodeResponse, NodeUnreachable
+from node.client.request import NodeAddress, NodeRefused, NodeResponse, NodeUnreachable
 from node.client.transfer import BLOCK_BYTES, FileProgress, FileTransfer, file_path
 from node.files.views import FileView
 
@@ -38,6 +39,8 @@ def save_file(transfer: FileTransfer, file: FileView, path: Path, force: bool) -
             fcntl.flock(stream, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise OSError(errno.EBUSY, "another program is downloading it", str(path)) from None
+        with suppress(OSError):  # a private file stays private
+            os.fchmod(stream.fileno(), path.stat().st_mode & 0o777 | 0o600)
         try:
             _complete(transfer, file, stream)
         except BaseException:
@@ -60,6 +63,8 @@ def write_file(transfer: FileTransfer, file: FileView, stream: IO[bytes]) -> Non
 def _check_free(path: Path, force: bool) -> None:
     if not force and os.path.lexists(path):
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
+    if path.is_symlink() or path.is_block_device():
+        raise OSError(errno.EINVAL, "it is a link or a device; name a file, or use a pipe", str(path))
 
 
 def _complete(transfer: FileTransfer, file: FileView, part: IO[bytes]) -> None:
@@ -108,7 +113,12 @@ class _Download:
             url = urlsplit(response.headers.get("location", ""))
         # The node keeps no files and names another one. The user did not name it, so it gets no credentials.
         self._transfer.address = NodeAddress(f"{url.scheme}://{url.netloc}", ca=self._transfer.address.ca)
-        self._attempt(may_move=False)
+        try:
+            self._attempt(may_move=False)
+        except NodeRefused as refused:
+            if refused.status != 401:
+                raise
+            raise NodeUnreachable(f"the file is at {self._transfer.address.node}; add it to --node") from None
 
     def _receive(self, response: NodeResponse) -> None:
         node, size = self._transfer.address.node, self._file.size

@@ -23,11 +23,13 @@ class TusUpload:
             It raises NodeRefused for an error status.
         size: how many bytes the file has.
         location: the path of the upload on the server; empty if it has not begun.
+        furthest: the most bytes that the server has confirmed so far.
     """
 
     ask: Callable[[str, str, Iterable[bytes] | None, Mapping[str, str]], Message]
     size: int
     location: str = ""
+    furthest: int = 0
 
     def begin(self, path: str, name: str, type: str, headers: Mapping[str, str] = {}) -> None:
         """Tell the server which file will come. `path` is where the server accepts new uploads."""
@@ -64,4 +66,5 @@ class TusUpload:
         text = answer.get("upload-offset", "")
         if not text.isdecimal() or len(text) > 20 or int(text) > self.size:
             raise NodeUnreachable("the server does not speak tus: its answer has no valid Upload-Offset")
+        self.furthest = max(self.furthest, int(text))
         return int(text)

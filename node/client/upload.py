@@ -19,6 +19,7 @@ from urllib.parse import quote, urlencode
 
 from msgspec.structs import replace
 
+from node.client.progress import ReceivedRecord
 from node.client.request import BadOption, NodeRefused
 from node.client.transfer import BLOCK_BYTES, STANDSTILL_S, FileProgress, FileTransfer
 from node.client.tus import TusUpload
@@ -59,11 +60,11 @@ def read_file(
     with ExitStack() as stack:
         stream = stack.enter_context(open(source, "rb")) if isinstance(source, str | Path) else source
         kept, start, size = stream, 0, None
-        if stream.seekable():
+        try:
             start = stream.tell()
             size = stream.seek(0, os.SEEK_END) - stream.seek(start)
-        else:
-            kept = stack.enter_context(tempfile.TemporaryFile())
+        except OSError:
+            start, kept = 0, stack.enter_context(tempfile.TemporaryFile())
         while block := stream.read(BLOCK_BYTES):
             hasher.update(block)
             if kept is not stream:
@@ -191,6 +192,9 @@ class FileSender:
         if file.sha256 != self.file.manifest.sha256:
             why = f"another file has the id {file.id!r}; choose another id with --id"
             raise NodeRefused(409, "id-conflict", why)
+        with self.transfer.ask("GET", f"/v1/records/{quote(file.id, safe='')}") as response:
+            if response.decode(ReceivedRecord).attributes != self.label.attributes:
+                return False  # the node decides whether that is a conflict
         # Only an upload makes the node ask the others, or try an outside target again.
         must_ask = self._needs_others() and any(node.state == "on-demand" for node in file.nodes)
         failed = any(target.status >= 300 for target in file.targets)

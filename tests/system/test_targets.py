@@ -189,3 +189,18 @@ def test_buckets_get_whole_files_or_nothing(moto: NodeProcess) -> None:
         print(f"the node needed {peak_mb(node) - idle_mb:.0f} MB more memory")
         assert peak_mb(node) - idle_mb < 120
     assert (stored("/regret").status, b"<Upload>" in stored("?uploads").body) == (404, False)
+
+
+@pytest.mark.heavy
+def test_a_tus_target_gets_a_file_through_many_breaks() -> None:
+    """Only attempts without progress count."""
+    with lone_node() as target, relay_to(target.port) as relay:
+
+        def cut_again() -> None:
+            relay.cut_at(relay.passed + 2 * MIB, cut_again)
+
+        cut_again()
+        with lone_node("--target", f"tus+{relay.url}/v1/uploads") as node:
+            put(node, "file", noise(11 * MIB))
+            wait_until(lambda: target.records == 1, "the target has the file")
+        assert relay.cuts > 3

@@ -66,6 +66,6 @@ async function ask(method, path, headers = {}, options = {}) {
   if (!sent) throw new Refusal("Sign in to send files.");
   const { answer, receipt } = sent;
   if (answer.ok) return answer.headers;
-  const mayPass = method !== "POST" && [408, 429, 502, 503, 504].includes(answer.status);
+  const mayPass = method !== "POST" && ([408, 429, 502, 503, 504].includes(answer.status) || receipt.code === "upload-offset");
   throw new (mayPass ? Error : Refusal)(receipt.detail ?? `The node answered ${answer.status}. Send the file again.`, { cause: receipt.code });
 }

@@ -87,12 +87,12 @@ class UploadView {
   }
 
   /** Show how much each node holds. Return whether all have the file. */
-  #spread({ nodes, chunks: all, size }) {
+  #spread({ nodes, chunks: all, size, id, name: fileName }) {
     nodes.sort((a, b) => a.name.localeCompare(b.name));
     this.#bars(nodes.map(({ name, chunks, state, rate }) => ({ name, state, share: chunks / all, words: rate ? `${bytes(rate)}/s` : (WORDS[state] ?? state) })));
     const [ok, full, off] = ["complete", "no-room", "off"].map((wanted) => nodes.filter(({ state }) => state === wanted).length);
     const of = nodes.length - off;
-    this.#say(ok === of ? "good" : full ? "partial" : "", `${bytes(size)} on ${ok}/${plural(of, "node")}`);
+    this.#say(ok === of ? "good" : full ? "partial" : "", `${bytes(size)} on ${ok}/${plural(of, "node")}${id === fileName ? "" : `, with the id ${id}`}`);
     return ok === of;
   }
 

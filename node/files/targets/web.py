@@ -21,7 +21,7 @@ TARGET_SILENCE_S = 30.0
 """How many seconds a target may neither take bytes nor answer."""
 
 _PAUSES_S = (0.5, 1.5)
-"""The pauses before the second and the third attempt."""
+"""The pauses before the second and the third attempt without progress."""
 
 _BUSY = (423, 429, 503)
 
@@ -29,13 +29,13 @@ _BUSY = (423, 429, 503)
 def send_to_server(url: SplitResult, parcel: Parcel) -> None:
     """Send a file. Try again if that is safe. Raises TargetError."""
     path = (url.path or "/") + f"?{url.query}" * bool(url.query)
-    attempt = partial(_send_form, url, path, parcel)
-    if url.scheme.startswith("tus+"):
-        attempt = partial(_send_rest, TusUpload(partial(_ask, url), parcel.manifest.size), path, parcel)
-    for pause_s in (*_PAUSES_S, None):
-        if (error := _failure(attempt)) is None:
-            return
-        if pause_s is None or not error.repeatable:
+    tus, resumes = TusUpload(partial(_ask, url), parcel.manifest.size), url.scheme.startswith("tus+")
+    attempt = partial(_send_rest, tus, path, parcel) if resumes else partial(_send_form, url, path, parcel)
+    pauses_s, furthest = iter(_PAUSES_S), 0
+    while error := _failure(attempt):
+        if tus.furthest > furthest:  # a proxy may cut every long request
+            pauses_s, furthest = iter(_PAUSES_S), tus.furthest
+        if (pause_s := next(pauses_s, None)) is None or not error.repeatable:
             raise error
         time.sleep(pause_s)
         parcel.check()

@@ -204,3 +204,38 @@ def test_an_upload_waits_for_a_node_that_restarts(tmp_path: Path) -> None:
         Client(relay.url).send(io.BytesIO(DATA * 4), id="f")
         assert (relay.cuts, relay.passed < 90 * MIB) == (1, True)
         assert fetched(Client(node.url), "f") == DATA * 4
+
+
+def test_sending_again_does_not_pretend_to_shorten_a_life(node: NodeProcess) -> None:
+    """The node would refuse this, so the client must not skip the upload and report success."""
+    with pytest.raises(NodeRefused, match="another ttl"):
+        Client(node.url).send(io.BytesIO(DATA), id="data", ttl="10m")
+
+
+def test_force_keeps_a_file_private_and_replaces_no_link(node: NodeProcess, tmp_path: Path) -> None:
+    """A link such as /dev/stdout must stay what it is."""
+    client, private, link = Client(node.url), tmp_path / "private", tmp_path / "link"
+    private.touch(0o600)
+    link.symlink_to(private)
+    client.fetch("data", private, force=True)
+    assert private.stat().st_mode & 0o777 == 0o600
+    with pytest.raises(OSError, match="a link or a device"):
+        client.fetch("data", link, force=True)
+
+
+def test_a_file_without_a_size_is_read_like_a_pipe(node: NodeProcess) -> None:
+    """Files in /proc claim that one can seek in them."""
+    assert Client(node.url).send("/proc/version").size == len(Path("/proc/version").read_bytes())
+
+
+@pytest.mark.heavy
+def test_only_a_named_node_gets_the_token_after_a_redirection() -> None:
+    """If the user has not named it, the error says so."""
+    with cluster("--read-token", "secret") as c:
+        off, keeper = c.add("--files", "off").wait_ready(), c.add().wait_ready()
+        put(keeper, "file", b"bytes")
+        alone = Client(off.url, token="secret")
+        wait_until(lambda: alone.get("file") is not None, "the record has arrived")
+        assert fetched(Client(off.url, keeper.url, token="secret"), "file") == b"bytes"
+        with pytest.raises(NodeUnreachable, match="add it to --node"):
+            fetched(alone, "file")
