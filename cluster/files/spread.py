@@ -9,7 +9,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from cluster.protocol.messages import NEXT_CHUNK
-from validator.manifest import PAGE_CHUNKS
+from validator.manifest import CHUNK_BYTES, PAGE_CHUNKS
 
 WAITING, ON_DEMAND, NO_ROOM, FETCHING, COMPLETE = "waiting", "on-demand", "no-room", "fetching", "complete"
 """What a node does with a file."""
@@ -83,6 +83,11 @@ class Spread:
     def lost(self) -> int:
         """How many chunks neither this node nor a peer holds."""
         return self.chunks - self.count(self.bits | self.offered)
+
+    @property
+    def left_s(self) -> float:
+        """How many more seconds this node needs at its present rate. 0 if it has no rate yet."""
+        return (self.chunks - self.count(self.bits)) * CHUNK_BYTES / self.rate if self.rate else 0.0
 
     def holds(self, number: int) -> bool:
         """Return whether this node holds a chunk, and the page with which it can check the chunk."""

@@ -38,7 +38,11 @@ HAVE_BYTES_PER_S: Final = 200_000
 """How many bytes a second the lists of chunks may take on all links, so that they do not delay records."""
 
 PROGRESS_S: Final = 0.5
-"""How often, in seconds, to report progress to peers that do not fetch the file themselves."""
+"""The longest time, in seconds, until peers hear of a new chunk."""
+
+# Each report wakes every peer. Early in a transfer, peers have enough to ask for anyway.
+PROGRESS_SHARE: Final = 0.04
+"""New chunks are reported after this share of the time that their file still needs."""
 
 LATE_S_MIN: Final = 0.1
 """How many seconds a request is open at least before a second peer is asked for the same chunk."""
@@ -133,8 +137,7 @@ class Swarm:
         is_first = not spread.bits
         spread.bits |= 1 << number
         self._news.progressed[spread] = None
-        lacking = [p for p, h in spread.peers.items() if h.state == FETCHING and not h.bits >> number & 1]
-        self._changed(spread, self._peers if is_first else lacking)
+        self._changed(spread, self._peers if is_first else ())
 
     def damaged(self, spread: Spread, number: int) -> None:
         """Say that a chunk on this node's disk is wrong, so that it is fetched again."""
@@ -183,14 +186,12 @@ class Swarm:
         # If the record has not arrived yet, this node asks the peer when it does.
         if spread is None or len(have.bits) > (spread.chunks + spread.pages + 7) // 8:
             return
-        before = spread.peers.get(peer)
         bits = EVERY_CHUNK if have.state == COMPLETE else int.from_bytes(have.bits, "little")
         spread.peers[peer] = Holding(have.state, bits, have.has_unsent, have.keeps, have.rate)
         self._sent(spread, bits)
         if have.everywhere:
             self.ask_everywhere(spread)
-        begins = have.state == FETCHING and (before is None or before.state != FETCHING)
-        self._changed(spread, [peer] if have.asks or begins else [])
+        self._changed(spread, [peer] if have.asks else ())
 
     def serve(self, content: bytes, number: int) -> int | None:
         """Return which chunk to send to a peer that asks for `number`. None if this node has none to send."""
@@ -296,7 +297,8 @@ class Swarm:
         if news.progressed and now_s >= news.progressed_s:
             for peer in self._peers:
                 news.untold.setdefault(peer, {}).update(news.progressed)
-            news.progressed, news.progressed_s = {}, now_s + PROGRESS_S
+            left_s = min(spread.left_s for spread in news.progressed)
+            news.progressed, news.progressed_s = {}, now_s + min(left_s * PROGRESS_SHARE, PROGRESS_S)
         if not news.untold or now_s < news.untold_s:
             return []
         haves: list[tuple[bytes, Have]] = []

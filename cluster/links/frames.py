@@ -1,7 +1,6 @@
 """Send and receive frames (encoded messages) on one connection, which may be encrypted."""
 
 import os
-from contextlib import suppress
 from socket import IPPROTO_TCP, SO_RCVLOWAT, SOL_SOCKET, TCP_NOTSENT_LOWAT
 
 import trio
@@ -30,8 +29,8 @@ WRITE_TIMEOUT_S = 10.0
 """How many seconds a peer may take to accept 64 KiB of data before the link ends. So a peer must be able to
 read about 50 kbit/s."""
 
-BULK_BYTES = 352 * 1024
-"""How many bytes of a file to read or write at once: a third of a chunk. To encrypt them takes 0.2 ms."""
+TLS_BULK_BYTES = 352 * 1024
+"""How many bytes of a file to encrypt or decrypt before other tasks run: a third of a chunk."""
 
 BULK_TIMEOUT_S = 60.0
 """How many seconds a peer may take to accept more bytes of a file. It may have to wait for its disk."""
@@ -60,6 +59,7 @@ class FrameStream:
     def __init__(self, stream: trio.abc.Stream, tls: TlsChannel | None = None) -> None:
         self.stream = stream
         self.tls = tls
+        self._bulk_bytes = FRAME_BYTES_MAX if tls is None else TLS_BULK_BYTES
         # Only small frames at first, so that 64 strangers use at most 4 MiB of memory, not 64 MiB.
         self._reader = FrameReader(HELLO_BYTES_MAX)
         self._ready: list[Message] = []
@@ -102,32 +102,37 @@ class FrameStream:
 
         Raises the same errors as `receive`, also if nothing arrives for `silence_s` seconds.
         """
-        socket = self._socket()
-        with link_errors(), trio.fail_after(silence_s) as scope:
+        socket, heard_s = self._socket(), trio.current_time()
+        with link_errors():
             while not self._ready:
-                inside_tls = 0 if self.tls is None else 2 * TLS_RECORD_BYTES  # arrived, but not decrypted yet
-                socket.setsockopt(
-                    SOL_SOCKET, SO_RCVLOWAT, min(max(self._reader.lacking - inside_tls, 1), BULK_BYTES)
-                )
+                # Some bytes may have arrived, but cannot be decrypted yet.
+                lacking = self._reader.lacking - (0 if self.tls is None else 2 * TLS_RECORD_BYTES)
+                socket.setsockopt(SOL_SOCKET, SO_RCVLOWAT, max(lacking, 1))
                 with trio.move_on_after(1):  # on a slow network, take what is there
                     await trio.lowlevel.wait_readable(socket)
-                with suppress(BlockingIOError):
-                    if not (data := os.read(socket.fileno(), BULK_BYTES)):
-                        raise LinkError("closed by the peer")
-                    self._ready = self._decode(data if self.tls is None else self.tls.open(data))
-                    scope.relative_deadline = silence_s
+                try:
+                    data = os.read(socket.fileno(), min(max(lacking, 0) + READ_BYTES, self._bulk_bytes))
+                except BlockingIOError:
+                    if trio.current_time() - heard_s > silence_s:
+                        raise LinkError("the peer is silent") from None
+                    continue
+                if not data:
+                    raise LinkError("closed by the peer")
+                self._ready = self._decode(data if self.tls is None else self.tls.open(data))
+                heard_s = trio.current_time()
         return self._ready.pop(0)
 
     async def write_bulk(self, data: memoryview) -> None:
         """Encrypt and send much data, with few system calls. After a LinkError, close the connection."""
-        with link_errors():  # trio lets the kernel hold only 16 KiB that are not sent yet
+        with link_errors():
+            # trio lets the kernel hold only 16 KiB that are not sent yet.
             self._socket().setsockopt(IPPROTO_TCP, TCP_NOTSENT_LOWAT, 2 * FRAME_BYTES_MAX)
-        for start in range(0, len(data), BULK_BYTES):
-            rest = data[start : start + BULK_BYTES]
-            rest = rest if self.tls is None else memoryview(self.tls.seal(rest))
-            while rest:
-                with link_errors(), trio.fail_after(BULK_TIMEOUT_S):
-                    rest = rest[await self._socket().send(rest) :]
+            for start in range(0, len(data), self._bulk_bytes):
+                rest = data[start : start + self._bulk_bytes]
+                rest = rest if self.tls is None else memoryview(self.tls.seal(rest))
+                while rest:
+                    with trio.fail_after(BULK_TIMEOUT_S):
+                        rest = rest[await self._socket().send(rest) :]
 
     def _socket(self) -> trio.socket.SocketType:
         assert isinstance(self.stream, trio.SocketStream)

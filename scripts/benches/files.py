@@ -20,7 +20,7 @@ from pathlib import Path
 
 from scripts.benches.machine import usage
 from scripts.benches.report import Figures, Step
-from tests.files import MIB, copy_on
+from tests.files import MIB
 from tests.hosts.network import Host, Network
 from tests.hosts.nodes import host_cluster
 from tests.processes import wait_until
@@ -127,7 +127,8 @@ def _dayfly(race: Race) -> Generator[None]:
     def is_everywhere() -> bool:
         if time.monotonic() > kill_s:
             origin.kill()
-        return all(copy_on(node, "file")["state"] == "complete" for node in others)
+        # A request would cost the nodes CPU time. They write this mark when their copy is safe on the disk.
+        return all(any(race.file(node.host).parent.glob("files/*/whole")) for node in others)
 
     wait_until(is_everywhere, "all nodes have the file", 60 + 3 * race.fu_s)
     yield
