@@ -73,6 +73,10 @@ class PostedRecord(msgspec.Struct, frozen=True, gc=False):
     ttl: str | int | None = None
 
 
+class OwnRecord(PostedRecord, frozen=True, gc=False):
+    """A record that the node itself posts. Only such a record can have a reserved id."""
+
+
 class Submission(msgspec.Struct, frozen=True, gc=False):
     """The answer to a client that posted a record or took one back: whether this was done, and if not, why.
 
@@ -190,19 +194,20 @@ class Admission:
             return self._not_stored(StoreFull("records", store.records_max), judged)
         return None
 
-    def retract(self, id: str, signature: str | None, wall_ms: int) -> Submission:
+    def retract(self, id: str, signature: str | None, wall_ms: int, *, own: bool = False) -> Submission:
         """Take back every text with this id, here and on all other nodes. This node need not have the text.
 
         The id then cannot be used again for one full life.
 
         Args:
             signature: the signature of the id and an empty text; None if the node must sign.
+            own: whether the node itself asks. Only then can the id be reserved.
         """
         if old_peer := self._old_peer():
             return self._refused(_too_old(old_peer))
         held = self._store.get(id, wall_ms)
         own_ms = self._stamps(1, wall_ms)[0]
-        asked = PostedRecord("", id, signature)
+        asked = (OwnRecord if own else PostedRecord)("", id, signature)
         # After a clock was set back, the time of the text can be too far in the future to be accepted.
         time_stamp = min(_not_before(held, own_ms), wall_ms + FUTURE_MS_MAX)
         (made,) = self._make([asked], [time_stamp], wall_ms, withdraw=True)
@@ -263,7 +268,12 @@ class Admission:
             if id is None:
                 id = new_id(wall_ms)
             # `id[0]` takes a quarter of the time of `startswith` (measured).
-            if (not raw and not withdraw) or len(raw) > RAW_BYTES_MAX or not id or id[0] == RESERVED_PREFIX:
+            if (
+                (not raw and not withdraw)
+                or len(raw) > RAW_BYTES_MAX
+                or not id
+                or (id[0] == RESERVED_PREFIX and type(posted) is not OwnRecord)
+            ):
                 made.append(self._refused(_forbidden(id, raw)))
                 continue
             if posted.attributes is not None or posted.ttl is not None:

@@ -1,0 +1,362 @@
+"""The rule by which nodes share the work on videos, without a queue and without a leader.
+
+*A node that holds the whole film, has a free place and finds no claim, claims the job.* A claim is a record.
+If two nodes claim at once, the same record wins everywhere, and the other node stops. A claim is valid while
+its node is a member of the cluster.
+"""
+
+from collections.abc import Container, Iterator
+from typing import Final, Literal, NamedTuple, Protocol
+
+from cluster.exports import Now
+from node.admission import OwnRecord
+from node.media.ledger import Again, Cancel, Claim, Encoded, GaveUp, Job, JobFact, Ledger
+from validator import LIFE_S_MIN
+
+JOB_TRIES_MAX: Final = 3
+"""After this many tries, a job is dead. A try counts from its claim, because the film may crash its node."""
+
+CLAIM_GRACE_S: Final = 30.0
+"""How long a claim stays valid after its node has gone. A broken link is usually back sooner."""
+
+RETRY_PAUSE_S: Final = 30.0
+"""How long a job waits after its first failed try. It waits twice as long after the second."""
+
+OTHERS_FIRST_S: Final = 5.0
+"""How much longer a node waits if it has failed at this job itself, because the fault may be its own."""
+
+SICK_FILMS: Final = 3
+SICK_S: Final = 600.0
+"""A node that fails at three films in a row is sick for ten minutes. It leaves the work to other nodes, or it
+would ruin all jobs."""
+
+# If such a node took nothing at all, three odd files could stop all encoding.
+LAST_RESORT_S: Final = 60.0
+"""How long a node that is sick or short of room waits before it takes a job that no other node takes."""
+
+FETCH_NEXT_S, FETCH_AGAIN_S = 15.0, 60.0
+"""How long a node waits for a film before it asks for another one, and before it asks for the same again."""
+
+_NODE_LOST: Final = GaveUp("node-lost", "the node left the cluster while it was encoding")
+_RESULT_LOST: Final = GaveUp("encoder-failed", "the result was lost")
+_STOPPED: Final = GaveUp("stopped", "the node or the job was stopped")
+
+
+class Workplace(Protocol):
+    """What the rule asks of its node. No method waits. The ledger learns of each new record at once."""
+
+    def post(self, record: OwnRecord) -> bool:
+        """Store a record and send it to all nodes. Return whether it was stored."""
+        ...
+
+    def withdraw(self, id: str) -> None:
+        """Take back the record with this id on all nodes. If it is a file, they delete its bytes."""
+
+    def can_encode(self, job: Job) -> bool:
+        """Return whether the node has ffmpeg, and enough free disk space for this film."""
+        ...
+
+    def is_tight(self, job: Job) -> bool:
+        """Return whether the qualities of this film may not fit beside it on this node."""
+        ...
+
+    def holds(self, id: str) -> bool:
+        """Return whether the node holds the whole file with this id."""
+        ...
+
+    def is_lost(self, id: str) -> bool:
+        """Return whether the node wants the file with this id, but finds no node that has it."""
+        ...
+
+    def fetch(self, id: str) -> bool:
+        """Begin to fetch the file with this id. Return False if no other node offers it."""
+        ...
+
+    def start(self, job: Job, claim: Claim) -> None:
+        """Begin to encode. Call `JobRule.ended` when the encoder is gone, also after `stop`."""
+
+    def stop(self, job: Job) -> None:
+        """Kill the encoder of this job."""
+
+
+class Try(NamedTuple):
+    """One try of a job. `end` is None while it runs, and if it has succeeded."""
+
+    claim: Claim
+    end: GaveUp | None
+
+
+class Standing(NamedTuple):
+    """How far a job is. `tries` are those of the current round. `winner` is the try whose result counts."""
+
+    state: Literal["waiting", "encoding", "ready", "dead", "cancelled"]
+    tries: list[Try]
+    winner: str = ""
+
+
+class _Timers:
+    """Measures how long something has been the case at every look at one job."""
+
+    def __init__(self, job: Job, now_s: float) -> None:
+        self.are_running = False
+        self._job, self._now_s = job, now_s
+        self._earlier_s, job.since_s = job.since_s, {}
+
+    def lasts(self, what: str, seconds: float) -> bool:
+        """Note that something is the case. Return whether it has been so for this long."""
+        since_s = self._job.since_s[what] = self._earlier_s.get(what, self._now_s)
+        is_over = self._now_s - since_s >= seconds
+        self.are_running |= not is_over
+        return is_over
+
+
+class JobRule:
+    """Decides what one node does about all jobs.
+
+    Args:
+        node, name: the id and the name of this node.
+        places: how many films it may encode at once.
+        patience_s: how long it waits before it removes records that nobody needs. Give each node another
+            value, so that usually only one of them does it.
+
+    Attributes:
+        running: the jobs for which an encoder runs on this node.
+        sick_until_s: until when the node leaves the work to others, because it has failed too often.
+    """
+
+    def __init__(
+        self, ledger: Ledger, place: Workplace, node: str, name: str, places: int, patience_s: float
+    ) -> None:
+        self.running: dict[Job, Claim] = {}
+        self.sick_until_s = 0.0
+        self._ledger, self._place = ledger, place
+        self._node, self._name = node, name
+        self._places, self._patience_s = places, patience_s
+        self._failed: set[str] = set()  # the jobs at which this node has failed since its last success
+        self._fetched_s: dict[Job, float] = {}
+        self._s_per_byte = 1 / 1_500_000  # a core encodes the video of a phone about as fast as it plays
+
+    # --- what the records mean --------------------------------------------------------------------------
+
+    def standing(self, job: Job) -> Standing:
+        """Return how far a job is. Nodes that hold the same records and see the same members agree."""
+        again, winner = _round(job), winner_of(job)
+        claims = sorted((c for c in job.all(Claim) if c.number > again.after), key=lambda c: c.number)
+        tries = [Try(claim, None if claim.attempt == winner else self._end(job, claim)) for claim in claims]
+        ends = [end for _, end in tries if end is not None]
+        if winner:
+            return Standing("ready", tries, winner)
+        if _is_cancelled(job):
+            return Standing("cancelled", tries)
+        if len(ends) < len(tries):
+            return Standing("encoding", tries)
+        is_dead = any(end.is_final for end in ends) or sum(end.counts for end in ends) >= JOB_TRIES_MAX
+        return Standing("dead" if is_dead else "waiting", tries)
+
+    def _end(self, job: Job, claim: Claim) -> GaveUp | None:
+        end = job.facts.get(f"end/{claim.attempt}")
+        return end if isinstance(end, GaveUp) else _NODE_LOST if claim.node in job.gone else None
+
+    # --- what the node does -----------------------------------------------------------------------------
+
+    def look(self, members: Container[str], now: Now) -> None:
+        """Do what is due. Call this after each change and every second, once the node has caught up.
+
+        Args:
+            members: the ids of the other nodes of the cluster.
+        """
+        for job, claim in list(self.running.items()):
+            if not self._is_wanted(job, claim):
+                self._place.stop(job)
+        work: list[Job] = []
+        for job in self._ledger.next_jobs():
+            if self._ledger.left_s(job, now.wall_ms) <= 0 or not (job.records or self._ledger.film(job)):
+                self._ledger.forget(job)
+            elif self._look_at(job, members, now):
+                work.append(job)
+        self._take_work(work, now)
+
+    def ended(self, job: Job, outcome: Encoded | GaveUp | None, now: Now) -> None:
+        """Note that an encoder is gone, and tell the other nodes. `outcome` is None if it was stopped."""
+        claim = self.running.pop(job, None)
+        if claim is None or self._ledger.film(job) is None:
+            return
+        if outcome is None or not self._is_wanted(job, claim):
+            outcome = _STOPPED
+        if isinstance(outcome, Encoded):
+            self._failed.clear()
+            took_s = (now.wall_ms - job.records[f"try/{claim.number}"].time_stamp) / 1000
+            self._s_per_byte = (self._s_per_byte + max(took_s, 0) / _size(job)) / 2
+        elif outcome.counts and not outcome.is_final:
+            self._failed.add(job.key)
+            if len(self._failed) >= SICK_FILMS:
+                self.sick_until_s = now.s + SICK_S
+                self._failed.clear()
+        self._post(job, f"{'done' if isinstance(outcome, Encoded) else 'end'}/{claim.attempt}", outcome, now)
+
+    def leave(self, now: Now) -> None:
+        """Give back all jobs, because the node stops. Others take them at once, and no try is used up."""
+        self._places = 0
+        for job in list(self.running):
+            self._place.stop(job)
+            self.ended(job, None, now)
+
+    def retry(self, job: Job, now: Now) -> bool:
+        """Begin a new round of tries, because a person asks for it. Return whether this could be stored."""
+        self.sick_until_s = 0.0
+        again = Again(_round(job).round + 1, _last_number(job))
+        return self._post(job, f"again/{again.round}", again, now)
+
+    def cancel(self, job: Job, now: Now) -> bool:
+        """Stop a job on all nodes, because a person asks for it. Return whether this could be stored."""
+        return _is_cancelled(job) or self._post(job, f"stop/{_round(job).round}", Cancel(), now)
+
+    def _is_wanted(self, job: Job, claim: Claim) -> bool:
+        """Return whether this node must go on with its try."""
+        state, tries, _ = self.standing(job)
+        return state == "encoding" and Try(claim, None) in tries and self._ledger.film(job) is not None
+
+    def _look_at(self, job: Job, members: Container[str], now: Now) -> bool:
+        """Clean up after a job and note its state. Return whether this node could work on it."""
+        timers = _Timers(job, now.s)
+        absent = {node for node in _nodes(job) if node != self._node and node not in members}
+        job.gone = frozenset(node for node in absent if timers.lasts(node, CLAIM_GRACE_S))
+        for name in list(self._garbage(job)):
+            if timers.lasts(name, self._patience_s):
+                self._place.withdraw(job.id_of(name))
+        standing = self.standing(job)
+        job.state = standing.state if self._ledger.film(job) else ""
+        if job.state:
+            self._repair(job, standing, timers, now)
+        is_work = job.state in ("waiting", "encoding") and self._place.can_encode(job)
+        # The record of a film comes a moment before the news of who has its bytes.
+        if is_work and self._place.is_lost(job.film_id) and timers.lasts("no source", OTHERS_FIRST_S):
+            is_work = False
+        if is_work and job.state == "waiting" and (now.s < self.sick_until_s or self._place.is_tight(job)):
+            is_work = timers.lasts("last resort", LAST_RESORT_S)
+        self._ledger.set_open(job, is_work or job.state == "encoding" or timers.are_running)
+        return is_work and job not in self.running
+
+    def _take_work(self, work: list[Job], now: Now) -> None:
+        """Claim the first films that this node holds. If a place stays free, fetch another film."""
+        if now.s < self.sick_until_s and any(job.state == "encoding" for job in work):
+            return
+        missing: list[Job] = []
+        for job in work:
+            if not self._has_place():
+                return
+            if not self._place.holds(job.film_id):
+                missing.append(job)
+            elif job.state == "waiting" and self._is_due(job, self.standing(job).tries, now):
+                expected_s = round(1 + _size(job) * self._s_per_byte, 1)
+                claim = Claim(self._free_number(job), self._node, self._name, expected_s)
+                if self._post(job, f"try/{claim.number}", claim, now):
+                    self.running[job] = claim
+                    self._place.start(job, claim)
+        if self._has_place():
+            self._fetch_one(missing, now)
+
+    def _fetch_one(self, missing: list[Job], now: Now) -> None:
+        self._fetched_s = {job: s for job, s in self._fetched_s.items() if now.s - s < FETCH_AGAIN_S}
+        if any(now.s - s < FETCH_NEXT_S and job in missing for job, s in self._fetched_s.items()):
+            return
+        # If no film waits, fetch one that another node encodes. That node may have the only copy.
+        for job in sorted(missing, key=lambda job: job.state != "waiting"):
+            if job not in self._fetched_s and self._place.fetch(job.film_id):
+                self._fetched_s[job] = now.s
+                return
+
+    def _free_number(self, job: Job) -> int:
+        """Return the number of the next try. The id of a claim that was taken back cannot be used again."""
+        number = _last_number(job) + 1
+        while (held := self._ledger.held(job.id_of(f"try/{number}"))) is not None and held.withdrawn:
+            number += 1
+        return number
+
+    def _has_place(self) -> bool:
+        return len(self.running) < self._places
+
+    def _is_due(self, job: Job, tries: list[Try], now: Now) -> bool:
+        """Return whether the pause after the last failure is over, and the film lives long enough."""
+        if self._ledger.left_s(job, now.wall_ms) < LIFE_S_MIN:
+            return False
+        if any(claim.node == self._node and end and end.code == "no-room" for claim, end in tries):
+            return False  # the same work would be thrown away again
+        failed = [claim for claim, end in tries if end is not None and end.counts]
+        last = job.records.get(f"end/{failed[-1].attempt}") if failed else None
+        if last is None:
+            return True
+        pause_s = RETRY_PAUSE_S * len(failed) + OTHERS_FIRST_S * any(c.node == self._node for c in failed)
+        return now.wall_ms >= last.time_stamp + pause_s * 1000
+
+    def _repair(self, job: Job, standing: Standing, timers: _Timers, now: Now) -> None:
+        """Let a job go on if its result has got lost, for example with the only node that held it."""
+        if standing.state == "encoding":
+            for claim, end in standing.tries:
+                is_stale = end is None and claim.node == self._node and self.running.get(job) != claim
+                if is_stale and not self._post(job, f"end/{claim.attempt}", _RESULT_LOST, now):
+                    # A full store still accepts a withdrawal. Without it, the claim would block the job.
+                    self._place.withdraw(job.id_of(f"try/{claim.number}"))
+                    self.sick_until_s = now.s + SICK_S
+        elif isinstance(result := job.facts.get(f"done/{standing.winner}"), Encoded):
+            ids = (job.id_of(f"out/{standing.winner}/{r.name}") for r in result.renditions)
+            # The result may still exist on nodes that are cut off. So only a node that can replace it acts.
+            if (
+                any(map(self._place.is_lost, ids))
+                and timers.lasts(f"lost {standing.winner}", CLAIM_GRACE_S)
+                and self._has_place()
+                and self._place.holds(job.film_id)
+                and self._place.can_encode(job)
+            ):
+                self._place.withdraw(job.id_of(f"done/{standing.winner}"))
+
+    def _garbage(self, job: Job) -> Iterator[str]:
+        """Yield the names of the records that nobody needs any more."""
+        if self._ledger.is_revoked(job):
+            yield from job.records
+            return
+        winner = winner_of(job)
+        losers: dict[str, list[str]] = {}
+        for name in job.records:
+            if name.startswith(("out/", "done/")) and (attempt := name.split("/")[1]) != winner:
+                losers.setdefault(attempt, []).append(name)
+        for attempt, names in losers.items():
+            node, done = attempt.partition("-")[2], self._ledger.held(job.id_of(f"done/{attempt}"))
+            if done is not None or f"end/{attempt}" in job.records:
+                yield from names
+            # Files arrive before their `done`. First take that back, so that it cannot win without them.
+            elif node in job.gone or (node == self._node and job not in self.running):
+                yield f"done/{attempt}"
+
+    def _post(self, job: Job, name: str, fact: JobFact, now: Now) -> bool:
+        return self._place.post(self._ledger.record(job, name, fact, now.wall_ms))
+
+
+def _round(job: Job) -> Again:
+    return max(job.all(Again), key=lambda again: again.round, default=Again(0, 0))
+
+
+def _is_cancelled(job: Job) -> bool:
+    return f"stop/{_round(job).round}" in job.facts
+
+
+def _last_number(job: Job) -> int:
+    return max((_round(job).after, *(claim.number for claim in job.all(Claim))))
+
+
+def winner_of(job: Job) -> str:
+    """Return the try that finished first, or an empty text. In a split network, both parts can finish."""
+    done = [(job.records[n].time_stamp, n) for n, fact in job.facts.items() if isinstance(fact, Encoded)]
+    return min(done)[1].removeprefix("done/") if done else ""
+
+
+def _nodes(job: Job) -> set[str]:
+    """Return the nodes that have begun a try. A claim that has lost is gone, but it may have left files."""
+    attempts = {claim.attempt for claim in job.all(Claim)}
+    attempts |= {name.split("/")[1] for name in job.records if name.startswith("out/")}
+    return {attempt.partition("-")[2] for attempt in attempts}
+
+
+def _size(job: Job) -> int:
+    """Return the size of a film for guesses about time. Starting ffmpeg takes as long as a megabyte."""
+    return 1_000_000 + (job.manifest.size if job.manifest else 0)

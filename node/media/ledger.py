@@ -1,0 +1,290 @@
+"""Define the records with which nodes share the work on videos, and sort those of this node by job.
+
+A *film* is the record of an uploaded video. The ids of all records of its job begin with `.media/KEY/`:
+
+    try/N              a node has begun try number N
+    end/TRY            it has given up. TRY is the number and the id of the node, such as `1-9f3a…`
+    out/TRY/NAME       a file that it has made
+    done/TRY           it has finished
+    stop/M, again/M    a person has cancelled round M, or asked for it. The first round is 0
+
+They end when the film ends. Each names the film in its label, so any node can see that it was taken back.
+"""
+
+import heapq
+import math
+import re
+from collections import OrderedDict
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import islice
+from operator import attrgetter
+from typing import Annotated, Final, TypeVar
+from urllib.parse import quote, unquote
+
+import msgspec
+
+from node.admission import OwnRecord, is_reserved
+from validator import LIFE_S_MIN, Record
+from validator.manifest import FILE_TYPE, Manifest, manifest_of
+
+JOB_PREFIX: Final = ".media/"
+
+UNTRIED_JOBS_MAX: Final = 10_000
+"""How many jobs without any record a node remembers. Anybody who may post can announce films that do not
+exist. The oldest such job is forgotten until a client asks for its video."""
+
+LOOKED_JOBS: Final = 20
+"""How many jobs of each kind one look covers, so that its time does not grow with the number of videos."""
+
+# Many clients know no media type for these.
+_VIDEO_ENDINGS: Final = (".mkv", ".m4v", ".mts", ".m2ts", ".flv", ".ogv", ".wmv", ".3gp")
+_END: Final = attrgetter("film_key")  # a key begins with the time from which the life of its record counts
+_FILM: Final = re.compile(r"([0-9a-f]{80}) (\S+)")
+
+
+class Claim(msgspec.Struct, frozen=True, tag="try"):
+    """Says that a node has begun a try. `node` is its id, and `expected_s` its guess how long it needs."""
+
+    number: int
+    node: str
+    name: str
+    expected_s: float
+
+    @property
+    def attempt(self) -> str:
+        """The name of this try. The number is not enough, because two nodes can begin at the same time."""
+        return f"{self.number}-{self.node}"
+
+
+class GaveUp(msgspec.Struct, frozen=True, tag="end"):
+    """Says why a try has ended without a result.
+
+    Attributes:
+        code: one of the codes that `TryView` lists.
+        detail: the same for people.
+    """
+
+    code: str
+    detail: str
+
+    @property
+    def counts(self) -> bool:
+        """Whether this has used up a try. It has not if somebody stopped the node or the job."""
+        return self.code != "stopped"
+
+    @property
+    def is_final(self) -> bool:
+        """Whether the file is at fault, so that every further try would end in the same way."""
+        return self.code in ("not-media", "too-long", "incomplete")
+
+
+class Rendition(msgspec.Struct, frozen=True):
+    """One MP4 file of a finished video: a quality of the picture, or the sound, which has no width."""
+
+    name: Annotated[str, msgspec.Meta(pattern=r"\A[av][0-9]\.mp4\Z")]
+    codecs: str
+    width: int
+    height: int
+    bandwidth: int
+    average_bandwidth: int
+    timescale: int
+    index_start: int
+    index_stop: int
+
+    @property
+    def stem(self) -> str:
+        """The name without `.mp4`."""
+        return self.name.removesuffix(".mp4")
+
+
+class Encoded(msgspec.Struct, frozen=True, tag="done"):
+    """Describes a finished video. `poster` is the name of a picture, if there is one."""
+
+    duration_s: float
+    renditions: list[Rendition]
+    poster: str = ""
+    warning: str = ""
+    node_name: str = ""
+
+    @property
+    def pictures(self) -> list[Rendition]:
+        """The qualities of the picture, the best one first."""
+        return [r for r in self.renditions if r.width]
+
+    @property
+    def sounds(self) -> list[Rendition]:
+        """The sound, or nothing if the video is silent."""
+        return [r for r in self.renditions if not r.width]
+
+    @property
+    def names(self) -> list[str]:
+        """The names of all files."""
+        return [r.name for r in self.renditions] + [self.poster] * bool(self.poster)
+
+
+class Again(msgspec.Struct, frozen=True, tag="again"):
+    """Says that a person wants a new round of tries. Tries up to the number `after` no longer count."""
+
+    round: int
+    after: int
+
+
+class Cancel(msgspec.Struct, frozen=True, tag="stop"):
+    """Says that a person has cancelled a round of tries."""
+
+
+JobFact = Claim | GaveUp | Encoded | Again | Cancel
+_Fact = TypeVar("_Fact")
+_DECODER: Final = msgspec.json.Decoder[JobFact](JobFact)
+
+
+@dataclass(eq=False, slots=True)
+class Job:
+    """The records about one film that this node holds.
+
+    Attributes:
+        film_id, film_key: the id and the key of the film's record, which may not have arrived yet.
+        manifest, time_stamp: describe the uploaded file, as soon as its record has arrived.
+        records: each record, by the end of its id, such as `try/1`.
+        facts: what these records say. Files are left out.
+        state: the state in which the rule has last seen the job. Empty if the film was missing.
+        since_s: what the rule has seen at that look, each with the time at which it first saw it.
+        gone: the nodes whose claims are no longer valid.
+    """
+
+    film_id: str
+    film_key: bytes
+    manifest: Manifest | None = None
+    time_stamp: int = 0
+    records: dict[str, Record] = field(default_factory=dict[str, Record])
+    facts: dict[str, JobFact] = field(default_factory=dict[str, JobFact])
+    state: str = ""
+    since_s: dict[str, float] = field(default_factory=dict[str, float])
+    gone: frozenset[str] = frozenset()
+
+    @property
+    def key(self) -> str:
+        """The name of the job: the beginning of the digest of the film's record."""
+        return self.film_key[8:24].hex()
+
+    def id_of(self, name: str) -> str:
+        """Return the whole id of the record with this name, such as `try/1`."""
+        return f"{JOB_PREFIX}{self.key}/{name}"
+
+    def all(self, kind: type[_Fact]) -> list[_Fact]:
+        """Return all facts of one kind."""
+        return [fact for fact in self.facts.values() if isinstance(fact, kind)]
+
+
+def is_video(manifest: Manifest) -> bool:
+    """Return whether a file seems to be a video, so that it gets a job without being asked."""
+    return manifest.type.startswith("video/") or manifest.name.lower().endswith(_VIDEO_ENDINGS)
+
+
+class Ledger:
+    """Sorts the records of a node by job.
+
+    Args:
+        held: returns the record that the node holds under an id, even if it is reserved or a withdrawal.
+        ttl_ms: how long most records live.
+    """
+
+    def __init__(self, held: Callable[[str], Record | None], ttl_ms: int) -> None:
+        self.held = held
+        self.jobs = OrderedDict[str, Job]()  # by key
+        self._by_film: dict[str, Job] = {}
+        self._open = OrderedDict[Job, None]()  # jobs that need attention, the one with the latest news last
+        self._untried = OrderedDict[Job, None]()
+        self._ttl_ms = ttl_ms
+
+    def note(self, record: Record) -> Job | None:
+        """Learn of a record that the node has stored. Return the job that it belongs to, if any."""
+        if not record.id.startswith(JOB_PREFIX):
+            if earlier := self._by_film.get(record.id):
+                self._touch(earlier)
+            manifest = None if is_reserved(record) else manifest_of(record)
+            return self.add(record.id, record.key) if manifest and is_video(manifest) else None
+        key, _, name = record.id.removeprefix(JOB_PREFIX).partition("/")
+        if job := self.jobs.get(key):
+            job.records.pop(name, None)
+            job.facts.pop(name, None)
+            self._touch(job)
+        if film := _FILM.fullmatch(record.attributes.get("series", "")):
+            job = self.add(unquote(film[2]), bytes.fromhex(film[1]))
+            job.records[name] = record
+            self._untried.pop(job, None)
+            with suppress(ValueError, RecursionError):  # a file, or a record of a later release
+                fact = _DECODER.decode(record.raw)
+                if not isinstance(fact, Claim) or name == f"try/{fact.number}":
+                    job.facts[name] = fact
+        return job
+
+    def add(self, film_id: str, film_key: bytes) -> Job:
+        """Return the job of a film. Make it if it is new."""
+        job = Job(film_id, film_key)
+        if self.jobs.setdefault(job.key, job) is job:
+            self._by_film[film_id], self._untried[job] = job, None
+            self._touch(job)
+            self.film(job)
+            if len(self._untried) > UNTRIED_JOBS_MAX:
+                self.forget(next(iter(self._untried)))
+        return self.jobs[job.key]
+
+    def next_jobs(self) -> list[Job]:
+        """Return the jobs to look at now, in the order in which their films end.
+
+        They are the most urgent open jobs, those with the latest news, and a few of all jobs in turn.
+        """
+        in_turn = list(islice(self.jobs.values(), LOOKED_JOBS))
+        for job in in_turn:
+            self.jobs.move_to_end(job.key)
+        urgent = heapq.nsmallest(LOOKED_JOBS, self._open, key=_END)
+        return sorted({*urgent, *islice(reversed(self._open), LOOKED_JOBS), *in_turn}, key=_END)
+
+    def set_open(self, job: Job, is_open: bool) -> None:
+        """Note whether a job needs attention even if no new record arrives."""
+        if is_open:
+            self._open[job] = None
+        else:
+            self._open.pop(job, None)
+
+    def forget(self, job: Job) -> None:
+        """Forget a job."""
+        del self.jobs[job.key]
+        self._open.pop(job, None)
+        self._untried.pop(job, None)
+        if self._by_film.get(job.film_id) is job:
+            del self._by_film[job.film_id]
+
+    def _touch(self, job: Job) -> None:
+        self._open[job] = None
+        self._open.move_to_end(job)
+
+    def film(self, job: Job) -> Record | None:
+        """Return the record of a job's film. Return None if it has not arrived yet, or is gone."""
+        record = self.held(job.film_id)
+        if record is None or record.key != job.film_key:
+            return None
+        if job.manifest is None:
+            job.manifest, job.time_stamp = manifest_of(record), record.time_stamp
+        return record if job.manifest else None
+
+    def is_revoked(self, job: Job) -> bool:
+        """Return whether the film was taken back, or another record has won its id."""
+        record = self.held(job.film_id)
+        return record is not None and (record.withdrawn or record.key < job.film_key)
+
+    def left_s(self, job: Job, wall_ms: int) -> float:
+        """Return how many seconds the film still has to live."""
+        return (int.from_bytes(job.film_key[:8]) + self._ttl_ms - wall_ms) / 1000
+
+    def record(self, job: Job, name: str, fact: JobFact | Manifest, wall_ms: int) -> OwnRecord:
+        """Make a record for a job. It ends with the film, rounded up to a life that records can have."""
+        attributes = {"series": f"{job.film_key.hex()} {quote(job.film_id)}"}
+        if isinstance(fact, Manifest):
+            attributes["type"] = FILE_TYPE
+        life_s = max(math.ceil(self.left_s(job, wall_ms)), LIFE_S_MIN)
+        ttl = life_s if life_s * 1000 < self._ttl_ms else None
+        return OwnRecord(msgspec.json.encode(fact).decode(), job.id_of(name), None, attributes, ttl)

@@ -1,0 +1,167 @@
+"""Video jobs in the simulator. Records, ledger and rule are real. Encoders and the bytes of files are not."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from hashlib import sha256
+
+from cluster.exports import Admitted, WireRecord
+from cluster.protocol import engine_io as io
+from node.admission import OwnRecord, PostedRecord, PostResult, Submission
+from node.media.jobs import JobRule, Standing
+from node.media.ledger import Claim, Encoded, GaveUp, Job, Ledger, Rendition
+from tests.sim.faults import Chaos
+from tests.sim.host import Host
+from tests.sim.world import Machine, Violation, World
+from validator import Record
+from validator.manifest import FILE_TYPE, Manifest
+
+RESULT = Encoded(9.0, [Rendition("v0.mp4", "avc1.64000b", 160, 90, 1, 1, 1, 800, 900)])
+FAILURES = {"poison": GaveUp("encoder-failed", "it crashed"), "text": GaveUp("not-media", "it is a text")}
+
+
+class Studio(Host):
+    """A simulated node with one encoder. The size of a film is its work in seconds. Its name can be one of
+    `FAILURES`, or `bomb`, which crashes the node.
+
+    Attributes:
+        broken: whether the encoder of this node fails at every film.
+        small: whether the node has no room for results.
+        lacks: the ids of films that the node must fetch first.
+        lost: the ids of files whose bytes no node has.
+    """
+
+    def __init__(self, world: World, machine: Machine, join: tuple[str, ...] = ()) -> None:
+        super().__init__(world, machine, join)
+        self.ledger = Ledger(lambda id: self.store.get(id, self.now().wall_ms), world.ttl_ms)
+        self.rule = JobRule(self.ledger, self, self.node_id.hex(), self.name, 1, world.rng.uniform(1, 4))
+        self.broken = self.small = False
+        self.lacks: set[str] = set()
+        self.lost: set[str] = set()
+        self.encoding: tuple[Job, Claim] | None = None
+        self._rung = False
+        self._later(world.rng.random(), self._look_every_second)
+
+    def upload(self, id: str, work_s: int = 5, name: str = "", life_s: int | None = None) -> Record | None:
+        """Post the record of a film."""
+        text = Manifest(name or id, work_s, "video/mp4", sha256((name or id).encode()).hexdigest()).text()
+        posted = PostedRecord(text, id, None, {"type": FILE_TYPE}, life_s)
+        return self._spread(self.admission.submit_many([posted], self.now().wall_ms)[0])
+
+    def job(self, id: str) -> Job:
+        """Return the job of a living film."""
+        return next(job for job in self.ledger.jobs.values() if job.film_id == id and self.ledger.film(job))
+
+    def standings(self) -> dict[str, Standing]:
+        """Return how far each living film is."""
+        return {
+            job.film_id: self.rule.standing(job) for job in self.ledger.jobs.values() if self.ledger.film(job)
+        }
+
+    def kept(self, part: str = ".media/") -> set[str]:
+        """Return the ids of all records with text that contain `part`."""
+        return {record.id for record in self.page() if part in record.id and not record.withdrawn}
+
+    def retract(self, id: str) -> Submission:
+        submission = super().retract(id)
+        if submission.record is not None:
+            self._note(submission.record)
+        return submission
+
+    def admit(self, records: Sequence[WireRecord], peer: str) -> Admitted:
+        admitted = super().admit(records, peer)
+        for record in self.lookup(admitted.stored):
+            self._note(record)
+        return admitted
+
+    # --- what the rule asks of its node -----------------------------------------------------------------
+
+    def post(self, record: OwnRecord) -> bool:
+        return self._spread(self.admission.submit_many([record], self.now().wall_ms)[0]) is not None
+
+    def withdraw(self, id: str) -> None:
+        self._spread(self.admission.retract(id, None, self.now().wall_ms, own=True))
+
+    def can_encode(self, job: Job) -> bool:
+        return True
+
+    def is_tight(self, job: Job) -> bool:
+        return self.small
+
+    def holds(self, id: str) -> bool:
+        return id not in self.lacks
+
+    def is_lost(self, id: str) -> bool:
+        return id in self.lost
+
+    def fetch(self, id: str) -> bool:
+        if id not in self.lost:
+            self._later(0.5, partial(self.lacks.discard, id))
+        return id not in self.lost
+
+    def start(self, job: Job, claim: Claim) -> None:
+        if self.encoding is not None:
+            raise Violation(f"{self} runs two encoders")
+        assert job.manifest is not None
+        self.encoding = (job, claim)
+        self._later(job.manifest.size, partial(self._finish, job, claim, job.manifest.name))
+
+    def stop(self, job: Job) -> None:
+        self._later(0.01, partial(self._end, job, self.rule.running[job], None))
+
+    def _finish(self, job: Job, claim: Claim, name: str) -> None:
+        if self.encoding != (job, claim):
+            return
+        self.world.totals["encoded"] += 1
+        if name == "bomb":
+            self.crash(power=True)
+        elif self.small:
+            self._end(job, claim, GaveUp("no-room", "it does not fit"))
+        elif self.broken or name in FAILURES:
+            self._end(job, claim, FAILURES.get(name, FAILURES["poison"]))
+        else:  # the files come first, so that a fault can hit between them and the result
+            output = Manifest("v0.mp4", 1, "video/mp4", "0" * 64)
+            stored = self.post(
+                self.ledger.record(job, f"out/{claim.attempt}/v0.mp4", output, self.now().wall_ms)
+            )
+            self._later(1.0, partial(self._end, job, claim, RESULT if stored else FAILURES["poison"]))
+
+    def _end(self, job: Job, claim: Claim, outcome: Encoded | GaveUp | None) -> None:
+        if self.encoding == (job, claim):
+            self.encoding = None
+            self.rule.ended(job, outcome, self.now())
+
+    def _spread(self, submission: Submission) -> Record | None:
+        record = submission.record
+        if submission.result is not PostResult.STORED or record is None:
+            return None
+        self.world.note(f"{self} posts {record.id}: {record.raw}")
+        self.world.posted.setdefault(record.digest, (record, self.world.now_s))
+        self.feed(io.RecordsPosted([record.digest]))
+        self._note(record)
+        return record
+
+    def _note(self, record: Record) -> None:
+        if self.ledger.note(record) and not self._rung:
+            self._rung = True
+            self._later(0.01, self._look)
+
+    def _look(self) -> None:
+        self._rung = False
+        if self.engine.ready:
+            members = [*self.links, *(member.node_id for member in self.engine.views.others)]
+            self.rule.look({member.hex() for member in members}, self.now())
+
+    def _look_every_second(self) -> None:
+        self._look()
+        self._later(1.0, self._look_every_second)
+
+    def _later(self, seconds: float, action: Callable[[], None]) -> None:
+        self.world.at(self.world.now_s + seconds, partial(self.do, action))
+
+
+class StudioChaos(Chaos):
+    """All faults of the simulator, for nodes that encode."""
+
+    def start(self, machine: Machine) -> Host:
+        self._world.dark.discard(machine.address)
+        return Studio(self._world, machine, self._seeds)
