@@ -1,0 +1,45 @@
+"""A program that limits its own process, and then replaces itself with another program, such as ffmpeg.
+
+    python confine.py PID_OF_THE_NODE FILE_BYTES_MAX PROGRAM [ARGUMENT]...
+
+It skips a limit that the system lacks or forbids. Tools such as setpriv would fail instead, for example
+under our own unit for systemd.
+"""
+
+import os
+import resource
+import signal
+import sys
+from contextlib import suppress
+
+_PR_SET_PDEATHSIG, _PR_SET_NO_NEW_PRIVS = 1, 38  # see prctl(2)
+
+
+def confine(file_bytes_max: int) -> None:
+    """Let this process die with the node, take only spare CPU time, and write no huge file."""
+    with suppress(ImportError, AttributeError):  # only Linux has this
+        from ctypes import CDLL, c_ulong
+
+        for option, value in ((_PR_SET_PDEATHSIG, signal.SIGKILL), (_PR_SET_NO_NEW_PRIVS, 1)):
+            CDLL(None).prctl(option, *map(c_ulong, (value, 0, 0, 0)))
+    with suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
+        file.write("1000")  # if memory runs out, the kernel kills this process and not the node
+    limits = {resource.RLIMIT_CORE: 0, resource.RLIMIT_FSIZE: file_bytes_max, resource.RLIMIT_NOFILE: 64}
+    for limit, most in limits.items():
+        with suppress(OSError, ValueError, OverflowError):
+            resource.setrlimit(limit, (most, most))
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and the program would inherit that
+        signal.signal(number, signal.SIG_DFL)
+    with suppress(OSError, AttributeError):
+        os.nice(19)
+        # With `nice` alone, the node must often wait some milliseconds until this process gives way.
+        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+
+
+if __name__ == "__main__":
+    confine(int(sys.argv[2]))
+    try:
+        if os.getppid() == int(sys.argv[1]):  # otherwise the node has died already
+            os.execvp(sys.argv[3], sys.argv[3:])  # noqa: S606 - no argument comes from a client
+    except OSError as error:
+        sys.exit(f"cannot start the program: {error.strerror}")

@@ -1,0 +1,175 @@
+"""Encode one video: look at it with ffprobe, run ffmpeg, watch it, and check what it has made."""
+
+import re
+import shutil
+import signal
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.media import plan
+from node.media.leash import Finished, run_leashed
+from node.media.ledger import Encoded, Rendition
+from node.media.mp4_index import INDEX_BYTES_MAX, Mp4Index, read_index
+from node.media.plan import EncodeError, PlannedFile, ProbedFile
+from node.media.programs import Programs
+
+STALL_LOOKS: Final = 60
+"""The node looks at a program once a second, and kills it after this many looks without any progress."""
+
+ENCODER_FREE_BYTES_MIN: Final = 512 * 1024 * 1024
+"""The node kills the encoder if the disk has less free space, so that records can still be saved."""
+
+_PALE: Final = "the colours of this HDR video are pale, because this ffmpeg lacks the filter zscale"
+_SILENT: Final = "the sound is left out, because ffmpeg does not know its format"
+_DAMAGED: Final = "the original is damaged in some places"
+
+
+@dataclass
+class Encoder:
+    """Encodes the video at the absolute path `source`, and writes the files into `folder`.
+
+    Attributes:
+        duration_s_max: the longest video that is allowed.
+        file_bytes_max: the largest file that ffmpeg may write.
+        on_progress: is called about once a second with the share of the work that is done, from 0 to 1.
+        look_s: the time between two looks at a running program.
+    """
+
+    programs: Programs
+    source: Path
+    folder: Path
+    duration_s_max: float
+    file_bytes_max: int
+    on_progress: Callable[[float], None] = lambda share: None
+    look_s: float = 1.0
+    _done_s = 0.0
+    _duration_s = 0.0
+
+    async def run(self) -> Encoded:
+        """Make all files, and describe them. Raises EncodeError or OSError if that fails."""
+        probe = await self._probe()
+        self._duration_s = probe.duration_s
+        is_hdr = probe.picture is not None and probe.picture.is_hdr
+        tone_map = is_hdr and b" zscale " in (await self._run(self.programs.ffmpeg, ["-filters"])).output
+        copy = plan.may_copy(probe) and await self._has_close_key_frames()
+        steps = plan.plan_steps(probe, copy=copy, tone_map=tone_map)
+        indexes, is_damaged = await self._encode(probe, steps)
+        lead_s = round(indexes[0].duration_s - indexes[-1].duration_s, 3)
+        # Only the result reveals these two. A player stops at damage that was copied, but ffmpeg can hide it.
+        if (copy and is_damaged) or abs(lead_s) > plan.LEAD_S_MAX:
+            steps = plan.plan_steps(probe, copy=False, tone_map=tone_map, lead_s=lead_s)
+            indexes, is_damaged = await self._encode(probe, steps)
+        duration_s = round(max(index.duration_s for index in indexes), 3)
+        renditions = [_rendition(step, index) for step, index in zip(steps, indexes, strict=True)]
+        flaws = {_PALE: is_hdr and not tone_map, _DAMAGED: is_damaged, _SILENT: probe.loses_sound}
+        warning = "; ".join(words for words, applies in flaws.items() if applies)
+        return Encoded(duration_s, renditions, await self._poster(steps, indexes[0].duration_s), warning)
+
+    async def _probe(self) -> ProbedFile:
+        finished = await self._run(self.programs.ffprobe, plan.probe_arguments(str(self.source)))
+        if finished.code == 1 and finished.output.startswith(b"{"):  # without output, ffprobe did not run
+            raise EncodeError("the file is incomplete, or not a video in a common format", "not-media")
+        if finished.code != 0:
+            raise EncodeError(self._failure("ffprobe", finished))
+        return plan.read_probe(finished.output, self.duration_s_max)
+
+    async def _has_close_key_frames(self) -> bool:
+        finished = await self._run(self.programs.ffprobe, plan.key_frame_arguments(str(self.source)))
+        return finished.code == 0 and plan.has_close_key_frames(finished.output)
+
+    async def _encode(self, probe: ProbedFile, steps: Sequence[PlannedFile]) -> tuple[list[Mp4Index], bool]:
+        """Make the files and check them. Return their indexes, and whether the original is damaged."""
+        arguments = plan.encode_arguments(str(self.source), steps, self.duration_s_max)
+        finished = await self._run(self.programs.ffmpeg, arguments)
+        if finished.code == -signal.SIGXFSZ:
+            raise EncodeError(
+                f"the result is larger than --files-max ({self.file_bytes_max} bytes)", "no-room"
+            )
+        if finished.code != 0 or b"progress=end" not in finished.output:
+            raise EncodeError(self._failure("ffmpeg", finished))
+        indexes = [await trio.to_thread.run_sync(self._index, step.name) for step in steps]
+        made_s, is_damaged = max(index.duration_s for index in indexes), bool(finished.errors)
+        plan.check_complete(probe, made_s, had_errors=is_damaged)
+        plan.check_duration(made_s - 1, self.duration_s_max)
+        return indexes, is_damaged
+
+    async def _poster(self, steps: Sequence[PlannedFile], duration_s: float) -> str:
+        """Take a picture from the smallest quality, which is already upright. Return its name, if any."""
+        names = [step.name for step in steps if step.width]
+        if not names:
+            return ""
+        finished = await self._run(self.programs.ffmpeg, plan.poster_arguments(names[-1], duration_s))
+        return plan.POSTER_NAME if finished.code == 0 and (self.folder / plan.POSTER_NAME).exists() else ""
+
+    def _index(self, name: str) -> Mp4Index:
+        path = self.folder / name
+        try:
+            with path.open("rb") as file:
+                index = read_index(file.read(INDEX_BYTES_MAX))
+        except ValueError as error:
+            raise EncodeError(f"ffmpeg made an unusable {name}: {error}") from None
+        if index.file_bytes > path.stat().st_size:
+            raise EncodeError(f"ffmpeg wrote only a part of {name}")
+        return index
+
+    async def _run(self, program: str, arguments: Sequence[str]) -> Finished:
+        """Run a program until it ends. Raises EncodeError if it cannot start, hangs or fills the disk."""
+        outcome: Finished | str = ""
+
+        async def watch() -> None:
+            nonlocal outcome
+            outcome = f"was killed, because {await self._wait_for_trouble()}"
+            nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch)
+            try:
+                outcome = await run_leashed(
+                    [program, *arguments], self.folder, self.file_bytes_max, self._hear
+                )
+            except OSError as error:
+                outcome = f"cannot be started: {error.strerror}"
+            nursery.cancel_scope.cancel()
+        if isinstance(outcome, str):
+            raise EncodeError(f"{Path(program).name} {outcome}")
+        return outcome
+
+    async def _wait_for_trouble(self) -> str:
+        # Looks are counted instead of seconds, so that a machine that wakes from sleep kills nothing.
+        looks, before = 0, None
+        while looks < STALL_LOOKS:
+            await trio.sleep(self.look_s)
+            looks += 1
+            with suppress(OSError):
+                if shutil.disk_usage(self.folder).free < ENCODER_FREE_BYTES_MIN:
+                    return "the disk is almost full"
+                # At its end, ffmpeg reports nothing while it moves the index to the front of each file.
+                progress = (self._done_s, [path.stat().st_mtime_ns for path in self.folder.iterdir()])
+                if progress != before:
+                    looks, before = 0, progress
+        return f"it made no progress for {STALL_LOOKS * self.look_s:g} s"
+
+    def _hear(self, output: bytearray) -> None:
+        if times_us := re.findall(rb"out_time_us=(\d{1,15})\n", output[-1024:]):
+            self._done_s = int(times_us[-1]) / 1e6
+            if self._duration_s > 0:
+                self.on_progress(min(self._done_s / self._duration_s, 1.0))
+
+    def _failure(self, program: str, finished: Finished) -> str:
+        """Say how a program has failed. Clients read this, so it contains no path of this machine."""
+        errors = finished.errors.decode(errors="replace").replace(str(self.source), "original")
+        last = "; ".join(re.sub(r" @ 0x\w+", "", errors).strip().splitlines()[-2:])
+        words = "".join(filter(str.isprintable, last))[-300:]
+        code = finished.code
+        how = f"died ({signal.strsignal(-code)})" if code < 0 else f"failed with exit code {code}"
+        return f"{program} {how}: {words}" if words else f"{program} {how}"
+
+
+def _rendition(step: PlannedFile, index: Mp4Index) -> Rendition:
+    rates, place = (index.bandwidth, index.average_bandwidth), (index.start, index.stop)
+    return Rendition(step.name, index.codecs, step.width, step.height, *rates, index.timescale, *place)
