@@ -19,6 +19,7 @@ from api.http.body import LeanHTTP
 from api.http.exchange import Exchange
 from api.http.limits import HttpLimits
 from api.http.reply import Handler
+from api.media import jobs, player, videos
 from api.ntfy import account, reading
 from api.ntfy import routes as ntfy_routes
 from api.ntfy.topics import TopicPaths
@@ -51,6 +52,7 @@ def create_app(
     app.config["BODY_TIMEOUT"] = None
     app.url_map.merge_slashes = False  # an id may contain any slashes
     app.url_map.converters["any_id"] = records.AnyIdConverter
+    app.url_map.converters["video_part"] = videos.VideoPartConverter
     # /docs lists the routes in this order.
     app.register_blueprint(records.make_blueprint(node))
     app.register_blueprint(listing.make_blueprint(feeds))
@@ -58,6 +60,9 @@ def create_app(
     receiver, downloads = Receiver(node, limits), Downloads(node, limits)
     app.register_blueprint(file_routes.make_blueprint(feeds, receiver, downloads))
     app.register_blueprint(tus.make_blueprint(receiver))
+    app.register_blueprint(videos.make_blueprint(feeds, downloads))
+    app.register_blueprint(jobs.make_blueprint(node))
+    app.register_blueprint(player.make_blueprint(node))
     app.register_blueprint(status.make_blueprint(feeds, limits, statistics))
     app.register_blueprint(metrics.make_blueprint(feeds, statistics))
     app.register_blueprint(websocket_routes.make_blueprint())

@@ -14,7 +14,7 @@ from node.node import JournalView, Node
 from node.reach import Reach
 from node.settings.config import Config
 from node.version import VERSION
-from node.waiting import AWAITED_RECORDS_MAX, TooManyWaiters, Waiter
+from node.waiting import AWAITED_RECORDS_MAX, Histogram, TooManyWaiters, Waiter
 
 __all__ = [
     "AWAITED_RECORDS_MAX",
@@ -23,6 +23,7 @@ __all__ = [
     "Config",
     "File",
     "FileError",
+    "Histogram",
     "JournalView",
     "LagView",
     "LinksView",

@@ -31,6 +31,7 @@ from node.files.files import Files, files_mode
 from node.files.targets.queues import Targets
 from node.files.uploads import UPLOAD_KIND, Uploads
 from node.loop_lag import LoopLag
+from node.media.videos import Videos
 from node.new_name import new_name
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature
@@ -124,6 +125,8 @@ class Node:
         self.files = Files(config, self._store, self._shelf, self.cluster, self.wall_ms)
         self.targets = Targets(config.target, self.files)
         self.uploads = Uploads(self.files, self.admission, self.wall_ms)
+        self.videos = Videos(config, self._store, self.admission, self.uploads, self.cluster, clock)
+        self.files.on_record, self.files.on_whole = self.videos.note, self.videos.ring
 
     @property
     def boot(self) -> str:
@@ -157,6 +160,7 @@ class Node:
                 await nursery.start(self.cluster.lines.run, self.files.copies)
                 await nursery.start(self.cluster.run)
                 nursery.start_soon(self._run_files)
+                nursery.start_soon(self.videos.run)
                 nursery.start_soon(self._sweep)
                 nursery.start_soon(self._saved_peers.keep, self.cluster.addresses)
                 task_status.started()
@@ -174,6 +178,7 @@ class Node:
         Clients get no more new records, and other nodes learn that this node leaves.
         """
         self._last_addresses = self.cluster.addresses()
+        self.videos.close()
         self.bus.close()
 
     async def _run_files(self) -> None:

@@ -3,19 +3,22 @@
 Their answers keep the old formats, but the HTTP status tells the truth.
 """
 
+from contextlib import suppress
+
 import trio
 from quart import Blueprint, Response, request
 
 from api.dashboard.page import FOLDER, TYPES, StaticFile, answer_file
 from api.errors import BroadcasterAnswer, Problem
 from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, visible_file
-from api.files.receive import FORM, UPLOAD_PROBLEMS, ReceivedFile, Receiver, file_path
+from api.files.receive import FORM, OCTETS, UPLOAD_PROBLEMS, ReceivedFile, Receiver, file_path
 from api.files.routes import FORM_BODY
 from api.files.slots import Slots
 from api.http.body import client_address
 from api.http.reply import json_response
 from api.openapi.declare import JSON, NOT_MODIFIED, PLAIN, TEXT, ResponseDoc, operation
 from api.routes.records import ID
+from node.exports import FileError
 
 # Each holds a connection while it waits for the slowest target.
 BROADCASTS_MAX, BROADCASTS_PER_ADDRESS_MAX = 64, 32
@@ -72,7 +75,11 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     @_upload_video
     async def upload_video(id: str) -> Response:
         """Store the file in a form under this id, as the old streaming site did."""
-        await _receive_form(receiver, id)
+        file, is_new = (await _receive_form(receiver, id))[0]
+        # Clients of the old site often send neither a type nor a useful name.
+        if is_new and file.manifest.type == OCTETS and request.args.get("encode") != "no":
+            with suppress(FileError):
+                receiver.node.videos.encode(file)
         return Response("Uploaded successfully", 201, {"location": file_path(id)}, mimetype=PLAIN)
 
     @routes.get("/videos/<any_id:id>")

@@ -77,7 +77,7 @@ class Downloads:
         start, stop = (0, size) if part is None else (part.start, part.stop)
         if request.method == "GET":
             with self._slots.one(address):
-                if elsewhere := await self._wait_for_byte(file, start):
+                if elsewhere := await self.wait_for_byte(file, start):
                     return elsewhere
 
         slot = ExitStack()
@@ -97,7 +97,7 @@ class Downloads:
         return response
 
     # Once the headers are sent, the only way to report an error is to cut the connection.
-    async def _wait_for_byte(self, file: File, start: int) -> Response | None:
+    async def wait_for_byte(self, file: File, start: int) -> Response | None:
         """Wait until the first byte is here. If this node cannot keep the file, return a redirection."""
         try:
             async with aclosing(

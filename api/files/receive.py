@@ -27,6 +27,8 @@ from api.routes.posting import Wait, accepted, begin_wait, wait_until_saved
 from node.exports import File, Node, PostedFile, Reach, Upload
 from node.files.media_types import type_by_name
 from node.files.views import FileView
+from node.media.ledger import is_video
+from node.media.views import video_path
 from validator.label import CONTROL
 from validator.manifest import FILE_NAME_BYTES_MAX, MEDIA_TYPE
 
@@ -104,6 +106,8 @@ class Receiver:
         # Do this before the wait, in which the request can be cancelled.
         if _goes_to_targets() and (file := self.node.files.get(record.id)):
             self.node.targets.add(file)
+        if is_new and not upload.posted.encode:
+            self.node.videos.forbid(record)
         await wait_until_saved(self.node, record)
         file = self.node.files.get(record.id)
         if file is None or file.record.raw != record.raw:
@@ -145,14 +149,17 @@ def posted_file(id: str | None, name: str, type: str) -> PostedFile:
     if not re.fullmatch(MEDIA_TYPE, type) or (type in _NO_TYPES and signature is None):
         type = type_by_name(name)
     name = name if name.strip(".") else "file"
-    return PostedFile(name, type, id, signature, attributes, request.args.get("ttl"))
+    if (encode := request.args.get("encode", "yes")) not in ("yes", "no"):
+        raise Problem("bad-request", f"encode={encode[:40]!r} is not valid; write `yes` or `no`")
+    return PostedFile(name, type, id, signature, attributes, request.args.get("ttl"), encode=encode == "yes")
 
 
 def file_view(node: Node, file: File) -> FileView:
     """Describe a file for clients."""
     record, m = file
     times = record.time_stamp, node.ends_at(record)
-    return FileView(record.id, m.name, m.size, m.type, m.sha256, *times, m.chunks, node.files.chunks(file)[0])
+    chunks, video = (m.chunks, node.files.chunks(file)[0]), video_path(record.id) if is_video(m) else ""
+    return FileView(record.id, m.name, m.size, m.type, m.sha256, *times, *chunks, video=video)
 
 
 def file_path(id: str) -> str:

@@ -44,6 +44,7 @@ UPLOAD_PARAMETERS = (
     Parameter("name", "query", "Name of the file. By default, the last part of its id.", TEXT),
     TTL,
     ATTRIBUTE,
+    Parameter("encode", "query", "`no`: do not encode this video.", {**TEXT, "enum": ["yes", "no"]}),
     WAIT_FOR_NODES._replace(
         text="Ask all nodes to fetch the file, and wait until `all` or this many have it."
     ),

@@ -16,7 +16,8 @@ from quart import Blueprint, Response
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
 from api.openapi.declare import PLAIN, TEXT, ResponseDoc, operation
 from api.statistics import ServerStatistics
-from node.exports import VERSION, Node, log_output
+from node.exports import VERSION, Histogram, Node, log_output
+from node.media.views import JOB_STATES
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -161,11 +162,25 @@ def _files(node: Node) -> Iterator[Metric]:
 
 
 def _waiters(node: Node) -> Iterator[Metric]:
-    waiters, reach = node.waiters, node.waiters.reach
-    buckets = list(zip(map(str, (*reach.bounds, "+Inf")), accumulate(reach.counts), strict=True))
+    waiters = node.waiters
     help = "Time until all nodes held a record, for posts with `wait`."
     yield metric("dayfly_waiting_records", "Records that wait for confirmations.", waiters.waiting_records)
-    yield HistogramMetricFamily("dayfly_reach_seconds", help, buckets, reach.sum)
+    yield _histogram("dayfly_reach_seconds", help, waiters.reach)
+
+
+def _videos(node: Node) -> Iterator[Metric]:
+    view, worker = node.videos.view(), node.videos.worker
+    states = {state: view.states.get(state, 0) for state in JOB_STATES}
+    yield metric("dayfly_jobs", "Videos of the cluster, by the state of their job.", states, "state")
+    yield metric("dayfly_encoders_busy", "Videos that this node encodes now.", view.encoding)
+    yield metric("dayfly_encoder_trouble", "1 while this node takes no jobs.", bool(view.trouble))
+    yield metric("dayfly_encoded_video_seconds_total", "Video that this node has made.", worker.video_s_total)
+    yield _histogram("dayfly_encode_seconds", "Time that this node took for one video.", worker.took)
+
+
+def _histogram(name: str, help: str, values: Histogram) -> Metric:
+    buckets = list(zip(map(str, (*values.bounds, "+Inf")), accumulate(values.counts), strict=True))
+    return HistogramMetricFamily(name, help, buckets, values.sum)
 
 
 def _http(counts: ServerStatistics) -> Iterator[Metric]:
@@ -192,4 +207,4 @@ def _feeds(counts: FeedStatistics) -> Iterator[Metric]:
     yield metric("dayfly_feed_records_total", "Records sent to clients of feeds.", records, "kind")
 
 
-SOURCES: tuple[Source, ...] = (_node, _store, _admission, _cluster, _files, _waiters)
+SOURCES: tuple[Source, ...] = (_node, _store, _admission, _cluster, _files, _waiters, _videos)

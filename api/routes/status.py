@@ -22,6 +22,7 @@ from node.exports import (
     PeerView,
 )
 from node.files.views import FilesView, TargetView
+from node.media.views import MediaView
 from validator import (
     ATTRIBUTES_MAX,
     FUTURE_MS_MAX,
@@ -70,6 +71,7 @@ class LimitsView(msgspec.Struct, frozen=True):
     handshake_timeout_s: float
     peer_write_timeout_s: float
     files: dict[str, int]
+    media: dict[str, float]
     http: HttpLimits
     feeds: FeedLimits
 
@@ -103,6 +105,7 @@ class NodeView(msgspec.Struct, frozen=True):
     journal: JournalView | None
     files: FilesView
     targets: list[TargetView]
+    media: MediaView
     admission: dict[str, int]
     gossip: dict[str, int | float]
     loop_lag: LagView
@@ -204,6 +207,7 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics) -
         journal=node.journal,
         files=node.files.view(),
         targets=node.targets.latest(),
+        media=node.videos.view(),
         admission={**node.admission.totals},
         gossip=status.totals,
         loop_lag=node.lag.view(),
@@ -233,6 +237,7 @@ def _limits_view(feeds: Feeds, limits: HttpLimits) -> LimitsView:
         waiting_records_max=AWAITED_RECORDS_MAX,
         **LINK_LIMITS,
         files=feeds.node.uploads.limits(),
+        media=feeds.node.videos.limits(),
         http=limits,
         feeds=feeds.limits,
     )

@@ -14,6 +14,7 @@ from typing import Any, Literal
 import click
 import msgspec
 
+from node.cli.jobs import wait_for_video
 from node.cli.labels import label_options, manifest_in
 from node.cli.options import json_option, node_options, text_to_send
 from node.cli.records import wants_json
@@ -21,12 +22,15 @@ from node.cli.table import byte_size
 from node.client import Client, FileView, NodeRefused
 from node.client.download import destination
 from node.client.transfer import OnFileProgress, file_path
+from node.media.views import play_path
 from node.settings.values import duration_s, positive
 from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, plain
 
 
-def _node_count(text: str) -> Literal["all"] | int:
-    return "all" if text == "all" else positive(text)
+def _node_count(text: str) -> str | int:
+    if not (text in ("all", "ready") or text.isdigit()):
+        raise ValueError(f"{text!r} is not all, ready or a number; write --wait after the files")
+    return positive(text) if text.isdigit() else text
 
 
 @click.command()
@@ -46,8 +50,10 @@ def _node_count(text: str) -> Literal["all"] | int:
     type=_node_count,
     default="all",
     show_default=True,
-    metavar="all|N",
-    help="Wait until all nodes, or N nodes, have the file.",
+    is_flag=False,
+    flag_value="ready",
+    metavar="[all|N|ready]",
+    help="Wait until all or N nodes have the file. ready, or no value: also until videos are encoded.",
 )
 @click.option(
     "--timeout",
@@ -63,10 +69,11 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
 
     \b
     dayfly send holiday.mp4 notes.pdf
+    dayfly send holiday.mp4 --wait
     tar c src | dayfly send --name src.tar --ttl 1h
 
     If an upload breaks off, run the same command again. It continues where it stopped; a pipe needs --name
-    for that. The exit code is 4 if too few nodes get a file.
+    for that. The exit code is 4 if too few nodes get a file, or if a video does not become ready.
     """
     if not paths and sys.stdin.isatty():
         end("name a file to send, for example: dayfly send photo.jpg", EXIT_USAGE)
@@ -74,7 +81,9 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
         end("--id and --name work only with one file; send the files one by one", EXIT_USAGE)
     for path in filter(Path.is_dir, paths):
         end(f"{path} is a folder; pack it: tar c FOLDER | dayfly send --name FOLDER.tar", EXIT_USAGE)
-    troubles, code = list[str](), EXIT_PARTIAL
+    if until_ready := options["wait"] == "ready":
+        options["wait"] = "all"
+    troubles, videos, code = list[str](), list[str](), EXIT_PARTIAL
     for path in paths or [Path("-")]:
         try:
             file = _send_one(client, path, options)
@@ -86,6 +95,9 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
             continue
         _print_sent(file, as_json)
         troubles += filter(None, [_shortfall(file, options["wait"])])
+        videos += [file.id] if until_ready and file.video else []
+    # All videos are sent first, so that several nodes can work on them.
+    troubles += filter(None, (wait_for_video(client, id, options["wait_s"], as_json) for id in videos))
     if troubles:
         end("\n".join(troubles), code)
 
@@ -111,6 +123,8 @@ def _print_sent(file: FileView, as_json: bool) -> None:
     expires = datetime.fromtimestamp(file.expires_at / 1000).strftime("%a %H:%M:%S")
     reached = f"on {file.reach.ok} of {file.reach.of} nodes"
     click.echo(f"{plain(file.id)}  sent, {byte_size(file.size)}, {reached}, expires {expires}\n{plain(url)}")
+    if file.video:
+        click.echo(f"watch it at {plain(file.nodes[0].http + play_path(file.id))}")
 
 
 def _shortfall(file: FileView, wait: Literal["all"] | int) -> str:

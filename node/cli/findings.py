@@ -160,6 +160,7 @@ def findings(facts: Facts) -> Iterator[Finding]:
         if "files" in node:  # nodes of release 0.1.0 know no files
             yield from _files(node["files"])
             yield from map(_target, node["targets"])
+            yield from _videos(node["media"])
         yield _lag(node)
 
 
@@ -354,6 +355,19 @@ def _target(latest: dict[str, Any]) -> Finding:
     if latest["status"] in (0, 200):
         return Finding("target", "good", found)
     return Finding("target", "warning", found, "check this server and --target, then send the file again")
+
+
+def _videos(media: dict[str, Any]) -> Iterator[Finding]:
+    states, found = media["states"], f"this node takes no jobs: {media['trouble']}"
+    if not media["trouble"]:
+        yield Finding("videos", "good", f"this node encodes with {media['ffmpeg']}")
+    elif states.get("waiting") and not states.get("encoding"):
+        yield Finding("videos", "warning", f"videos wait, and {found}", "let this node or another one encode")
+    else:  # most nodes need no encoder
+        yield Finding("videos", "good", found)
+    if dead := states.get("dead"):
+        found = f"{dead} of {sum(states.values())} videos could not be encoded"
+        yield Finding("videos", "warning", found, "see the reasons with: dayfly jobs --state dead")
 
 
 def _lag(node: dict[str, Any]) -> Finding:

@@ -17,6 +17,7 @@ from cluster.address import format_address
 from node.cli.bridge import bridge
 from node.cli.files import get, send
 from node.cli.health import check_health
+from node.cli.jobs import jobs
 from node.cli.keygen import keygen
 from node.cli.options import json_option, node_options, setting_options
 from node.cli.post import post, retract
@@ -208,6 +209,7 @@ for _command in (
     list_records,
     watch,
     bridge,
+    jobs,
     peers,
     doctor,
     health,

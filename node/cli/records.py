@@ -88,7 +88,7 @@ def list_records(
 
 
 def _print_records(listed: Sequence[ReceivedRecord]) -> None:
-    _print_table(
+    print_table(
         ["id", "age", "left", "bytes", "text"],
         [[r.id, *_age_and_left(r), str((manifest_in(r) or r).size), headline(r)] for r in listed],
         spare=("bytes", "left", "age"),
@@ -98,7 +98,7 @@ def _print_records(listed: Sequence[ReceivedRecord]) -> None:
 
 
 def _print_files(listed: Sequence[FileView]) -> None:
-    _print_table(
+    print_table(
         ["id", "age", "left", "size", "here", "name"],
         [
             [f.id, *_age_and_left(f), byte_size(f.size), f"{f.chunks_here * 100 // f.chunks}%", f.name]
@@ -236,7 +236,7 @@ def peers(client: Client, as_json: bool) -> None:
         for peer in shown["peers"]:
             click.echo(json.dumps(peer))
         return
-    _print_table(
+    print_table(
         ["name", "address", "state", "in sync", "records", "rtt", "clock"],
         [
             [
@@ -272,7 +272,7 @@ def wants_json(asked: bool) -> bool:
     return asked or not sys.stdout.isatty()
 
 
-def _print_table(
+def print_table(
     header: list[str], rows: list[list[str]], *, spare: Sequence[str], empty: str, cut: bool = False
 ) -> None:
     """Print a table that fits the terminal, see `table_lines`. If there are no rows, print the text `empty`

@@ -17,6 +17,7 @@ from node.client.request import BadOption, NodeRefused, NodeUnreachable
 from node.client.transfer import FileProgress
 from node.client.watch import Watch
 from node.files.views import CopyView, FileView, TargetView
+from node.media.views import VideoView
 from node.reach import Reach
 
 __all__ = [
@@ -32,6 +33,7 @@ __all__ = [
     "ReceivedRecord",
     "RecordPage",
     "TargetView",
+    "VideoView",
     "Watch",
     "WatchState",
 ]

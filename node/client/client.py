@@ -30,6 +30,7 @@ from node.client.request import (
 from node.client.transfer import FileTransfer, OnFileProgress
 from node.client.watch import Watch
 from node.files.views import FileView
+from node.media.views import VideoView, video_path
 from node.new_id import new_id
 from node.reach import Reach
 
@@ -292,6 +293,15 @@ class Client:
         with self.ask("GET", f"/v1/files?{urlencode(query)}", accept=NDJSON) as response:
             files = [file for _, file in response.items(FileView)]
         return files if last is None else files[::-1]
+
+    def video(self, id: str, *, wait_s: float = 0) -> VideoView:
+        """Return how far an uploaded video is, and where to play it. The errors are those of `list`.
+
+        Args:
+            wait_s: if its job has not ended, wait up to this long (at most 60) until its state changes.
+        """
+        with self.ask("GET", f"{video_path(id)}?wait={round(wait_s * 1000)}ms") as response:
+            return response.decode(VideoView)
 
     def show(self, path: str) -> dict[str, Any]:
         """Ask a node for its own state, or for the state of its peers. Return the answer as a JSON object.

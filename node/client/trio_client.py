@@ -16,6 +16,7 @@ from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import FileProgress, OnFileProgress
 from node.client.watch import Watch
 from node.files.views import FileView
+from node.media.views import VideoView
 
 _T = TypeVar("_T")
 
@@ -119,6 +120,10 @@ class TrioClient:
         return await _in_thread(
             partial(self._client.files, since=since, prefix=prefix, search=search, last=last)
         )
+
+    async def video(self, id: str, *, wait_s: float = 0) -> VideoView:
+        """Return how far an uploaded video is, and where to play it. See `Client.video`."""
+        return await _in_thread(partial(self._client.video, id, wait_s=wait_s))
 
     async def show(self, path: str) -> dict[str, Any]:
         """Return the state of a node or of its peers as a JSON object. See `Client.show`."""

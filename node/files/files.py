@@ -16,6 +16,7 @@ import trio
 from cluster.exports import ClusterService
 from cluster.files.spread import COMPLETE, NO_ROOM, WAITING, Holding
 from eventbus import BusClosed, Event, EventBus, RecordStored, SubscriberLagged
+from node.admission import is_reserved
 from node.files.copies import Content, Copies
 from node.files.views import CopyView, FilesView
 from node.settings.config import Config
@@ -65,11 +66,17 @@ def files_mode(config: Config, shelf: Shelf) -> str:
     return "off" if shelf.trouble else usual if config.files == "auto" else config.files
 
 
+def _matters(record: Record) -> bool:
+    return FILE_TYPE in record.label or is_reserved(record)
+
+
 class Files:
     """The files of one node.
 
     Attributes:
         mode: which files the node keeps: `all`, `on-demand` or `off`.
+        on_record: is called with each stored record that is a file, has replaced one, or belongs to a job.
+        on_whole: is called when a file has become complete on this node, or is no longer complete.
     """
 
     def __init__(
@@ -77,8 +84,10 @@ class Files:
     ) -> None:
         self.mode = files_mode(config, shelf)
         self._trouble = "" if config.files == "off" else shelf.trouble
+        self.on_record: Callable[[Record], None] = lambda record: None
+        self.on_whole: Callable[[], None] = lambda: None
         self._swarm = cluster.lines.swarm
-        self.copies = Copies(shelf, self._swarm, cluster.recount, keep_all=self.mode == "all")
+        self.copies = Copies(shelf, self._swarm, self._recount, keep_all=self.mode == "all")
         self._ttl_ms = config.ttl_ms
         self._store = store
         self._cluster = cluster
@@ -311,16 +320,25 @@ class Files:
                     task_status = trio.TASK_STATUS_IGNORED
                     while True:
                         for id in [e.record.id for e in await news.receive() if isinstance(e, RecordStored)]:
-                            self.get(id)
+                            self._learn(id)
+
+    def _learn(self, id: str) -> None:
+        self.get(id)
+        if (record := self._store.get(id, self._wall_ms())) is not None:
+            self.on_record(record)
+
+    def _recount(self, content: bytes) -> None:
+        self._cluster.recount(content)
+        self.on_whole()
 
     def _about_files(self, events: Sequence[Event]) -> Sequence[Event]:
-        """Choose the new records that are files, or that replace one."""
+        """Choose the new records that are files, replace one, or belong to a job."""
         followed = self._followed
         return [
             event
             for event in events
             if type(event) is RecordStored
-            and (FILE_TYPE in event.record.label or event.record.id in followed)
+            and (event.record.id in followed or (type(event.record) is not Record and _matters(event.record)))
         ]
 
     async def _scan(self) -> None:
@@ -330,8 +348,8 @@ class Files:
             self.get(id)
         while self._store.statistics().special and (page := self._store.page(after, self._wall_ms(), 500)):
             for record in page:
-                if FILE_TYPE in record.label:
-                    self.get(record.id)
+                if type(record) is not Record and _matters(record):
+                    self._learn(record.id)
             after = page[-1].key
             await trio.lowlevel.checkpoint()
 

@@ -31,7 +31,7 @@ RESUMABLE_MS = 3_600_000
 
 class PostedFile(msgspec.Struct, frozen=True):
     """What a client says about a file that it uploads. `PostedRecord` explains most fields. `sha256` is the
-    hash that the bytes must have, if the client knows it."""
+    hash that the bytes must have, if the client knows it. `encode` says whether a video gets a job."""
 
     name: str
     type: str
@@ -40,6 +40,7 @@ class PostedFile(msgspec.Struct, frozen=True):
     attributes: dict[str, str] | None = None
     ttl: str | int | None = None
     sha256: str = ""
+    encode: bool = True
 
     def record(self, text: str) -> PostedRecord:
         """Return the record for this file, with the manifest `text`."""

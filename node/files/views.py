@@ -40,6 +40,7 @@ class FileView(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         chunks: how many chunks of 1 MiB the file has.
         chunks_here: how many of them this node holds.
+        video: only for a video. The path at which its job and its qualities are.
         cursor: only in a list. To continue after this file, send it as the parameter `since`.
         reach: only with `?wait=`. How many nodes hold the whole file.
         nodes: only with `?spread`. This node first, then each node that is linked with it.
@@ -61,6 +62,7 @@ class FileView(msgspec.Struct, frozen=True, omit_defaults=True):
     nodes: list[CopyView] = []
     chunks_lost: int = 0
     targets: list[TargetView] = []
+    video: str = ""
 
 
 class FilesView(msgspec.Struct, frozen=True):

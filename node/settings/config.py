@@ -52,6 +52,9 @@ class Config:
     file_rate: float
     target: tuple[Target, ...]
     downloads_max: int
+    encoders: int
+    ffmpeg: Path | None
+    video_max_s: float
     validator: str
     validator_key_file: Path | None
     connections_max: int
@@ -78,7 +81,7 @@ def load(gathered: Mapping[str, Sequence[SettingText]]) -> Config:
         is_default = not host or gathered[key][-1].source == "default"
         found[key] = (default_host if is_default else host, port)
     found["ttl_ms"], found["sync_interval_s"] = found.pop("ttl"), found.pop("sync_interval")
-    found["join_timeout_s"] = found.pop("join_timeout")
+    found["join_timeout_s"], found["video_max_s"] = found.pop("join_timeout"), found.pop("video_max")
     found["http_host"], found["http_origin"] = frozenset(found["http_host"]), frozenset(found["http_origin"])
     found["target"] = named_apart(found["target"])
     return Config(**found)

@@ -185,6 +185,13 @@ def bytes_max(text: str) -> int:
     return size
 
 
+def encoders(text: str) -> int:
+    """Turn the value of `--encoders` into a number."""
+    if not (text.isascii() and text.isdigit() and len(text) <= 2):
+        raise ValueError(f"{text!r} is not a number from 0 to 99")
+    return int(text)
+
+
 def files_max(text: str) -> int | None:
     """Turn the value of `--files-max`, for example `50GiB`, into bytes. Return None for `auto`."""
     size = None if text == "auto" else size_bytes(text)

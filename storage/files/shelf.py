@@ -69,6 +69,11 @@ class Shelf:
         return self._bytes_max or min((self._disk()[0] + self.bytes - self._empty) // 4, SHELF_BYTES_MAX)
 
     @property
+    def free_bytes(self) -> int:
+        """How much of the disk is neither used nor promised to a file."""
+        return self._disk()[0] - self._empty
+
+    @property
     def kept_free_bytes(self) -> int:
         """How much of the disk stays free for the journal and for other programs."""
         return min(self._disk()[1] // 20, GIB)
@@ -83,7 +88,7 @@ class Shelf:
             )
         if size > FILE_BYTES_MAX:
             raise NoRoom(f"{what}: a file can have at most {FILE_BYTES_MAX} bytes")
-        if self._disk()[0] - self._empty - more < self.kept_free_bytes:
+        if self.free_bytes - more < self.kept_free_bytes:
             raise NoRoom(f"{what}: the disk is nearly full, and {self.kept_free_bytes} bytes must stay free")
         self.count(room, size, room.size - room.empty)
 

@@ -13,6 +13,7 @@ import pytest
 from playwright.sync_api import Browser, ViewportSize, sync_playwright
 
 from tests.dashboard.tab import Tab
+from tests.dashboard.viewer import AUTOPLAY
 from tests.processes import Cluster, NodeProcess, cluster, free_port
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
@@ -50,7 +51,7 @@ def browser() -> Generator[Browser]:
         # Chromium's sandbox does not work in a container. We open only our own pages.
         started = playwright.chromium.launch(
             executable_path=CHROMIUM,
-            args=["--no-sandbox", f"--host-resolver-rules=MAP {NAMED_HOST} 127.0.0.1"],
+            args=["--no-sandbox", f"--host-resolver-rules=MAP {NAMED_HOST} 127.0.0.1", *AUTOPLAY],
         )
         yield started
         started.close()

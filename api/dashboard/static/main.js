@@ -8,6 +8,7 @@ import { PostForm } from "./post.js";
 import { Propagation } from "./propagation.js";
 import { Status } from "./status.js";
 import { acceptFiles } from "./upload.js";
+import { Videos } from "./videos.js";
 
 const cluster = new Cluster();
 const propagation = new Propagation();
@@ -15,7 +16,9 @@ const status = new Status((nodes, others) => {
   cluster.show(nodes);
   cluster.others(others);
   alerts.named(nodes[0].name);
+  videos.refresh();
 });
+const videos = new Videos(status);
 const alerts = new Alerts(status.now);
 const feed = new Feed(status, (records) => alerts.add(records));
 const post = new PostForm(

@@ -11,7 +11,7 @@ form.addEventListener("submit", (event) => {
   request.onloadend = () => {
     button.disabled = false;
     output.value = request.responseText || "The connection to the node broke. Try again.";
-    if (request.status === 201) location.assign(`/videos/${id}`);
+    if (request.status === 201) location.assign(`/play/${id}`);
   };
   request.open("POST", `/upload/${id}`);
   request.send(new FormData(form));

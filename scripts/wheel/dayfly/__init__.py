@@ -27,6 +27,7 @@ if TYPE_CHECKING:
         ReceivedRecord,
         RecordPage,
         TargetView,
+        VideoView,
         Watch,
         WatchState,
     )
@@ -61,6 +62,7 @@ __all__ = [
     "RecordPage",
     "TargetView",
     "TrioClient",
+    "VideoView",
     "Watch",
     "WatchState",
 ]

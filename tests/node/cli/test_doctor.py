@@ -68,7 +68,7 @@ def test_two_nodes_that_are_well_are_found_well() -> None:
         assert level(result) == {
             "good": {
                 *("node", "ready", "peer port", "multicast", "announced", "peers", "clock", "links"),
-                *("store", "journal", "files", "loop lag"),
+                *("store", "journal", "files", "videos", "loop lag"),
             }
         }
         without_settings = dayfly("doctor", "--node", first.url)
@@ -266,6 +266,15 @@ def test_another_cluster_is_no_problem_for_a_node_with_peers(shown: dict[str, An
         each.answers.other_clusters.append("10.0.0.9:7")
     assert of("others", alone)[0][0] == "warning"
     assert of("others", linked) == [("good", "")]
+
+
+def test_a_node_that_cannot_encode_matters_only_if_videos_wait(shown: dict[str, Any]) -> None:
+    def levels(**states: int) -> list[str]:
+        media = {"ffmpeg": "", "trouble": "ffmpeg is not installed", "states": states}
+        return [level for level, _ in of("videos", facts(shown, media=media))]
+
+    assert levels() == levels(waiting=3, encoding=1) == ["good"]
+    assert levels(waiting=1, dead=1) == ["warning", "warning"]
 
 
 def test_trouble_with_the_journal_is_bad_and_a_damaged_one_a_warning(shown: dict[str, Any]) -> None:

@@ -65,3 +65,4 @@ def test_a_node_without_a_key_loads_no_cryptography_and_no_tables() -> None:
     assert {"quart", "structlog", "trio"} <= packages
     assert not packages & {"cryptography", "obstore", "pygments"}  # pygments comes with rich
     assert not packages & {"api.redis", "node.bridges", "paho"}
+    assert not packages & {f"node.media.{name}" for name in ("plan", "encoder", "manifests")}

@@ -225,3 +225,10 @@ def test_keygen_refuses_a_name_that_could_not_be_part_of_an_id() -> None:
     result = dayfly("keygen", "--publisher", "a/b")
     assert (result.code, result.out) == (2, "")
     assert "1 to 64 ASCII letters" in result.err
+
+
+def test_nodes_that_cannot_sign_say_that_they_encode_no_videos(signed_only: NodeProcess, keys: Path) -> None:
+    send = ("send", "--sign", str(keys / "alerts"), "--id", "alerts/a.mp4", "--node", signed_only.url)
+    result = dayfly(*send, "--wait", stdin=b"film", XDG_CACHE_HOME=str(keys))
+    assert (result.code, result.lines[-1]["state"], "ed25519" in result.err) == (4, "off", True)
+    assert signed_only.ask("POST", "/v1/jobs", '{"file_path":"alerts/a.mp4"}').json()["code"] == "no-encoder"

@@ -60,6 +60,9 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "files_max": ("1GiB", "2GB", "3TiB", 3 << 40),
     "file_rate": ("1MB", "2MiB", "3MB/s", 3_000_000),
     "target": ("http://a", "http://b", "http://c", (parse_target("http://c"),)),
+    "encoders": ("2", "3", "0", 0),
+    "ffmpeg": ("a", "/b", "/c/ffmpeg", Path("/c/ffmpeg")),
+    "video_max": ("1h", "2h", "10m", 600.0),
     "downloads_max": ("4", "5", "6", 6),
     "validator": ("md5", "ed25519", "hmac-sha256", "hmac-sha256"),
     "validator_key_file": ("one", "/two", "/three/3", Path("/three/3")),
@@ -77,7 +80,12 @@ TOGETHER: dict[str, dict[str, Sequence[str]]] = {
 }
 """Settings that are valid only together with another one."""
 
-ATTRIBUTES = {"ttl": "ttl_ms", "sync_interval": "sync_interval_s", "join_timeout": "join_timeout_s"}
+ATTRIBUTES = {
+    "ttl": "ttl_ms",
+    "sync_interval": "sync_interval_s",
+    "join_timeout": "join_timeout_s",
+    "video_max": "video_max_s",
+}
 
 
 @pytest.fixture(autouse=True)
@@ -180,6 +188,9 @@ def test_without_anything_a_node_stays_on_this_machine() -> None:
         file_rate=float("inf"),
         target=(),
         downloads_max=256,
+        encoders=1,
+        ffmpeg=None,
+        video_max_s=14_400.0,
         validator="md5",
         validator_key_file=None,
         log_format="auto",

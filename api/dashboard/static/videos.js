@@ -1,0 +1,61 @@
+// The panel of videos: how far each job is, a link to play it, and a button to retry or cancel it.
+
+import { send } from "./credentials.js";
+import { count, duration, visible } from "./format.js";
+import { jobWords, sentence } from "./job.js";
+
+const SHOWN_MAX = 20;
+const TIMEOUT_MS = 5000;
+const ACTIONS = { waiting: "Cancel", encoding: "Cancel", dead: "Retry", cancelled: "Retry" };
+
+const $ = (id) => document.getElementById(id);
+
+export class Videos {
+  constructor(status) {
+    this.status = status;
+    this.rows = new Map();
+  }
+
+  /** Load the jobs. While the cluster has no videos, this sends no request. */
+  async refresh() {
+    const total = Object.values(this.status.node.media.states).reduce((sum, n) => sum + n, 0);
+    try {
+      const { jobs, more } = total ? await (await fetch(`/v1/jobs?limit=${SHOWN_MAX}`, { signal: AbortSignal.timeout(TIMEOUT_MS) })).json() : { jobs: [] };
+      this.#show(jobs);
+      $("videos-count").textContent = more ? `The newest ${SHOWN_MAX} of ${count(total)}` : "";
+    } catch { /* if the node is gone, the WebSocket notices */ }
+  }
+
+  #show(jobs) {
+    const before = this.rows;
+    this.rows = new Map(jobs.map((job) => [job.key, this.#fill(before.get(job.key), job)]));
+    for (const [key, row] of before) if (!this.rows.has(key)) row.remove();
+    // A row that is moved loses the focus, so only new rows are inserted.
+    const list = $("videos-list");
+    [...this.rows.values()].forEach((row, place) => row.isConnected || list.insertBefore(row, list.children[place] ?? null));
+    $("videos").hidden = !jobs.length;
+  }
+
+  #fill(row = $("video-row").content.firstElementChild.cloneNode(true), job) {
+    const [link, left, button, bar, words] = ["a", ".muted", "button", "progress", "p"].map((name) => row.querySelector(name));
+    const [name, action] = [visible(job.name), ACTIONS[job.state]];
+    row.dataset.state = job.state;
+    Object.assign(link, { href: job.play, textContent: name });
+    Object.assign(bar, { hidden: job.progress === undefined, value: job.progress ?? 0, ariaLabel: `Encoding of ${name}` });
+    Object.assign(button, { hidden: !action, textContent: action, ariaLabel: `${action} ${name}`, onclick: () => this.#act(action, job.key) });
+    left.textContent = `expires in ${duration(job.expires_at - this.status.now())}`;
+    words.textContent = jobWords(job);
+    return row;
+  }
+
+  async #act(action, key) {
+    const say = (text) => ($("videos-result").textContent = sentence(text));
+    try {
+      const sent = await (action === "Retry" ? send(`/v1/jobs/${key}/retry`, { method: "POST" }, say) : send(`/v1/jobs/${key}`, { method: "DELETE" }, say));
+      if (sent) say(sent.answer.ok ? "" : sent.receipt.detail);
+    } catch {
+      say("the node did not answer. Try again");
+    }
+    this.refresh();
+  }
+}

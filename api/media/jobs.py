@@ -1,0 +1,137 @@
+"""`/v1/jobs`: list the jobs that encode videos, ask for one, try one again, or cancel it."""
+
+import re
+from typing import Annotated, Final
+
+import msgspec
+import trio
+from msgspec.structs import replace
+from quart import Blueprint, Response, request
+
+from api.errors import Problem
+from api.http.reply import json_response
+from api.media.videos import VIDEO_HEADERS, refuse_unusable
+from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
+from api.routes.parse import parse_json, parse_limit
+from api.routes.posting import body_bytes
+from node.exports import File, Node
+from node.media.ledger import Job
+from node.media.views import JOB_STATES, JobsView, VideoView, video_path
+
+LISTED_JOBS_MAX: Final = 1_000
+"""How many jobs one answer lists at most. That is about 600 kB."""
+
+_OUTSIDE: Final = re.compile(r"\A/|\A[a-z][a-z0-9+.-]*:/|(\A|/)\.\.(/|\Z)", re.IGNORECASE)
+
+
+class PostedJob(msgspec.Struct, frozen=True):
+    """Asks the cluster to encode a file that it holds. `file_path` is the id or the name of that file. The
+    answer repeats `resource_id`. This is the message of the encoder that Dayfly descends from."""
+
+    file_path: Annotated[str, msgspec.Meta(min_length=1, max_length=256)]
+    resource_id: Annotated[str, msgspec.Meta(max_length=256)] = ""
+
+
+_DECODER: Final = msgspec.json.Decoder(PostedJob)
+_list = operation(
+    ResponseDoc(200, "The jobs.", {JSON: JobsView}),
+    parameters=(
+        Parameter("state", "query", "List only jobs in this state.", {**TEXT, "enum": list(JOB_STATES)}),
+        Parameter(
+            "limit",
+            "query",
+            "List at most this many jobs.",
+            {"type": "integer", "minimum": 1, "maximum": LISTED_JOBS_MAX},
+        ),
+    ),
+    example="curl '{node}/v1/jobs?state=dead'",
+)
+_post = operation(
+    ResponseDoc(200, "The video is ready.", {JSON: VideoView}, {"Location": "Path of the video."}),
+    ResponseDoc(202, "The cluster has the job.", {JSON: VideoView}, {"Location": "Path of the video."}),
+    problems=("bad-json", "not-found", "not-media", "too-long", "no-encoder", "store-full"),
+    body={JSON: PostedJob},
+)
+_JOB = ResponseDoc(200, "The job as it is now.", {JSON: VideoView})
+_KEY = (Parameter("key", "path", "The `key` of the job.", TEXT),)
+
+
+def make_blueprint(node: Node) -> Blueprint:
+    """Make the routes for jobs."""
+    routes, videos = Blueprint("jobs", __name__), node.videos
+
+    @routes.get("/v1/jobs")
+    @_list
+    async def list_jobs() -> Response:
+        """List the videos of the cluster with their jobs, the newest first."""
+        limit = parse_limit(request.args.get("limit"), LISTED_JOBS_MAX, LISTED_JOBS_MAX)
+        state = request.args.get("state")
+        if state not in (None, *JOB_STATES):
+            raise Problem("bad-request", f"state={str(state)[:40]!r} is unknown; use {', '.join(JOB_STATES)}")
+        views = await _describe(node, state, limit + 1)
+        return json_response(JobsView(views[:limit], len(views) > limit), VIDEO_HEADERS)
+
+    @routes.post("/v1/jobs")
+    @_post
+    async def post_job() -> Response:
+        """Ask for a file of the cluster to be encoded.
+
+        Uploaded videos get a job without this. You can safely repeat the request."""
+        posted = parse_json(await body_bytes(), _DECODER)
+        view = videos.describe(videos.encode(_named_file(node, posted.file_path)))
+        refuse_unusable(view)
+        headers = {**VIDEO_HEADERS, "location": video_path(view.id)}
+        response = json_response(replace(view, resource_id=posted.resource_id), headers)
+        response.status_code = 200 if view.state == "ready" else 202
+        return response
+
+    @routes.post("/v1/jobs/<key>/retry")
+    @operation(_JOB, problems=("not-found", "no-encoder", "store-full"), parameters=_KEY)
+    async def retry_job(key: str) -> Response:
+        """Give a dead or cancelled job three more tries.
+
+        This also ends the pause after a failed try. Any other job stays as it is."""
+        videos.retry(job := _job(node, key))
+        return json_response(videos.describe(job), VIDEO_HEADERS)
+
+    @routes.delete("/v1/jobs/<key>")
+    @operation(_JOB, problems=("not-found", "local-only", "store-full"), parameters=_KEY)
+    async def cancel_job(key: str) -> Response:
+        """Cancel a job that waits or runs. The uploaded file stays.
+
+        A job that has ended stays as it is."""
+        videos.cancel(job := _job(node, key))
+        return json_response(videos.describe(job), VIDEO_HEADERS)
+
+    return routes
+
+
+async def _describe(node: Node, state: str | None, count_max: int) -> list[VideoView]:
+    """Describe the newest videos in one state, or in any. Other tasks can run meanwhile."""
+    views: list[VideoView] = []
+    for key in node.videos.newest_keys():
+        if (job := node.videos.job(key)) and state in (None, node.videos.state(job)):
+            views.append(node.videos.describe(job))
+        if len(views) == count_max:
+            break
+        await trio.lowlevel.checkpoint()
+    return views
+
+
+def _job(node: Node, key: str) -> Job:
+    job = node.videos.job(key)
+    if job is None:
+        raise Problem("not-found", "there is no job with this key; /v1/jobs lists all jobs")
+    return job
+
+
+def _named_file(node: Node, path: str) -> File:
+    """Return the file with this id, or else the newest one with this name. Raises Problem."""
+    if node.get(path) and (file := node.files.get(path)):
+        return file
+    if _OUTSIDE.search(path):
+        raise Problem("bad-request", "file_path cannot be a path or URL; upload the file, and send its id")
+    named = [file for file in node.files.living() if file.manifest.name == path and node.get(file.record.id)]
+    if not named:
+        raise Problem("not-found", "no file has this id or name; upload it to /v1/files first")
+    return max(named, key=lambda file: file.record.time_stamp)

@@ -1,0 +1,55 @@
+"""`/play/{id}`: a page that plays a video. If its node fails, it goes on with another one."""
+
+import re
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from quart import Blueprint, Response
+
+from api.dashboard.page import FOLDER, HEADERS, TYPES, StaticFile, answer_file
+from api.openapi.declare import NOT_MODIFIED, TEXT, ResponseDoc, operation
+from api.routes.records import ID
+from node.exports import Node
+
+SHAKA: Final = Path(__file__).parent / "vendor" / "shaka-player.dash-es2021.js"
+
+# The policy of a page cannot name an IPv6 address.
+_NAMEABLE: Final = re.compile(r"https?://[A-Za-z0-9.-]{1,64}:[0-9]{1,5}")
+
+
+def make_blueprint(node: Node) -> Blueprint:
+    """Make the routes of the page that plays videos."""
+    routes = Blueprint("player", __name__)
+
+    @routes.get("/play/<any_id:id>")
+    @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}), NOT_MODIFIED, parameters=(ID,))
+    async def play(id: str) -> Response:
+        """Open a page that plays a video.
+
+        It plays the uploaded file until the qualities are ready."""
+        nodes = " ".join(["'self'", *other_nodes(node)])
+        policy = f"{HEADERS['content-security-policy']}; connect-src {nodes}; media-src blob: {nodes}"
+        return answer_file(_read(FOLDER / "play.html"), {"content-security-policy": policy})
+
+    @routes.get("/static/vendor/shaka-player.js")
+    @operation(ResponseDoc(200, "The script.", {"text/javascript": TEXT}), NOT_MODIFIED)
+    async def player_script() -> Response:
+        """Get Shaka Player, which the page for videos uses."""
+        return answer_file(_read(SHAKA))
+
+    return routes
+
+
+def other_nodes(node: Node) -> list[str]:
+    """Return the URLs of the other nodes from which a browser can get videos."""
+    if node.config.read_token is not None:  # a browser sends the token only to the node that asked for it
+        return []
+    urls = [peer.http for peer in node.cluster.linked() if peer.keeps_files]
+    # Some proxies refuse an answer whose headers have more than 4 KiB.
+    return [url for url in urls if _NAMEABLE.fullmatch(url)][:16]
+
+
+@cache
+def _read(path: Path) -> StaticFile:
+    return StaticFile.of(path.read_bytes(), TYPES[path.suffix])

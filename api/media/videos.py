@@ -1,0 +1,177 @@
+"""`/v1/videos`: show how far a video is, and send its manifests and qualities to players."""
+
+from contextlib import aclosing, closing
+from typing import Final
+
+import trio
+from quart import Blueprint, Response, request
+from werkzeug.routing import BaseConverter
+
+from api.errors import Problem
+from api.feeds.hub import Feeds
+from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, visible_file
+from api.http.body import client_address, watching
+from api.http.reply import json_response
+from api.media.player import other_nodes
+from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
+from api.routes.parse import WAIT_FOR_RECORDS, parse_wait_s
+from api.routes.records import ID
+from node.exports import File, Node
+from node.media.ledger import Job
+from node.media.videos import ReadyVideo
+from node.media.views import VideoView, video_path
+
+SPARE_NODES: Final = 2
+"""How many other nodes a manifest names. A player tries them in turn, and waits 3 s for a silent one."""
+
+VIDEO_HEADERS: Final = {"content-type": JSON, "cache-control": "no-store"}
+
+_DASH, _HLS = "application/dash+xml", "application/vnd.apple.mpegurl"
+
+
+class VideoPartConverter(BaseConverter):
+    """Matches the name of a part of a video, so that the id before it can contain slashes."""
+
+    regex = r"(?:manifest\.mpd|master\.m3u8|poster\.jpg|[av][0-9]\.(?:mp4|m3u8))"
+
+
+_show = operation(
+    ResponseDoc(200, "The video and its job.", {JSON: VideoView}),
+    problems=("bad-id", "not-found", "retracted", "not-media"),
+    parameters=(
+        ID,
+        WAIT_FOR_RECORDS._replace(text="Wait up to this long until the state of the job changes."),
+    ),
+)
+_part = operation(
+    *DOWNLOAD_ANSWERS,
+    problems=(*DOWNLOAD_PROBLEMS, "not-media", "too-long"),
+    parameters=(
+        ID,
+        Parameter(
+            "name",
+            "path",
+            "`manifest.mpd` for DASH, `master.m3u8` for HLS, `poster.jpg`, or a name from a manifest.",
+            {**TEXT, "pattern": f"^{VideoPartConverter.regex}$"},
+        ),
+        Parameter("result", "query", "Manifests add this, so that a player never mixes two results.", TEXT),
+        Parameter("failover", "query", "`yes`: `master.m3u8` also names two other nodes.", TEXT),
+        RANGE,
+    ),
+)
+
+
+def make_blueprint(feeds: Feeds, downloads: Downloads) -> Blueprint:
+    """Make the routes from which players get videos."""
+    node, routes = feeds.node, Blueprint("videos", __name__)
+
+    @routes.get("/v1/videos/<any_id:id>")
+    @_show
+    async def show_video(id: str) -> Response:
+        """Show a video: how far its job is, and where to play it.
+
+        The id is that of the uploaded file."""
+        wait_s = parse_wait_s("wait", request.args.get("wait") or "0s")
+        view = node.videos.describe(_job(node, id))
+        if wait_s and not view.is_settled:
+            await _wait_for_change(feeds, view, wait_s)
+            view = node.videos.describe(_job(node, id))
+        return json_response(view, VIDEO_HEADERS)
+
+    @routes.get("/v1/videos/<any_id:id>/<video_part:name>")
+    @_part
+    async def get_video_part(id: str, name: str) -> Response:
+        """Get a manifest, a quality or the poster of a video that is ready."""
+        if request.scope["raw_path"].lower().endswith(f"%2f{name}".encode()):
+            return await show_video(f"{id}/{name}")  # this slash belongs to the id
+        video, asked = _ready(node, id), request.args.get("result")
+        if asked not in (None, video.tag):
+            raise Problem("not-found", "this node has another result for the video; load the manifest again")
+        response = await _answer_part(node, downloads, id, video, name)
+        if "location" in response.headers:
+            response.headers["location"] += f"?result={video.tag}"
+        # The page of another node must be able to read this. Other sites cannot, because they cannot guess
+        # the tag. For those in --http-origin, the server adds the header itself.
+        if asked and request.headers.get("origin") not in node.config.http_origin:
+            response.headers["access-control-allow-origin"] = "*"
+        response.headers["access-control-expose-headers"] = "Content-Range"
+        return response
+
+    return routes
+
+
+def refuse_unusable(view: VideoView) -> None:
+    """Raise Problem if a job has shown that its file cannot become a video."""
+    for each in view.tries:
+        if view.state == "dead" and each.code in ("not-media", "incomplete", "too-long"):
+            raise Problem("too-long" if each.code == "too-long" else "not-media", each.detail)
+
+
+def _job(node: Node, id: str) -> Job:
+    file = visible_file(node, id)
+    job = node.videos.job_of(file)
+    if job is None:
+        detail = f"this file has the type {file.manifest.type}; if it is a video, send its id to /v1/jobs"
+        raise Problem("not-media", detail)
+    return job
+
+
+def _ready(node: Node, id: str) -> ReadyVideo:
+    job = _job(node, id)
+    if video := node.videos.ready(job):
+        return video
+    view = node.videos.describe(job)
+    refuse_unusable(view)
+    raise Problem("not-found", f"the video is not ready, its job is {view.state}; play {view.original}")
+
+
+async def _wait_for_change(feeds: Feeds, before: VideoView, wait_s: float) -> None:
+    videos = feeds.node.videos
+    with closing(feeds.open("poll", client_address(request.scope))), trio.move_on_after(wait_s) as waiting:
+        async with watching(request.scope, lambda _cut: waiting.cancel()):
+            while (job := videos.job(before.key)) and videos.state(job) == before.state and not feeds.closing:
+                await videos.wait_for_news()
+
+
+async def _answer_part(node: Node, downloads: Downloads, id: str, video: ReadyVideo, name: str) -> Response:
+    from node.media.manifests import dash_manifest, hls_master, hls_playlist  # most nodes never need these
+    from node.media.mp4_index import read_index
+
+    query = f"?result={video.tag}"
+    if name == "manifest.mpd":
+        return _text(dash_manifest(video.encoded, _bases(node, id, video), query), _DASH)
+    if name == "master.m3u8":
+        # Chrome's own player stops when it changes to another host, and it does that without any failure.
+        bases = _bases(node, id, video) if request.args.get("failover") == "yes" else ["./"]
+        return _text(hls_master(video.encoded, bases, query), _HLS)
+    rendition = next((r for r in video.encoded.renditions if name == f"{r.stem}.m3u8"), None)
+    if rendition is None:
+        return await downloads.answer(_file(node, video, name))
+    file = _file(node, video, rendition.name)
+    if elsewhere := await downloads.wait_for_byte(file, 0):
+        return elsewhere
+    async with aclosing(node.files.pieces(file, 0, rendition.index_stop)) as pieces:
+        index = read_index(b"".join([piece async for piece in pieces]))
+    return _text(hls_playlist(rendition.name, index, query), _HLS)
+
+
+def _file(node: Node, video: ReadyVideo, name: str) -> File:
+    if name not in video.encoded.names:
+        raise Problem("not-found", f"this video has no {name}; it has {', '.join(video.encoded.names)}")
+    file = node.files.get(video.prefix + name)
+    if file is None:
+        raise Problem("no-source", f"this node has not heard of {name} yet; try again", {"retry-after": "2"})
+    return file
+
+
+def _bases(node: Node, id: str, video: ReadyVideo) -> list[str]:
+    """Return where a player gets the files: from this node, and else from those that hold most of them."""
+    file = node.files.get(video.prefix + video.encoded.names[0])
+    chunks = {copy.http: copy.chunks for copy in node.files.spread(file)} if file else {}
+    others = sorted(other_nodes(node), key=lambda url: -chunks.get(url, 0))
+    return ["./", *(f"{url}{video_path(id)}/" for url in others[:SPARE_NODES])]
+
+
+def _text(text: str, type: str) -> Response:
+    headers = {"content-type": type, "cache-control": "no-store", "x-content-type-options": "nosniff"}
+    return Response(text.encode(), 200, headers)

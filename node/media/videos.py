@@ -1,0 +1,275 @@
+"""The videos of one node: let the rule of jobs look when something changes, and answer clients' questions.
+
+While the cluster has no video, nothing in here runs.
+"""
+
+import math
+import time
+from collections import Counter
+from collections.abc import Callable
+from typing import Final, NamedTuple
+from urllib.parse import quote
+
+import trio
+from msgspec.structs import replace
+
+from cluster.exports import ClusterService, Now
+from node.admission import Admission
+from node.files.files import File, FileError
+from node.files.uploads import Uploads
+from node.media.jobs import CLAIM_GRACE_S, JOB_TRIES_MAX, JobRule, Standing
+from node.media.ledger import Claim, Encoded, GaveUp, Job, Ledger
+from node.media.views import MediaView, QualityView, TryView, VideoView, play_path, video_path
+from node.media.worker import JOB_FREE_BYTES, Worker
+from node.settings.config import Config
+from storage import Store
+from validator import Record
+
+JOB_LOOK_S: Final = 1.0
+JOB_LOOK_SHARE: Final = 0.1
+"""The rule looks every second and after each change, but takes at most this share of the node's time."""
+
+UNTAKEN_MS: Final = 60_000
+"""After this many milliseconds, users are told that no node seems to take a job."""
+
+_UNSIGNED: Final = "nodes cannot sign the records of a job with --validator ed25519"
+
+
+class ReadyVideo(NamedTuple):
+    """The result of a job.
+
+    Attributes:
+        tag: names this result. Two results of one job have different bytes, so a player must not mix them.
+        prefix: the beginning of the ids of its files.
+    """
+
+    encoded: Encoded
+    tag: str
+    prefix: str
+
+
+class Videos:
+    """The videos of one node."""
+
+    def __init__(
+        self,
+        config: Config,
+        store: Store,
+        admission: Admission,
+        uploads: Uploads,
+        cluster: ClusterService,
+        clock: Callable[[], Now],
+    ) -> None:
+        self._config, self._cluster, self._clock = config, cluster, clock
+        self._opened = uploads.opened
+        self._is_off = config.validator == "ed25519"
+        self._ledger = Ledger(lambda id: store.get(id, clock().wall_ms), config.ttl_ms)
+        self.worker = Worker(config, self._ledger, admission, uploads, clock, self._ended)
+        places, patience_s = 0 if self._is_off else config.encoders, 1 + 3 * cluster.node_id[0] / 256
+        self._rule = JobRule(
+            self._ledger, self.worker, cluster.node_id.hex(), cluster.name, places, patience_s
+        )
+        self._bell = trio.Event()
+        self._looked = trio.lowlevel.ParkingLot()
+
+    # --- following the node -----------------------------------------------------------------------------
+
+    def note(self, record: Record) -> None:
+        """Learn of a stored record that is a file, has replaced one, or has a reserved id."""
+        self._ledger.note(record)
+        self.ring()
+
+    def ring(self) -> None:
+        """Let the rule look soon, because something has changed."""
+        if self._ledger.jobs:
+            self._bell.set()
+
+    async def run(self) -> None:
+        """Take part in the work of the cluster, until this task is cancelled."""
+        await self._opened.wait()
+        async with trio.open_nursery() as self.worker.nursery:
+            while True:
+                with trio.move_on_after(JOB_LOOK_S if self._ledger.jobs else math.inf):
+                    await self._bell.wait()
+                self._bell, began_s = trio.Event(), time.thread_time()
+                if self._cluster.ready:
+                    self._rule.look({peer.id for peer in self._cluster.status().peers}, self._clock())
+                self._looked.unpark_all()
+                await trio.sleep(min((time.thread_time() - began_s) / JOB_LOOK_SHARE, JOB_LOOK_S))
+
+    def close(self) -> None:
+        """Give back the jobs of this node, because it stops."""
+        self._rule.leave(self._clock())
+
+    async def wait_for_news(self) -> None:
+        """Wait until a job may have changed, but at most a second."""
+        with trio.move_on_after(JOB_LOOK_S):
+            await self._looked.park()
+
+    def _ended(self, job: Job, outcome: Encoded | GaveUp | None) -> None:
+        self._rule.ended(job, outcome, self._clock())
+        self.ring()
+
+    # --- what people ask for ----------------------------------------------------------------------------
+
+    def encode(self, file: File) -> Job:
+        """Make sure that a file gets encoded, even if it does not look like a video. Raises FileError."""
+        job = self.job_of(file)
+        if job is None:
+            self._check_on()
+            job = self._ledger.add(file.record.id, file.record.key)
+            self._order(self._rule.retry, job)
+        elif self.state(job) != "waiting" and not any(
+            end and end.is_final for _, end in self._rule.standing(job).tries
+        ):
+            self.retry(job)
+        return job
+
+    def retry(self, job: Job) -> None:
+        """Allow three more tries if a job is dead, cancelled, or waits after a failure. Raises FileError."""
+        self._check_on()
+        state, tries, _ = self._rule.standing(job)
+        if state in ("dead", "cancelled") or (state == "waiting" and tries):
+            self._order(self._rule.retry, job)
+
+    def cancel(self, job: Job) -> None:
+        """Stop a job, unless it has ended. Raises FileError."""
+        if self.state(job) in ("waiting", "encoding"):
+            self._order(self._rule.cancel, job)
+
+    def forbid(self, record: Record) -> None:
+        """Let no node encode a new upload. Call this before any other task runs, or a node may begin."""
+        if not self._is_off and (job := self._ledger.note(record)):
+            self._rule.cancel(job, self._clock())
+
+    def _order(self, order: Callable[[Job, Now], bool], job: Job) -> None:
+        if not order(job, self._clock()):
+            raise FileError("store-full", "the node cannot store the record for this job; try another node")
+        self.ring()
+
+    def _check_on(self) -> None:
+        if self._is_off:
+            raise FileError("no-encoder", f"this cluster encodes no videos: {_UNSIGNED}")
+
+    # --- questions --------------------------------------------------------------------------------------
+
+    def job_of(self, file: File) -> Job | None:
+        """Return the job of a file. Return None if the file is no video, or has ended."""
+        key = Job(file.record.id, file.record.key).key
+        if key not in self._ledger.jobs:  # it is very new, or was forgotten
+            self.note(file.record)
+        return self.job(key)
+
+    def job(self, key: str) -> Job | None:
+        """Return the job with this key. Return None if there is none, or if its film has ended."""
+        job = self._ledger.jobs.get(key)
+        return job if job is not None and self._ledger.film(job) is not None else None
+
+    def newest_keys(self) -> list[str]:
+        """Return the keys of all jobs, that of the newest film first."""
+        jobs = self._ledger.jobs
+        return sorted(jobs, key=lambda key: jobs[key].time_stamp, reverse=True)
+
+    def state(self, job: Job) -> str:
+        """Return the state of a job, such as `waiting`."""
+        return "off" if self._is_off else self._rule.standing(job).state
+
+    def ready(self, job: Job) -> ReadyVideo | None:
+        """Return the result of a job, or None if it has none yet."""
+        return _result(job, self._rule.standing(job))
+
+    def view(self) -> MediaView:
+        """Return what this node does about videos, to be shown to users."""
+        jobs, programs = self._ledger.jobs.values(), self.worker.programs
+        states = Counter("off" if self._is_off else job.state for job in jobs if job.state)
+        ffmpeg = programs.ffmpeg if programs else ""
+        return MediaView(ffmpeg, self._trouble(0), len(self.worker.encodings), dict(states))
+
+    def limits(self) -> dict[str, float]:
+        """Return the limits for videos, to be shown to users."""
+        return {
+            "encoders": self._config.encoders,
+            "video_s_max": self._config.video_max_s,
+            "tries_max": JOB_TRIES_MAX,
+            "claim_grace_s": CLAIM_GRACE_S,
+            "job_free_bytes": JOB_FREE_BYTES,
+        }
+
+    def _trouble(self, film_bytes: int) -> str:
+        if self._is_off:
+            return _UNSIGNED
+        if (sick_s := self._rule.sick_until_s - self._clock().s) > 0:
+            return (
+                f"its last jobs have failed, so it leaves the work to others for {math.ceil(sick_s / 60)} min"
+            )
+        return self.worker.trouble(film_bytes)
+
+    def describe(self, job: Job) -> VideoView:
+        """Describe a video for clients. Raises FileError if it has ended."""
+        film, standing, id = self._ledger.film(job), self._rule.standing(job), quote(job.film_id, safe="")
+        if film is None or job.manifest is None:
+            raise FileError("not-found", "the video has expired or was taken back")
+        tries = [_try_view(job, claim, end) for claim, end in standing.tries]
+        view = VideoView(
+            *(film.id, job.manifest.name, job.manifest.size, job.key, standing.state),
+            *(
+                film.time_stamp,
+                film.ends_at(self._config.ttl_ms),
+                f"/v1/files/{id}",
+                play_path(film.id),
+                tries,
+            ),
+            detail=next((end.detail for _, end in reversed(standing.tries) if end and end.counts), ""),
+        )
+        if self._is_off:
+            return replace(view, state="off", detail=_UNSIGNED)
+        if result := _result(job, standing):
+            return _with_result(view, result.encoded)
+        if standing.state == "encoding":
+            return self._with_progress(view, job, next(c for c, end in standing.tries if end is None))
+        if standing.state == "waiting" and not view.detail:
+            return replace(view, detail=self._why_waiting(view))
+        return view
+
+    def _with_progress(self, view: VideoView, job: Job, claim: Claim) -> VideoView:
+        spent_s = max(self._clock().wall_ms - job.records[f"try/{claim.number}"].time_stamp, 0) / 1000
+        known = own.share if (own := self.worker.encodings.get(job)) else None
+        whole_s = spent_s / known if known else claim.expected_s
+        if not known and spent_s >= whole_s:  # the guess was wrong
+            return replace(view, node=claim.name)
+        share, left_s = known or spent_s / whole_s, math.ceil(whole_s - spent_s)
+        return replace(view, node=claim.name, progress=round(share, 3), estimated=not known, left_s=left_s)
+
+    def _why_waiting(self, view: VideoView) -> str:
+        is_alone = not self._cluster.linked()
+        if not is_alone and self._clock().wall_ms - view.time_stamp < UNTAKEN_MS:
+            return ""
+        if trouble := self._trouble(view.size):
+            return f"no node has taken the job, and this one cannot: {trouble}"
+        return "no linked node holds the whole file" if self.worker.is_lost(view.id) else ""
+
+
+def _result(job: Job, standing: Standing) -> ReadyVideo | None:
+    name = f"done/{standing.winner}"
+    if not isinstance(encoded := job.facts.get(name), Encoded):
+        return None
+    return ReadyVideo(encoded, job.records[name].digest[:12].hex(), job.id_of(f"out/{standing.winner}/"))
+
+
+def _try_view(job: Job, claim: Claim, end: GaveUp | None) -> TryView:
+    view = TryView(claim.number, claim.name, job.records[f"try/{claim.number}"].time_stamp)
+    return view if end is None else replace(view, code=end.code, detail=end.detail)
+
+
+def _with_result(view: VideoView, encoded: Encoded) -> VideoView:
+    path = video_path(view.id)
+    return replace(
+        view,
+        detail=encoded.warning,
+        node=encoded.node_name,
+        duration_s=encoded.duration_s,
+        qualities=[QualityView(r.width, r.height, r.bandwidth) for r in encoded.pictures],
+        dash=f"{path}/manifest.mpd",
+        hls=f"{path}/master.m3u8",
+        poster=encoded.poster and f"{path}/{encoded.poster}",
+    )

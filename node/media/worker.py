@@ -1,0 +1,240 @@
+"""Do what the rule of jobs decides: post its records, run encoders, and store the files that they make."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from cluster.exports import Now
+from node.admission import Admission, OwnRecord, PostedRecord, PostResult, Submission
+from node.files.files import FileError
+from node.files.uploads import PostedFile, Uploads
+from node.media.jobs import winner_of
+from node.media.ledger import Claim, Encoded, GaveUp, Job, Ledger
+from node.media.programs import Programs, find_programs
+from node.settings.config import Config
+from node.waiting import Histogram
+from validator.manifest import CHUNK_BYTES, Manifest, parse_manifest
+
+_log = structlog.get_logger("dayfly.media")
+
+JOB_FREE_BYTES: Final = 1024**3
+"""A node claims a job only if its disk has this much free space, and twice the size of the film."""
+
+FIND_AGAIN_S: Final = 5.0
+"""How often a node looks for ffmpeg while it is needed, so that nobody must restart it after installing."""
+
+ENCODE_BOUNDS_S: Final = (1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000)
+
+
+@dataclass(slots=True)
+class RunningEncoder:
+    """An encoder that runs on this node. `share` says how much of its work is done, once that is known."""
+
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    share: float | None = None
+
+
+class Worker:
+    """The `Workplace` of the rule on a real node.
+
+    Args:
+        on_end: is called when an encoder is gone, with what it has made. That is None if it was stopped.
+
+    Attributes:
+        nursery: where encoders run. The caller sets it.
+        took: how many seconds the successful tries have taken.
+        video_s_total: how many seconds of video they have made.
+    """
+
+    nursery: trio.Nursery
+
+    def __init__(
+        self,
+        config: Config,
+        ledger: Ledger,
+        admission: Admission,
+        uploads: Uploads,
+        clock: Callable[[], Now],
+        on_end: Callable[[Job, Encoded | GaveUp | None], None],
+    ) -> None:
+        self.encodings: dict[Job, RunningEncoder] = {}
+        self.took = Histogram(ENCODE_BOUNDS_S)
+        self.video_s_total = 0.0
+        self._config, self._clock, self._on_end = config, clock, on_end
+        self._ledger, self._admission = ledger, admission
+        self._uploads, self._files = uploads, uploads.files
+        self._found: tuple[float, Programs | None] | None = None
+
+    @property
+    def programs(self) -> Programs | None:
+        """The paths of ffmpeg and ffprobe, or None if this machine lacks them."""
+        now_s = self._clock().s
+        if self._found is None or now_s - self._found[0] > FIND_AGAIN_S:
+            self._found = now_s, find_programs(self._config.ffmpeg)
+        return self._found[1]
+
+    def trouble(self, film_bytes: int) -> str:
+        """Return why this node cannot encode a film of this size, or an empty text if it can."""
+        if not self._config.encoders:
+            return "it runs with --encoders 0"
+        if self._files.mode == "off":
+            return "it keeps no files"
+        if self.programs is None and self._config.ffmpeg:
+            return f"it cannot run {self._config.ffmpeg} or finds no ffprobe; correct --ffmpeg"
+        if self.programs is None:
+            return "ffmpeg is not installed; install it, or Dayfly with the extra [media]"
+        needed = 2 * film_bytes + JOB_FREE_BYTES
+        if self._files.copies.shelf.free_bytes < needed:
+            return f"its disk needs {needed / 1024**3:.1f} GiB of free space"
+        return ""
+
+    # --- for the rule -----------------------------------------------------------------------------------
+
+    def post(self, record: OwnRecord) -> bool:
+        """See `Workplace.post`."""
+        return self._submit(record).result is PostResult.STORED
+
+    def withdraw(self, id: str) -> None:
+        """See `Workplace.withdraw`."""
+        if record := self._admission.retract(id, None, self._clock().wall_ms, own=True).record:
+            self._ledger.note(record)
+
+    def can_encode(self, job: Job) -> bool:
+        """See `Workplace.can_encode`."""
+        return job.manifest is not None and not self.trouble(job.manifest.size)
+
+    def is_tight(self, job: Job) -> bool:
+        """See `Workplace.is_tight`."""
+        return job.manifest is not None and 2 * job.manifest.size > self._files.copies.shelf.bytes_max
+
+    def holds(self, id: str) -> bool:
+        """See `Workplace.holds`."""
+        return (file := self._files.get(id)) is not None and self._files.path(file) is not None
+
+    def is_lost(self, id: str) -> bool:
+        """See `Workplace.is_lost`. A record that is missing here proves nothing: the store may be full."""
+        return (file := self._files.get(id)) is not None and self._files.chunks(file)[1] > 0
+
+    def fetch(self, id: str) -> bool:
+        """See `Workplace.fetch`."""
+        file = self._files.get(id)
+        if file is None or self.is_lost(id):
+            return False
+        self._files.fetch(file)
+        return True
+
+    def start(self, job: Job, claim: Claim) -> None:
+        """See `Workplace.start`."""
+        self.encodings[job] = RunningEncoder()
+        self.nursery.start_soon(self._work, job, claim)
+
+    def stop(self, job: Job) -> None:
+        """See `Workplace.stop`."""
+        self.encodings[job].scope.cancel()
+
+    # --- one try ----------------------------------------------------------------------------------------
+
+    async def _work(self, job: Job, claim: Claim) -> None:
+        from node.media.plan import EncodeError  # most nodes never encode
+
+        log, began_s = _log.bind(job=job.key, attempt=claim.number), self._clock().s
+        log.info("encoding a video")
+        outcome: Encoded | GaveUp | None = None
+        try:
+            with self.encodings[job].scope:
+                outcome = self._reuse(job, claim) or await self._encode(job, claim)
+        except EncodeError as error:
+            outcome = GaveUp(error.code, str(error))
+        except FileError as error:
+            outcome = GaveUp("no-room", f"cannot store the result: {error.detail}")
+        except OSError as error:
+            outcome = GaveUp("encoder-failed", f"cannot use the disk: {error.strerror}")
+        except Exception as error:  # a strange file must not end one node after the other
+            log.error("the encoder has a bug", exc_info=error)
+            outcome = GaveUp("encoder-failed", f"internal error ({type(error).__name__})")
+        took_s = round(self._clock().s - began_s, 3)
+        if isinstance(outcome, Encoded):
+            log.info("encoded a video", took_s=took_s, duration_s=outcome.duration_s)
+            self.took.observe(took_s)
+            self.video_s_total += outcome.duration_s
+        elif outcome is None:
+            log.info("stopped encoding a video", took_s=took_s)
+        else:
+            log.warning("cannot encode a video", reason=outcome.detail)
+        del self.encodings[job]
+        self._on_end(job, outcome)
+
+    def _reuse(self, job: Job, claim: Claim) -> Encoded | None:
+        """If the same bytes were encoded before, post new records for that result. This takes no room."""
+        assert job.manifest is not None
+        ours = job.manifest
+        for twin in self._ledger.jobs.values():
+            theirs = twin.manifest if twin.state == "ready" else None
+            if theirs is None or theirs.sha256 != ours.sha256 or theirs.content != ours.content:
+                continue
+            result = twin.facts.get(f"done/{(attempt := winner_of(twin))}")
+            if not isinstance(result, Encoded):
+                continue
+            ids = [twin.id_of(f"out/{attempt}/{name}") for name in result.names]
+            if all(map(self.holds, ids)):
+                for _, made in filter(None, map(self._files.get, ids)):
+                    if refusal := self._post_file(job, claim, made).verdict:
+                        raise FileError(refusal.code, refusal.reason)
+                return result
+        return None
+
+    async def _encode(self, job: Job, claim: Claim) -> Encoded | None:
+        from node.media.encoder import Encoder
+
+        def note_progress(share: float) -> None:
+            self.encodings[job].share = share
+
+        file, programs = self._files.get(job.film_id), self.programs
+        if file is None or programs is None or (source := self._files.path(file)) is None:
+            return None
+        folder, copies = self._files.work_folder(), self._files.copies
+        try:
+            with self._files.using(file):
+                limits = self._config.video_max_s, copies.shelf.bytes_max
+                result = await Encoder(programs, source, folder, *limits, note_progress).run()
+            for name in result.names:
+                await self._store(job, claim, folder / name)
+        finally:
+            copies.delete_folder(folder)
+        return replace(result, node_name=claim.name)
+
+    async def _store(self, job: Job, claim: Claim, path: Path) -> None:
+        """Turn a file that ffmpeg has made into a file of the cluster. Raises FileError or OSError."""
+
+        def submit(posted: PostedRecord) -> Submission:
+            manifest = parse_manifest(posted.raw)
+            assert manifest is not None
+            return self._post_file(job, claim, manifest)
+
+        posted = PostedFile(path.name, "image/jpeg" if path.suffix == ".jpg" else "video/mp4")
+        made = trio.Path(path)
+        with await self._uploads.begin(posted, (await made.stat()).st_size) as upload:
+            async with await made.open("rb") as opened:
+                while data := await opened.read(CHUNK_BYTES):
+                    await upload.write(data)
+            if refusal := (await upload.publish(submit)).verdict:
+                raise FileError(refusal.code, refusal.reason)
+        await made.unlink()
+        # Nodes that keep files only on demand must fetch it now, or the video would die with this node.
+        if file := self._files.get(upload.published):
+            self._files.ask_everywhere(file)
+
+    def _post_file(self, job: Job, claim: Claim, manifest: Manifest) -> Submission:
+        name = f"out/{claim.attempt}/{manifest.name}"
+        return self._submit(self._ledger.record(job, name, manifest, self._clock().wall_ms))
+
+    def _submit(self, record: OwnRecord) -> Submission:
+        (submission,) = self._admission.submit_many((record,), self._clock().wall_ms)
+        if submission.record is not None:
+            self._ledger.note(submission.record)
+        return submission
