@@ -551,5 +551,26 @@ def fanout(counts: tuple[int, ...], records: int, bare_records: int, **report: A
     run_cases("fanout", cases, compared=("cpu_us_per_delivery",), **report)
 
 
+@bench.command()
+@click.argument("name", type=click.Choice(["sharing", "takeover", "posts", "failover"]))
+@reported
+def videos(name: str, **report: Any) -> None:
+    """Measure the jobs and the player of videos. This needs ffmpeg.
+
+    \b
+    sharing   20 films on three nodes, against one node
+    takeover  how long a job waits after its node was killed
+    posts     posts beside a running encoder
+    failover  a browser loses its node; needs root and Chromium
+    """
+    from scripts.benches.videos import VIDEO_CASES  # needs the packages for tests
+
+    try:
+        run_cases("videos", [case for case in VIDEO_CASES if case.name == name], **report)
+    except namespaces.NotPermitted as reason:
+        click.echo(f"bench: {reason}", err=True)
+        sys.exit(EXIT_NOT_PERMITTED)
+
+
 if __name__ == "__main__":
     bench(prog_name="bench.py")
