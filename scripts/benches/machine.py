@@ -54,6 +54,13 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / _TICKS_PER_S
 
 
+def exact_cpu_s(pid: int) -> float:
+    """Return the CPU time of a process in seconds, in smaller steps than the 10 ms of `cpu_s`. Threads that
+    have ended are not included."""
+    files = Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(file.read_text().split()[0]) for file in files) / 1e9
+
+
 def queued_s(pid: int) -> float:
     """Return how long the threads of a process have waited for a free CPU core, in seconds. Threads that have
     ended are not included.
