@@ -39,10 +39,11 @@ async def follow(bus: EventBus, feed: Callable[[Input], None]) -> None:
 def _posted(events: Sequence[Event]) -> RecordsPosted:
     records = [event.record for event in events if isinstance(event, RecordStored)]
     digests, large = [record.key[8:] for record in records], large_among(records)
-    lost = [event.loser for event in events if isinstance(event, RecordRetracted) and event.loser]
+    others = events if len(records) < len(events) else ()
+    lost = [event.loser for event in others if type(event) is RecordRetracted and event.loser]
     return RecordsPosted([d for d in digests if d not in large] if large else digests, large, lost)
 
 
 def _posted_here(events: Sequence[Event]) -> Sequence[Event]:
     """Return the new records that clients posted to this node. Leave out records that came from peers."""
-    return [e for e in events if isinstance(e, RecordStored | RecordRetracted) and not e.source]
+    return [e for e in events if (type(e) is RecordStored or type(e) is RecordRetracted) and not e.source]

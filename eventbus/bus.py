@@ -78,8 +78,7 @@ class Subscription:
         kinds = self._kinds
         # One call for all events, because one call for each event would cost 0.07 µs more (measured).
         offered = events if self._wants is None else self._wants(events)
-        wanted = [event for event in offered if isinstance(event, kinds)]
-        if wanted:
+        if offered and (wanted := [event for event in offered if isinstance(event, kinds)]):
             self._buffer += wanted
             if len(self._buffer) > self._buffer_events:
                 self._lagged = True

@@ -160,14 +160,15 @@ class Admission:
         records = [record for record in judged if isinstance(record, Record)]
         news: list[RecordStored] = []
         submissions: list[Submission] = []
+        stored = PostResult.STORED  # looking up a member of an enum is slow
         try:
             answers = iter(self._store.add_many(records, wall_ms, first_stays=True))
             for record in judged:
-                if isinstance(record, Submission):
+                if not isinstance(record, Record):  # `isinstance` is fastest if the answer is yes
                     submissions.append(record)
                 elif isinstance(answer := next(answers), Inserted):
                     news.append(RecordStored(answer.seq, record, ""))
-                    submissions.append(Submission(PostResult.STORED, record))
+                    submissions.append(Submission(stored, record))
                 else:
                     submissions.append(self._not_stored(answer, record))
         finally:
@@ -284,10 +285,10 @@ class Admission:
                 label = written
             try:
                 signed = self._chain.sign(id, raw, label) if signature is None else signature
-                if isinstance(signed, Verdict):
-                    made.append(self._refused(signed))
-                else:
+                if isinstance(signed, str):
                     made.append(Record.of(id, raw, signed, time_stamp, label, self._ttl_ms))
+                else:
+                    made.append(self._refused(signed))
             except UnicodeEncodeError:
                 made.append(self._refused(_BAD_UNICODE))
         return made
@@ -343,7 +344,7 @@ class Admission:
                 admitted.stored.append(record.key[8:])
                 if answer.loser is not None:
                     admitted.lost.append(answer.loser.digest)
-                if record.withdrawn:
+                if not record.raw:  # `record.withdrawn`, without the cost of a call
                     self.totals["retracted"] += 1
                     news.append(_retracted(record, answer.loser, peer))
                 elif answer.loser is not None:

@@ -194,7 +194,7 @@ class Access:
         writes = not is_websocket and is_writing(method, path)
         if writes and method in SAFE_METHODS:
             problem = check_posting_get(headers, self._origins_allowed)
-        if path in self.ntfy_paths:
+        if query and path in self.ntfy_paths:
             headers = [*headers, *credentials_in(headers, query)]
         problem = problem or self.check_credentials(headers, writes, address, now_s)
         # In ntfy, DELETE takes a notification off the screen, and the record stays.

@@ -4,7 +4,7 @@ A feed only remembers how far its client has read, and reads on from there in th
 reads later, and misses no record that has not expired yet.
 """
 
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Iterable
 from itertools import islice
 from typing import NamedTuple
@@ -134,23 +134,24 @@ class ChunkCache:
     def __init__(self, node: Node) -> None:
         self._node = node
         self.notices = Notices()
-        # To delete the first entry takes 0.1 µs here, and 1.0 µs in a plain dict.
-        self._sources = OrderedDict[int, str]()
+        self._sources = deque[tuple[int, str]](maxlen=SOURCES_MAX)
         self._kept: LRUCache[tuple[FeedPosition, Prefix, Encoding], Chunk] = LRUCache(
             CACHE_BYTES_MAX, getsizeof=lambda chunk: len(chunk.data) + CHUNK_OVERHEAD_BYTES
         )
 
-    def add_source(self, seq: int, peer: str) -> None:
-        """Remember which peer sent a record, so that clients can be told. `peer` is empty if a client posted
-        it here."""
-        self._sources[seq] = peer or "here"
-        if len(self._sources) > SOURCES_MAX:
-            self._sources.popitem(last=False)
+    def add_sources(self, sources: list[tuple[int, str]]) -> None:
+        """Remember which peers sent the newest records, so that clients can be told. Each pair has the number
+        of a record and the peer, which is empty if a client posted the record here."""
+        self._sources.extend(sources)
 
     def source(self, seq: int) -> str:
         """Return where a record came from: `here` if a client posted it to this node, or the id of the peer
         that sent it. Return an empty text if the node does not remember."""
-        return self._sources.get(seq, "")
+        back = self._sources[-1][0] - seq if self._sources else -1
+        if not 0 <= back < len(self._sources):
+            return ""
+        number, peer = self._sources[-1 - back]
+        return (peer or "here") if number == seq else ""  # numbers are missing if events were lost
 
     def after(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
         """Return the next data for a client that has read up to `position`, or None if nothing is new."""

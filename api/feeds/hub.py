@@ -293,17 +293,17 @@ class Feeds:
 
     def _wanted(self, events: Sequence[Event]) -> Sequence[Event]:
         """Filter the node's events: return those that the feeds need. If no feed is open, return none."""
-        return [event for event in events if self._is_wanted(event)]
+        # No call for each record: this runs for every post, even if no feed is open.
+        sources = [(event.seq, event.source) for event in events if type(event) is RecordStored]
+        self._chunks.add_sources(sources)
+        if len(sources) < len(events) and RecordRetracted in map(type, events):
+            self._chunks.forget_texts()
+        return [event for event in events if self._is_wanted(event)] if self._readers else ()
 
     def _is_wanted(self, event: Event) -> bool:
         """Return whether the feeds need to know about this event."""
-        if isinstance(event, RecordRetracted):
-            self._chunks.forget_texts()
-            return False  # the withdrawal itself comes as a new record
         if isinstance(event, RecordStored):
-            self._chunks.add_source(event.seq, event.source)
             # One event is enough to wake the feeds. They then read all new records from the store.
-            if self._record_queued or not self._readers:
-                return False
-            self._record_queued = True
-        return bool(self._readers)
+            was_queued, self._record_queued = self._record_queued, True
+            return not was_queued
+        return not isinstance(event, RecordRetracted)  # the withdrawal itself comes as a new record

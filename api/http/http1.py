@@ -12,6 +12,7 @@ from urllib.parse import unquote
 
 import h11
 import trio
+from hypercorn.config import Config
 from hypercorn.events import Closed, Event, RawData, Updated
 from hypercorn.protocol.events import Body, EndBody, Request, Response, StreamClosed
 from hypercorn.protocol.events import Event as StreamEvent
@@ -54,9 +55,14 @@ _REASONS: Final = {status.value: status.phrase.encode() for status in HTTPStatus
 
 # h11 needs time to check the headers. The cache saves 26 µs for each request.
 @lru_cache(HEADS_KEPT)
-def _checked(status: int, headers: tuple[tuple[bytes, bytes], ...]) -> h11.Response:
-    """Return the status line and the headers of an answer, in the form that h11 needs."""
-    return h11.Response(headers=list(headers), status_code=status, reason=_REASONS.get(status, b""))
+def _checked(
+    status: int, headers: tuple[tuple[bytes, bytes], ...], config: Config, second: int
+) -> h11.Response:
+    """Return the status line and the headers of an answer, in the form that h11 needs.
+
+    `config` adds the date. `second` only makes the cache renew that date every second."""
+    dated = [*headers, *config.response_headers("h11")]
+    return h11.Response(headers=dated, status_code=status, reason=_REASONS.get(status, b""))
 
 
 def _path(request: h11.Request) -> str:
@@ -296,7 +302,7 @@ class GuardedH11(H11Protocol):
 
     def _response(self, status: int, headers: Headers) -> h11.Response:
         close = [(b"connection", b"close")] if self._must_close() else []
-        return _checked(status, (*headers, *self._cors, *self.config.response_headers("h11"), *close))
+        return _checked(status, (*headers, *self._cors, *close), self.config, int(trio.current_time()))
 
     def _must_close(self) -> bool:
         """Return whether the connection must be closed after this answer.

@@ -33,6 +33,9 @@ class ArrivalLog:
         """Add new records. The keys of `records` are the numbers that the records got when they arrived, in
         ascending order."""
         segment = self._segments[-1] if self._segments else None
+        if segment is not None and len(segment) + len(records) <= self._segment_records_max:
+            segment.update(records)  # the usual case, and faster than the loop
+            return
         for seq, record in records.items():
             if segment is None or len(segment) >= self._segment_records_max:
                 segment = dict[int, Record]()

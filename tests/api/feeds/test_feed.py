@@ -203,8 +203,10 @@ async def test_recent_records_name_their_source() -> None:
         assert [line.get("source") for line in lines] == ["here", "here", "ab" * 16]
     chunks = ChunkCache(node)
     for seq in range(SOURCES_MAX + 5):
-        chunks.add_source(seq, "")
+        chunks.add_sources([(seq, "")])
     assert len(chunks._sources) == SOURCES_MAX  # pyright: ignore[reportPrivateUsage]
+    chunks.add_sources([(100_000, "peer"), (100_001, "")])
+    assert [chunks.source(seq) for seq in range(99_999, 100_003)] == ["", "peer", "here", ""]
 
 
 async def test_a_position_only_moves_forward() -> None:
