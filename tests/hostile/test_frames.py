@@ -57,6 +57,10 @@ def every_message(rng: Random) -> list[m.Message]:
         m.Ack(1_000),
         m.Confirm(id, 7, rng.randbytes(96), 5_000, True),
         m.Held(id, 7, [0, 1, 2]),
+        m.Have(rng.randbytes(32), "fetching", b"\x05", 1_000, False, True, False, True),
+        m.OpenLine(),
+        m.AskChunk(rng.randbytes(32), 1),
+        m.ChunkAnswer(1, rng.randbytes(100)),
     ]
 
 
