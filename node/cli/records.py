@@ -176,7 +176,7 @@ def watch(
     client: Client,
     as_json: bool,
 ) -> None:
-    """Print new records as they arrive, run a command for each, or post each to a URL.
+    """Print new records as they arrive, or pass them on.
 
     \b
     dayfly watch
