@@ -115,7 +115,7 @@ def fit_to_files(limits: HttpLimits) -> HttpLimits:
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     if files_max == resource.RLIM_INFINITY:
         return limits
-    connections_max = max(files_max - FILES_RESERVED, 1)
+    connections_max = max(files_max - FILES_RESERVED, files_max // 2)
     if connections_max >= limits.connections_max:
         return limits
     _log.warning(

@@ -265,8 +265,8 @@ async def test_the_urls_name_the_bound_port(bind: str, url: str) -> None:
 def few_files() -> Iterator[int]:
     """Lower the number of files that this process may open, for one test."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (FILES_RESERVED + 80, hard))
-    yield FILES_RESERVED + 80
+    resource.setrlimit(resource.RLIMIT_NOFILE, (FILES_RESERVED + 300, hard))
+    yield FILES_RESERVED + 300
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
@@ -278,7 +278,7 @@ async def test_the_connections_fit_the_file_limit(few_files: int) -> None:
             limits = HttpLimits(connections_max=few_files)
             await nursery.start(partial(serve, PlainApp(), "127.0.0.1:0", limits, shutdown=stop.wait))
             stop.set()
-    assert [(log["connections_max"], log["log_level"]) for log in logs] == [(80, "warning")]
+    assert [(log["connections_max"], log["log_level"]) for log in logs] == [(300, "warning")]
 
 
 async def test_further_requests_of_a_client_that_does_not_read_are_dropped() -> None:
