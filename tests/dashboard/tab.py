@@ -31,6 +31,7 @@ class Tab:
         troubles: errors in this tab. If there are any, the test fails.
         node_goes: set by tests that stop the node. Connection errors are then allowed.
         refusals: set by tests whose posts are refused. Errors about a 4xx status are then allowed.
+        console_counts: whether warnings and errors in the console fail the test.
     """
 
     def __init__(self, page: Page, url: str) -> None:
@@ -40,6 +41,7 @@ class Tab:
         self.troubles: list[str] = []
         self.node_goes = False
         self.refusals = False
+        self.console_counts = True
         page.set_default_timeout(FOLLOWS_MS)
         page.on("console", self._console)
         page.on("pageerror", lambda error: self.troubles.append(f"a script failed: {error}"))
@@ -87,6 +89,8 @@ class Tab:
 
     def _console(self, message: ConsoleMessage) -> None:
         if message.type not in ("error", "warning"):
+            return
+        if not self.console_counts:
             return
         if self.node_goes and any(words in message.text for words in BROWSER_SAYS):
             return

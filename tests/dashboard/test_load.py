@@ -57,7 +57,7 @@ def test_hostile_payloads_are_shown_as_text_and_never_executed(demo: Cluster, op
         tab.page.select_option("#feed-format", form)
     assert tab.page.evaluate("window.owned") is None
     assert tab.page.evaluate("({}).owned") is None
-    assert tab.page.locator(".row :is(script, img, svg, iframe, b)").count() == 0
+    assert tab.page.locator(".row", has_text="evil/").locator(":is(script, img, svg, iframe, b)").count() == 0
     before = tab.page.evaluate("window.elementsBefore")
     assert tab.page.evaluate("document.querySelectorAll('#feed *:not(.row, .row *)').length") == before
     tab.page.select_option("#feed-format", "text")

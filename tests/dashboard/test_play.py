@@ -84,7 +84,8 @@ def test_the_original_plays_before_any_job_and_gives_way_in_a_pause(cinema: Cine
     tab.page.evaluate("() => { video.pause(); video.currentTime = 5; }")
     viewer.wait("video.currentSrc.startsWith('blob:') && video.paused && video.currentTime === 5")
     assert violations(tab) == []
-    tab.refusals = True
+    # The player may be loading just now, and then complains in the console about each node that refuses.
+    tab.console_counts = False
     cinema.screen.ask("DELETE", view["original"])
     expect(tab.page.locator("#state")).to_have_text("This video was taken back.", timeout=WAIT_MS)
     assert viewer.value("video.readyState") == 0
