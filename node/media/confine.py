@@ -34,6 +34,9 @@ def confine(file_bytes_max: int) -> None:
         os.nice(19)
         # With `nice` alone, the node must often wait some milliseconds until this process gives way.
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+        # Even then, one post in a hundred waits 3 ms if all cores are busy (measured). So leave one free.
+        cores = sorted(os.sched_getaffinity(0))
+        os.sched_setaffinity(0, cores[1:] or cores)
 
 
 if __name__ == "__main__":

@@ -58,7 +58,7 @@ def measure_takeover(step: Step) -> Figures:
 
 
 def measure_posts(step: Step) -> Figures:
-    """Post records while the real ffmpeg encodes 720p on all cores, and while it is paused, in turns."""
+    """Post records while the real ffmpeg encodes 720p, and while it is paused, in turns."""
     spans_ms: dict[int, list[float]] = {signal.SIGSTOP: [], signal.SIGCONT: []}
     with TemporaryDirectory() as folder, cluster() as made:
         pid = Path(folder, "pid")
