@@ -432,13 +432,14 @@ def files(hosts: int, uplink: int, mib: int, only: tuple[str, ...], **report: An
 @bench.command()
 @click.option("--mib", default=4096, show_default=True, type=click.IntRange(1), help="Size of the file.")
 @click.option("--rate", default="20MB", show_default=True, help="The --file-rate of each node.")
+@click.option("--durable", is_flag=True, help="Give each node a data directory.")
 @reported
-def large_file(mib: int, rate: str, **report: Any) -> None:
+def large_file(mib: int, rate: str, durable: bool, **report: Any) -> None:
     """Measure what a very large file costs five nodes.
 
     The figures are their memory, and how much longer a post takes. The disk must hold the file six times.
     """
-    case = Case(f"{mib} MiB", partial(measure_large_file, mib, rate), LARGE_FILE_REQUIRED)
+    case = Case(f"{mib} MiB", partial(measure_large_file, mib, rate, durable), LARGE_FILE_REQUIRED)
     run_cases("large-file", [case], **report)
 
 

@@ -113,7 +113,7 @@ class NodeProcess:
     code: Path = ROOT
     process: subprocess.Popen[bytes] | Forked | None = None
     log: Path = field(default_factory=_log_file)
-    forked: bool = field(default_factory=lambda: "pytest" in sys.modules)
+    forked: bool = field(default_factory=lambda: "pytest" in sys.modules and "PYTEST_VERSION" in os.environ)
 
     @property
     def url(self) -> str:

@@ -1,5 +1,6 @@
 """Measure what a very large file costs five nodes: memory, and the time of posts beside it."""
 
+import os
 import subprocess
 import tempfile
 import time
@@ -15,13 +16,18 @@ from tests.processes import NodeProcess, cluster
 LARGE_FILE_REQUIRED = {"memory_above_idle_mb": 80.0, "post_p50_slower_ms": 1.0}
 
 
-def measure_large_file(mib: int, rate: str, step: Step) -> Figures:
-    """Upload a file to one node, and post to a second one until all have the file."""
+def measure_large_file(mib: int, rate: str, durable: bool, step: Step) -> Figures:
+    """Upload a file to one node, and post to a second one until all have the file.
+
+    With `durable`, the nodes have data directories. A post then waits for the one disk that all five share.
+    """
     with tempfile.TemporaryDirectory(prefix="dayfly-bench-") as folder, cluster("--file-rate", rate) as made:
         step("preparing", 0.0)
         home = Path(folder)
         sha256 = write_noise(home / "file", mib)
-        nodes = [made.add("--data-dir", f"{home}/{n}", "--files-max", f"{mib}MiB") for n in range(5)]
+        os.environ["TMPDIR"] = folder  # for the files of nodes without a data directory
+        keep = ("--files", "all", "--files-max", f"{mib}MiB")
+        nodes = [made.add(*keep, *("--data-dir", f"{home}/{n}") * durable) for n in range(5)]
         made.wait_linked()
         alone_ms, beside_ms = _post(nodes[1], 200), list[float]()
         idle_mb = [rss_mb(node) for node in nodes]
@@ -35,7 +41,7 @@ def measure_large_file(mib: int, rate: str, step: Step) -> Figures:
         spread_s = time.monotonic() - uploaded_s
         alone_ms += _post(nodes[1], 200)
         above_mb = max(peak_mb(node) - idle for node, idle in zip(nodes, idle_mb, strict=True))
-        if [sha256_of(path) for path in home.glob("*/files/*/bytes")] != [sha256] * len(nodes):
+        if [sha256_of(path) for path in home.rglob("bytes")] != [sha256] * len(nodes):
             raise AssertionError("the copies differ")
     beside_ms = beside_ms or alone_ms
     return {
