@@ -65,7 +65,8 @@ def test_hostile_payloads_are_shown_as_text_and_never_executed(demo: Cluster, op
         "Object.fromEntries([...document.querySelectorAll('.row')].map(row =>"
         " [row.querySelector('.id').textContent, row.querySelector('.payload').textContent]))"
     )
-    shown = {int(id.removeprefix("evil/").partition("<")[0]): text for id, text in texts.items() if "<" in id}
+    ours = {id.removeprefix("evil/"): text for id, text in texts.items() if id.startswith("evil/")}
+    shown = {int(id.partition("<")[0]): text for id, text in ours.items() if "<" in id}
     for n, template in enumerate(TEMPLATES[:6]):
         assert shown[n] == template.format(n=n)
     assert shown[6] == "\u241b[31mred\u241b]0;title\u2407 6"
