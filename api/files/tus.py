@@ -147,6 +147,7 @@ class _Tus:
             raise Problem("upload-offset", "a newer request has taken over this upload")
 
     async def create(self) -> Response:
+        """Begin an upload, and store the bytes that come with the request."""
         length = None if request.headers.get("upload-defer-length") == "1" else _number("Upload-Length")
         metadata, wait = request.headers.get("upload-metadata", ""), requested_wait(FILE_TIMEOUT_DEFAULT)
         told = _parse_metadata(metadata)
@@ -169,6 +170,7 @@ class _Tus:
         return response
 
     async def patch(self, token: str) -> Response:
+        """Add the body of the request to an upload."""
         if request.mimetype != _PATCH_TYPE:
             raise Problem("coded", f"send the bytes with `Content-Type: {_PATCH_TYPE}`")
         offset = _number("Upload-Offset")
@@ -190,6 +192,7 @@ class _Tus:
         return _answer(204, upload)
 
     async def publish_if_complete(self, upload: Upload) -> None:
+        """If all bytes have arrived, post the file and wait until its record is saved."""
         node = self._receiver.node
         if upload.published:
             if record := node.get(upload.published):  # the last request may have ended too early

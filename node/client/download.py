@@ -43,7 +43,7 @@ def save_file(transfer: FileTransfer, file: FileView, path: Path, force: bool) -
             os.fchmod(stream.fileno(), path.stat().st_mode & 0o777 | 0o600)
         try:
             _complete(transfer, file, stream)
-        except BaseException:
+        except BaseException:  # leave no empty part behind, also after Ctrl-C
             if not stream.seek(0, os.SEEK_END):
                 part.unlink()
             raise
