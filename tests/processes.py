@@ -37,6 +37,9 @@ _CLAIMS = (Path(tempfile.gettempdir()) / f"dayfly-test-ports-{os.getuid()}").ope
 Without the lock, two processes could sometimes find the same free port and both try to use it.
 """
 
+_given: set[int] = set()
+"""The ports that this process has claimed. A lock does not keep out the process that holds it."""
+
 
 def free_port(kind: socket.SocketKind = socket.SOCK_STREAM, count: int = 1) -> int:
     """Return a free port, or the first of `count` free ports in a row.
@@ -45,6 +48,8 @@ def free_port(kind: socket.SocketKind = socket.SOCK_STREAM, count: int = 1) -> i
     """
     while True:
         first = secrets.choice(PORTS)
+        if not _given.isdisjoint(range(first, first + count)):
+            continue
         with contextlib.ExitStack() as probes:
             sockets = [probes.enter_context(socket.socket(socket.AF_INET, kind)) for _ in range(count)]
             try:
@@ -55,6 +60,7 @@ def free_port(kind: socket.SocketKind = socket.SOCK_STREAM, count: int = 1) -> i
                 if error.errno in (errno.EACCES, errno.EADDRINUSE, errno.EAGAIN):
                     continue  # the port is in use
                 raise
+            _given.update(range(first, first + count))
             return first
 
 

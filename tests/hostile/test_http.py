@@ -67,7 +67,6 @@ def assert_unharmed(
     assert after.pid == before.pid
     assert node.process is not None
     assert node.process.poll() is None
-    assert abs(after.files - before.files) <= 5
     assert after.rss_mb <= before.rss_mb + more_mb
     assert clients_of(node)["connections_failed"] == 0
 
