@@ -1,49 +1,51 @@
 """Tell the engine what clients posted to this node and what they took back, so that it tells the peers."""
 
-from collections.abc import Callable, Sequence
-
-import trio
+from collections.abc import Callable, Sequence, Sized
 
 from cluster.broadcast.dissemination import large_among
-from cluster.protocol.engine_io import Input, PostsMissed, RecordsPosted
-from eventbus import BusClosed, Event, EventBus, RecordRetracted, RecordStored, SubscriberLagged
+from cluster.protocol.engine_io import Input, RecordsPosted
+from eventbus import Event, Pacer, RecordRetracted, RecordStored
+from validator import Record
 
-BURST_EVENTS = 64
+BURST_RECORDS = 64
 GATHER_S = 0.004
 """How many seconds to wait for more records of a large batch, so that the peers get them together."""
 # The node stores a batch in slices of 200 records. Without this pause, each slice would wake every peer.
 
-
-async def follow(bus: EventBus, feed: Callable[[Input], None]) -> None:
-    """Wait for records that clients post to this node, and pass each to the engine by calling `feed`. Return
-    when the event bus is closed."""
-    while True:
-        # Records from peers do not wake this task, because the engine already knows them.
-        with bus.subscribe(RecordStored, RecordRetracted, wants=_posted_here) as subscription:
-            try:
-                while True:
-                    events = await subscription.receive()
-                    if len(events) >= BURST_EVENTS:
-                        await trio.sleep(GATHER_S)
-                        events += subscription.receive_nowait()
-                    feed(_posted(events))
-                    del events  # or the texts would stay in memory until the next post
-            # Clients post faster than we can read, so the event bus dropped some events. The engine now
-            # compares our records with those of the peers, to find what they lack.
-            except SubscriberLagged:
-                feed(PostsMissed())
-            except BusClosed:
-                return
+GATHERED_MAX = 1_024
+"""If this many new records are waiting, they are sent without further delay."""
 
 
-def _posted(events: Sequence[Event]) -> RecordsPosted:
-    records = [event.record for event in events if isinstance(event, RecordStored)]
-    digests, large = [record.key[8:] for record in records], large_among(records)
-    others = events if len(records) < len(events) else ()
-    lost = [event.loser for event in others if type(event) is RecordRetracted and event.loser]
-    return RecordsPosted([d for d in digests if d not in large] if large else digests, large, lost)
+class OwnPosts:
+    """Pass the records that clients post to this node to the engine. Run `pacer.run` in a task.
 
+    Args:
+        links: the links to all peers, at any time.
+    """
 
-def _posted_here(events: Sequence[Event]) -> Sequence[Event]:
-    """Return the new records that clients posted to this node. Leave out records that came from peers."""
-    return [e for e in events if (type(e) is RecordStored or type(e) is RecordRetracted) and not e.source]
+    def __init__(self, feed: Callable[[Input], None], links: Sized) -> None:
+        self._feed = feed
+        self._links = links
+        self._records: list[Record] = []
+        self.pacer = Pacer(self.send)
+
+    def hear(self, events: Sequence[Event]) -> None:
+        """Listen to the event bus. Leave out records from peers, because the engine knows them already."""
+        for event in events:
+            if type(event) is RecordStored:
+                if not event.source and self._links:
+                    self._records.append(event.record)
+            elif type(event) is RecordRetracted and event.loser and not event.source:
+                self._feed(RecordsPosted((), (), (event.loser,)))
+        if len(self._records) >= GATHERED_MAX:
+            self.send()
+        elif self._records:
+            self.pacer.ring()
+
+    def send(self) -> float:
+        """Pass all waiting records to the engine. Return how many seconds to collect the next ones."""
+        records, self._records = self._records, []
+        if records:
+            digests, large = [record.key[8:] for record in records], large_among(records)
+            self._feed(RecordsPosted([d for d in digests if d not in large] if large else digests, large))
+        return GATHER_S if len(records) >= BURST_RECORDS else 0.0

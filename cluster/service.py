@@ -15,7 +15,7 @@ import trio
 from cachetools import TTLCache
 
 from cluster.address import format_address
-from cluster.bus_listener import follow
+from cluster.bus_listener import OwnPosts
 from cluster.config import ClusterConfig
 from cluster.discovery.beacon import Beacon
 from cluster.discovery.multicast import Discovery
@@ -36,7 +36,7 @@ from cluster.protocol.codec import FrameError, batches, encode_push
 from cluster.protocol.compatibility import incompatible, protocol_needed
 from cluster.protocol.desk import Desk
 from cluster.protocol.engine_io import Effect, Input, Now
-from cluster.protocol.messages import PROTOCOL_MAX, Confirm, Hello, IHave, Message, Ping
+from cluster.protocol.messages import PROTOCOL_MAX, Hello, IHave, Message, Ping
 from cluster.status import ClusterStatus, LinkedPeer, LinksView, peer_views, reachable_url
 from cluster.sync.negentropy import fingerprint
 from eventbus import EventBus, PeerDown, PeerUp
@@ -46,6 +46,10 @@ _log = structlog.get_logger("dayfly.cluster")
 LEAVING = "the node is shutting down"
 GOODBYE_S_MAX = 2.0
 """How many seconds a node that stops may take to send its last records and a goodbye to its peers."""
+
+POSTPONE_S = 0.15
+"""A timer that is not needed is postponed only this many seconds before it fires. Otherwise each record would
+move it."""
 
 LINKS_LOGGED_MAX = 2 * LINKS_MAX
 """The largest number of log lines about opened and ended links in one minute. So peers that reconnect all the
@@ -71,6 +75,8 @@ class ClusterService:
         self.engine = Engine(node_id, config.engine, desk, Random(node_id))
         self._desk = MemberDesk(desk, self.engine.members, clock)
         self.links: dict[bytes, Link] = {}
+        self._posts = OwnPosts(self.feed, self.links)
+        bus.listen(self._posts.hear)
         self.backpressure = Backpressure(lambda: [link.window for link in self.links.values()])
         self.name = config.name
         self.port = config.port
@@ -81,6 +87,7 @@ class ClusterService:
         self._inbox: deque[Input] = deque()
         self._feeding = False
         self._sleep = trio.CancelScope()
+        self._due_s = 0.0
         self._link_over = trio.Event()
         self._nursery: trio.Nursery | None = None
         self._announcements_dropped_total = 0
@@ -220,8 +227,10 @@ class ClusterService:
             if self._config.group is not None:
                 await nursery.start(self.discovery.run, self._beacon_heard, self._other_cluster_heard)
             nursery.start_soon(self._timer)
+            nursery.start_soon(self._posts.pacer.run)
             task_status.started()
-            await follow(self._bus, self.feed)
+            await self._bus.closed.wait()
+            self._posts.send()
             self._leaving = True  # from now on no link is opened or accepted
             self.feed(io.Stopping())
             nothing = fingerprint(self._desk.window(0, 0), 0, 0)
@@ -238,11 +247,11 @@ class ClusterService:
     async def _timer(self) -> None:
         """Wake the engine whenever something is due, for example a ping."""
         while True:
-            deadline_s = max(self.engine.deadline_s, trio.current_time())
-            # `feed` changes this time if something becomes due earlier.
-            with trio.CancelScope(deadline=deadline_s) as self._sleep:
+            self._due_s = max(self.engine.deadline_s, trio.current_time())
+            # `feed` changes this time if the engine needs another one.
+            with trio.CancelScope(deadline=self._due_s) as self._sleep:
                 await trio.sleep_forever()
-            self.feed(io.Tick(max(self._clock().s - self._sleep.deadline, 0.0)))
+            self.feed(io.Tick(max(self._clock().s - self._due_s, 0.0)))
 
     # --- the engine -------------------------------------------------------------------------------------
 
@@ -254,13 +263,14 @@ class ClusterService:
             return
         self._feeding = True
         try:
-            before_s = self.engine.deadline_s
+            now = self._clock()
             while self._inbox:
-                for effect in self.engine.handle(self._inbox.popleft(), self._clock()):
+                for effect in self.engine.handle(self._inbox.popleft(), now):
                     self._carry_out(effect)
-            if self.engine.deadline_s < before_s:
-                due_s = max(self.engine.deadline_s, trio.current_time())
-                self._sleep.deadline = min(self._sleep.deadline, due_s)
+            # A deadline that has passed stays, so that the engine learns how late its timer is.
+            due_s = self.engine.deadline_s
+            if now.s < self._due_s and (due_s < self._due_s or self._due_s < min(due_s, now.s + POSTPONE_S)):
+                self._due_s = self._sleep.deadline = max(due_s, now.s)
         finally:
             self._feeding = False
 
@@ -306,26 +316,17 @@ class ClusterService:
 
     def _send(self, peer: bytes, message: Message) -> None:
         link = self.links.get(peer)
-        # Our own `Confirm` is sent together with the records that it asks about, so that the peer wakes only
-        # once. With five nodes on two busy cores, a post with `?wait=all` takes a fifth less time
-        # (docs/performance.md).
-        waits = isinstance(message, Confirm) and message.origin == self.node_id
-        if link is None or link.send(message, flush=not waits):
+        if link is None or link.send(message):
             return
         if isinstance(message, IHave):
             self._announcements_dropped_total += len(message.digests) // 32
         else:
             link.close("deaf", "link closed: the peer does not read what this node sends")
 
-    def flush(self) -> None:
-        """Send the messages that were held back to go out together with new records."""
-        for link in self.links.values():
-            link.flush()
-
     def _push(self, effect: io.PushRecords) -> None:
         """Send new records to several peers. The records are encoded only once."""
         for batch in batches(self._desk.lookup(effect.digests)):
-            frame = encode_push(batch, effect.origin)
+            frame = encode_push(batch, effect.origin, effect.mesh)
             for peer in effect.peers:
                 link = self.links.get(peer)
                 # The queue of this peer is full, so the engine announces the records instead.

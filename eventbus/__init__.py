@@ -1,9 +1,9 @@
 """Tell the parts of a node that something has happened, for example that a new record was stored.
 
-The event bus does not keep old events. A part that was too slow reads the missed records from the store.
+The event bus does not keep old events. A part that needs old records reads them from the store.
 """
 
-from eventbus.bus import BusClosed, EventBus, SubscriberLagged, Subscription
+from eventbus.bus import EventBus
 from eventbus.events import (
     Event,
     PeerDown,
@@ -13,17 +13,16 @@ from eventbus.events import (
     RecordStored,
     RecordSuperseded,
 )
+from eventbus.pacer import Pacer
 
 __all__ = [
-    "BusClosed",
     "Event",
     "EventBus",
+    "Pacer",
     "PeerDown",
     "PeerUp",
     "RecordExpired",
     "RecordRetracted",
     "RecordStored",
     "RecordSuperseded",
-    "SubscriberLagged",
-    "Subscription",
 ]

@@ -4,7 +4,15 @@ Importing this file loads most of the package `node`. If you need one small modu
 instead.
 """
 
-from cluster.exports import LINK_LIMITS, LinksView, PeerView, counted_address
+from cluster.exports import (
+    LINK_LIMITS,
+    LinksView,
+    PeerView,
+    counted_address,
+    receive_some,
+    reset_on_close,
+    send_now,
+)
 from node.admission import PostedRecord, PostResult, Submission
 from node.files.files import File, FileError
 from node.files.uploads import PostedFile, Upload
@@ -39,4 +47,7 @@ __all__ = [
     "Waiter",
     "counted_address",
     "log_output",
+    "receive_some",
+    "reset_on_close",
+    "send_now",
 ]

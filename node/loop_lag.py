@@ -16,6 +16,10 @@ RECENT_S = 10.0
 LAG_MS_MAX = 50.0
 """How many milliseconds a task may have to wait before the node counts this as a long delay."""
 
+CPU_READ_S = 0.002
+"""The node reads its CPU time only after this many seconds of work, because that takes a system call. So
+`cpu_max_ms` can be wrong by about this much."""
+
 
 class LagView(msgspec.Struct, frozen=True):
     """How long tasks in a node have to wait until they can run, because other tasks are running.
@@ -33,7 +37,7 @@ class LagView(msgspec.Struct, frozen=True):
     cpu_max_ms: float
 
 
-# Measuring costs 2 µs for each pass. The common method is a task that sleeps and checks how late it wakes up.
+# The common method is a task that sleeps and checks how late it wakes up.
 # It misses most delays and wakes an idle node ten times a second.
 class LoopLag(trio.abc.Instrument):
     """Measures how long tasks have to wait until the event loop runs them.
@@ -46,7 +50,8 @@ class LoopLag(trio.abc.Instrument):
     def __init__(self, clock: Callable[[], float], cpu_clock: Callable[[], float]) -> None:
         self._clock = clock
         self._cpu_clock = cpu_clock
-        self._cpu_s = self._cpu_max_s = 0.0  # at the start of this pass; largest use of any pass
+        self._cpu_s, self._cpu_max_s = cpu_clock(), 0.0  # the last reading; the largest use of any pass
+        self._unread_s = 0.0  # how long all passes since that reading took
         self._woke_s: float | None = None  # when this pass began
         self._window_s = clock()  # when the current window began
         # The longest pass since the start, in the previous window, and in the current window.
@@ -55,7 +60,6 @@ class LoopLag(trio.abc.Instrument):
 
     def after_io_wait(self, timeout: float) -> None:
         """Note the time, because the event loop now begins to run tasks. trio calls this method."""
-        self._cpu_s = self._cpu_clock()
         self._woke_s = self._clock()
 
     def before_io_wait(self, timeout: float) -> None:
@@ -63,8 +67,11 @@ class LoopLag(trio.abc.Instrument):
         if self._woke_s is None:
             return
         now_s = self._clock()
-        pass_s, cpu_s = now_s - self._woke_s, self._cpu_clock() - self._cpu_s
-        self._cpu_max_s = max(self._cpu_max_s, cpu_s)
+        pass_s = now_s - self._woke_s
+        self._unread_s += pass_s
+        if self._unread_s > CPU_READ_S:
+            before_s, self._cpu_s, self._unread_s = self._cpu_s, self._cpu_clock(), 0.0
+            self._cpu_max_s = max(self._cpu_max_s, min(self._cpu_s - before_s, pass_s))
         if now_s - self._window_s > RECENT_S:
             self._turn(now_s)
         if pass_s > self._now_s:

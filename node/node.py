@@ -74,7 +74,11 @@ class JournalView:
 # While a node runs, all other code gets the time as an argument.
 def system_clock() -> Now:
     """Return the time of two clocks: trio's clock, which never jumps, and the wall clock of this machine."""
-    return Now(trio.current_time(), time.time_ns() // 1_000_000)
+    return Now(trio.current_time(), _wall_ms())
+
+
+def _wall_ms() -> int:
+    return time.time_ns() // 1_000_000
 
 
 class Node:
@@ -85,6 +89,8 @@ class Node:
 
     Attributes:
         name: the name of the node. If the settings have none, Dayfly has chosen two words.
+        boot: an id that changes at each start. Cursors contain it, because a restart makes them invalid.
+        wall_ms: returns the current time in Unix milliseconds.
         started: when this object was created.
         lag: measures how long tasks have to wait until they can run.
         http_urls: the URLs at which clients can reach the node.
@@ -99,12 +105,14 @@ class Node:
     ) -> None:
         self.config = config
         self.id = secrets.token_bytes(16)
+        self.boot = self.id.hex()[:12]
         self.started = clock()
         self.lag = LoopLag(time.perf_counter, time.thread_time)
         self.bus = EventBus()
         self.http_urls: list[str] = []
         self.expired_total = 0
-        self._clock = clock
+        # A record asks for the time more than once, and most callers need only one of the two clocks.
+        self.wall_ms: Callable[[], int] = _wall_ms if clock is system_clock else lambda: clock().wall_ms
         self._last_addresses: list[str] = []
         self._chain = default_chain(
             config.ttl_ms, read_signature(config.validator, config.validator_key_file)
@@ -127,12 +135,6 @@ class Node:
         self.uploads = Uploads(self.files, self.admission, self.wall_ms)
         self.videos = Videos(config, self._store, self.admission, self.uploads, self.cluster, clock)
         self.files.on_record, self.files.on_whole = self.videos.note, self.videos.ring
-
-    @property
-    def boot(self) -> str:
-        """An id that changes at each start of the node. Cursors contain it, because they are valid only until
-        the node restarts."""
-        return self.id.hex()[:12]
 
     @property
     def ready(self) -> bool:
@@ -179,7 +181,7 @@ class Node:
         """
         self._last_addresses = self.cluster.addresses()
         self.videos.close()
-        self.bus.close()
+        self.bus.closed.set()
 
     async def _run_files(self) -> None:
         """Take over the files and uploads of an earlier run, then look after files until the node stops."""
@@ -192,14 +194,14 @@ class Node:
     async def _sweep(self) -> None:
         """Delete records as they expire, a few at a time, until the node stops."""
         while True:
-            expired = self._store.expire(self._clock().wall_ms, SWEEP_RECORDS)
+            expired = self._store.expire(self.wall_ms(), SWEEP_RECORDS)
             self.bus.publish(*(RecordExpired(record) for record in expired if not is_hidden(record)))
             self.expired_total += len(expired)
             if len(expired) == SWEEP_RECORDS:
                 await trio.lowlevel.checkpoint()
                 continue
             end_ms = self._store.statistics().next_end_ms
-            wait_s = SWEEP_S_MAX if end_ms is None else (end_ms - self._clock().wall_ms) / 1000
+            wait_s = SWEEP_S_MAX if end_ms is None else (end_ms - self.wall_ms()) / 1000
             await trio.sleep(min(max(wait_s, 0.01), SWEEP_S_MAX))
 
     def rekey(self) -> None:
@@ -226,15 +228,15 @@ class Node:
 
     def submit(self, id: str | None, raw: str, signature: str | None) -> Submission:
         """Store a record that a client posted, and send it to other nodes. See `Admission.submit`."""
-        return self.admission.submit(id, raw, signature, self._clock().wall_ms)
+        return self.admission.submit(id, raw, signature, self.wall_ms())
 
     def submit_many(self, posts: Sequence[PostedRecord]) -> list[Submission]:
         """Store records that a client posted, and send them to other nodes. See `Admission.submit_many`."""
-        return self.admission.submit_many(posts, self._clock().wall_ms)
+        return self.admission.submit_many(posts, self.wall_ms())
 
     def retract(self, id: str, signature: str | None = None) -> Submission:
         """Take back every text with this id, here and on all other nodes. See `Admission.retract`."""
-        return self.admission.retract(id, signature, self._clock().wall_ms)
+        return self.admission.retract(id, signature, self.wall_ms())
 
     def commit_number(self, records: Iterable[Record]) -> int:
         """Return a number for `wait_until_saved`, to wait until these records are on the disk.
@@ -275,13 +277,13 @@ class Node:
     def get(self, id: str) -> Record | None:
         """Return the record with this id, or None if there is none, or if it has expired or was taken
         back."""
-        record = self._store.get(id, self._clock().wall_ms)
+        record = self._store.get(id, self.wall_ms())
         return None if record is None or is_hidden(record) else record
 
     def withdrawal(self, id: str) -> Record | None:
         """Return the record without text with which a client has taken back this id, or None if nobody has.
         The id can be used again when this record ends."""
-        record = self._store.get(id, self._clock().wall_ms)
+        record = self._store.get(id, self.wall_ms())
         return record if record is not None and record.withdrawn and not is_reserved(record) else None
 
     def listing(self, after: bytes, count_max: int = 1_000) -> list[tuple[bytes, Record | None]]:
@@ -297,7 +299,7 @@ class Node:
     def living_tag(self) -> str:
         """Return a hash of all records that have not expired. Nodes with the same records return the same
         hash."""
-        oldest = key_bound(self._clock().wall_ms - self.config.ttl_ms + 1)
+        oldest = key_bound(self.wall_ms() - self.config.ttl_ms + 1)
         living = self._store.window(oldest, b"\xff")  # b"\xff" is greater than every key
         return fingerprint(living, 0, len(living)).hex()
 
@@ -310,7 +312,7 @@ class Node:
         The result begins after the record with the number `seq`. With `backwards`, it begins before that
         record and goes back in time. Withdrawals are included only with `withdrawals`.
         """
-        arrived = self._store.arrivals(seq, self._clock().wall_ms, count_max, backwards=backwards)
+        arrived = self._store.arrivals(seq, self.wall_ms(), count_max, backwards=backwards)
         leave_out = is_reserved if withdrawals else is_hidden
         return [(seq, None if leave_out(record) else record) for seq, record in arrived]
 
@@ -319,14 +321,10 @@ class Node:
 
         The text changes when a record arrives or expires, and when the node restarts.
         """
-        held, wall_ms = self._store.statistics(), self._clock().wall_ms
+        held, wall_ms = self._store.statistics(), self.wall_ms()
         # An expired record stays in the store for a moment. Meanwhile, the text changes every millisecond.
         is_over = held.next_end_ms is not None and held.next_end_ms <= wall_ms
         return f"{self.boot}-{held.seq}-{held.records}" + f"-{wall_ms}" * is_over
-
-    def wall_ms(self) -> int:
-        """Return the current time in Unix milliseconds."""
-        return self._clock().wall_ms
 
     def ends_at(self, record: Record) -> int:
         """Return when a record expires, in Unix milliseconds."""
@@ -345,17 +343,17 @@ class Node:
 
     def admit(self, records: Sequence[WireRecord], peer: str) -> Admitted:
         """Check and store records that another node sent. See `Admission.admit`."""
-        return self.admission.admit(records, peer, self._clock().wall_ms)
+        return self.admission.admit(records, peer, self.wall_ms())
 
     def lookup(self, digests: Sequence[bytes]) -> list[Record]:
         """Return the records with these hashes (`Record.digest`), except missing and expired ones."""
-        wall_ms = self._clock().wall_ms
+        wall_ms = self.wall_ms()
         by_digest = self._store.by_digest
         return [record for d in digests if (record := by_digest(d, wall_ms)) is not None]
 
     def page(self, after: bytes, count_max: int) -> list[Record]:
         """Return a page of all records, also of those that clients must not see. See `Store.page`."""
-        return self._store.page(after, self._clock().wall_ms, count_max)
+        return self._store.page(after, self.wall_ms(), count_max)
 
     def __len__(self) -> int:
         return self._store.statistics().records

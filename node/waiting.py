@@ -136,11 +136,6 @@ class Waiter:
 
     async def wait(self) -> None:
         """Wait until enough nodes hold every record, or the time is over."""
-        # Let the event loop run, because it then sends the new records to peers, together with the questions.
-        # Records that are old or large are not sent at once, so `flush` sends the questions about them.
-        await trio.lowlevel.checkpoint()
-        await trio.lowlevel.checkpoint()
-        self._cluster.flush()
         with trio.move_on_at(trio.current_time() + self._end_s - self._waiters.clock().s):
             while self._open and not self._waiters.closing:  # a loop, because a count can also fall again
                 self._settled = trio.Event()

@@ -28,6 +28,7 @@ docs/performance.md says how each figure is measured. To add a measurement, writ
 decorators as `latency` below. It makes the cases and passes them to `run_cases`.
 """
 
+import shutil
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -46,13 +47,28 @@ from scripts.benches.doors import LINES_REQUIRED, REDIS_REQUIRED, measure_lines,
 from scripts.benches.durable import measure_durable
 from scripts.benches.fanout import BATCH_RECORDS, FANOUT_REQUIRED, measure_bare, measure_fanout
 from scripts.benches.files import FILES_REQUIRED, measure_race, runners
-from scripts.benches.idle import idle_required, measure_idle
+from scripts.benches.idle import START_REQUIRED, idle_required, measure_idle, measure_start
 from scripts.benches.large_file import LARGE_FILE_REQUIRED, measure_large_file
-from scripts.benches.latency import LATENCY_COMPARED, LATENCY_KEY_REQUIRED, LATENCY_REQUIRED, measure_latency
+from scripts.benches.latency import (
+    LATENCY_COMPARED,
+    LATENCY_REQUIRED,
+    Rig,
+    measure_latency,
+    start_dayfly,
+    start_mesh,
+    start_nats,
+)
 from scripts.benches.listing import LISTING_REQUIRED, measure_listing
 from scripts.benches.memory import MEMORY_REQUIRED, measure_memory
 from scripts.benches.namespace import NotPermitted, enter, inside, restart_inside
-from scripts.benches.posts import POSTS_REQUIRED, SAVED_POSTS_REQUIRED, measure_node, measure_stock
+from scripts.benches.posts import (
+    LONE_POSTS_REQUIRED,
+    POSTS_COMPARED,
+    POSTS_REQUIRED,
+    SAVED_POSTS_REQUIRED,
+    measure_node,
+    measure_stock,
+)
 from scripts.benches.receipts import RECEIPTS_REQUIRED, measure_receipts
 from scripts.benches.reconcile import RECONCILE_REQUIRED, measure_reconcile
 from scripts.benches.report import Case, run_cases
@@ -105,6 +121,16 @@ def bench() -> None:
         raise click.UsageError("this script needs Linux, because it reads /proc")
 
 
+def several(
+    flag: str, name: str, default: tuple[int, ...], allowed: click.IntRange
+) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Return a command line option with a number. Each value that the user gives is measured."""
+    text = "Can be given several times."
+    return click.option(
+        flag, name, multiple=True, default=default, show_default=True, type=allowed, help=text
+    )
+
+
 def keyed(command: Callable[..., None]) -> Callable[..., None]:
     """Add the command line option `--key`. With it, each measurement is done a second time with encrypted
     connections between the nodes."""
@@ -114,46 +140,44 @@ def keyed(command: Callable[..., None]) -> Callable[..., None]:
 
 
 @bench.command()
-@click.option(
-    "--nodes",
-    "counts",
-    multiple=True,
-    default=(5,),
-    type=click.IntRange(2),
-    help="Can be given several times.",
-)
-@click.option("--posts", default=200, show_default=True, type=click.IntRange(1))
+@click.option("--nodes", "count", default=3, show_default=True, type=click.IntRange(2))
+@click.option("--posts", default=100, show_default=True, type=click.IntRange(1))
 @click.option(
     "--interval", default="100ms", show_default=True, callback=_seconds, help="Average pause between posts."
 )
+@click.option("--origins", default=1, show_default=True, type=click.IntRange(1), help="Nodes that get posts.")
+@click.option("--nats", is_flag=True, help="Also measure NATS. This needs nats-server.")
 @keyed
 @reported
-def latency(counts: tuple[int, ...], posts: int, interval: float, key: bool, **report: Any) -> None:
-    """Measure how fast a record reaches all nodes.
+def latency(
+    count: int, posts: int, interval: float, origins: int, nats: bool, key: bool, **report: Any
+) -> None:
+    """Measure how fast a record reaches the subscribers of all nodes.
 
-    The time runs from a POST at one node until the last node holds the record. Records are posted one at a
-    time.
+    Records are posted one at a time. The ratios compare with a bare mesh in Python, which only writes each
+    record to all its peers. CPU time and bytes are for one record and one node. This needs `ss` (iproute2).
     """
-    cases: list[Case] = []
-    for count in counts:
-        measure = partial(measure_latency, count, posts, interval)
-        cases.append(Case(f"{count} nodes", measure, LATENCY_REQUIRED.get(count)))
-        if key:
-            cases.append(
-                Case(f"{count} nodes, encrypted", partial(measure, encrypted=True), LATENCY_KEY_REQUIRED)
-            )
-    run_cases("latency", cases, compared=LATENCY_COMPARED if key else (), **report)
+    for program in ["ss"] + ["nats-server"] * nats:
+        if shutil.which(program) is None:
+            raise click.UsageError(f"{program} is not installed")
+    systems: dict[str, Callable[..., Rig]] = {"bare mesh": start_mesh, "dayfly": start_dayfly}
+    systems |= {"dayfly, encrypted": partial(start_dayfly, encrypted=True)} if key else {}
+    systems |= {"NATS": start_nats} if nats else {}
+    if origins * interval > 5:
+        raise click.UsageError(
+            "nodes close connections that are idle for long; lower --interval or --origins"
+        )
+    cases = [
+        Case(n, partial(measure_latency, s, count, posts, interval, origins)) for n, s in systems.items()
+    ]
+    cases[1].required = required = LATENCY_REQUIRED.get(count, {}) if origins == 1 else {}
+    if key:  # encryption may cost 30 % more
+        cases[2].required = {figure: 1.3 * limit for figure, limit in required.items()}
+    run_cases(f"latency, {count} nodes", cases, compared=LATENCY_COMPARED, **report)
 
 
 @bench.command()
-@click.option(
-    "--nodes",
-    "counts",
-    multiple=True,
-    default=(5,),
-    type=click.IntRange(2),
-    help="Can be given several times.",
-)
+@several("--nodes", "counts", (5,), click.IntRange(2))
 @click.option(
     "--posts",
     default=200,
@@ -180,14 +204,7 @@ def receipts(counts: tuple[int, ...], posts: int, interval: float, **report: Any
 
 
 @bench.command()
-@click.option(
-    "--nodes",
-    "counts",
-    multiple=True,
-    default=(3,),
-    type=click.IntRange(2),
-    help="Can be given several times.",
-)
+@several("--nodes", "counts", (3,), click.IntRange(2))
 @click.option("--records", default=100_000, show_default=True, type=click.IntRange(1))
 @keyed
 @reported
@@ -208,14 +225,7 @@ def throughput(counts: tuple[int, ...], records: int, key: bool, **report: Any) 
 
 
 @bench.command()
-@click.option(
-    "--records",
-    "sizes",
-    multiple=True,
-    default=(100_000,),
-    type=click.IntRange(1),
-    help="Can be given several times.",
-)
+@several("--records", "sizes", (100_000,), click.IntRange(1))
 @reported
 def catchup(sizes: tuple[int, ...], **report: Any) -> None:
     """Measure how fast a new node gets all records.
@@ -231,14 +241,7 @@ def catchup(sizes: tuple[int, ...], **report: Any) -> None:
 
 @bench.command()
 @click.option("--nodes", default=2, show_default=True, type=click.IntRange(2))
-@click.option(
-    "--records",
-    "sizes",
-    multiple=True,
-    default=(1_000, 100_000),
-    type=click.IntRange(0),
-    help="Can be given several times.",
-)
+@several("--records", "sizes", (1_000, 100_000), click.IntRange(0))
 @click.option("--seconds", default=30.0, show_default=True, type=click.FloatRange(1))
 @reported
 def idle(nodes: int, sizes: tuple[int, ...], seconds: float, **report: Any) -> None:
@@ -255,7 +258,7 @@ def idle(nodes: int, sizes: tuple[int, ...], seconds: float, **report: Any) -> N
             sys.exit(EXIT_NOT_PERMITTED)
     enter()
     cases = [
-        Case(f"{size:,} records", partial(measure_idle, nodes, size, seconds), idle_required(size))
+        Case(f"{size:,} records", partial(measure_idle, nodes, size, seconds), idle_required(nodes, size))
         for size in sizes
     ]
     run_cases("idle", cases, **report)
@@ -286,36 +289,52 @@ def durable(connections: int, posts: int, **report: Any) -> None:
 @bench.command()
 @click.option("--connections", default=64, show_default=True, type=click.IntRange(1, 64))
 @click.option("--posts", default=10_000, show_default=True, type=click.IntRange(100, 200_000))
+@click.option("--more", is_flag=True, help="Also measure a data directory and two web frameworks.")
 @reported
-def http(connections: int, posts: int, **report: Any) -> None:
+def http(connections: int, posts: int, more: bool, **report: Any) -> None:
     """Measure the CPU time of one POST /postNewData.
 
-    For comparison this also measures standard web frameworks that only parse the request and answer it. The
-    ratio compares with quart-trio on hypercorn in the same round.
+    The ratios compare with a bare server on trio in the same round. `hot` and `cold` are posts over a single
+    connection: without a pause, and ten a second.
     """
     cases = [
-        Case("quart-trio, stock", partial(measure_stock, "quart", connections, posts)),
-        Case("only ASGI", partial(measure_stock, "asgi", connections, posts)),
-        Case("node, alone", partial(measure_node, 1, connections, posts)),
+        Case("bare trio", partial(measure_stock, "bare", connections, posts)),
+        Case("node, alone", partial(measure_node, 1, connections, posts), LONE_POSTS_REQUIRED),
         Case("node, 2 peers", partial(measure_node, 3, connections, posts), POSTS_REQUIRED),
-        Case(
-            "node, 2 peers, --data-dir",
-            partial(measure_node, 3, connections, posts, data_dir=True),
-            SAVED_POSTS_REQUIRED,
-        ),
     ]
-    run_cases("http", cases, compared=("cpu_us_per_request",), **report)
+    if more:
+        cases += [
+            Case(
+                "node, 2 peers, --data-dir",
+                partial(measure_node, 3, connections, posts, data_dir=True),
+                SAVED_POSTS_REQUIRED,
+            ),
+            Case("only ASGI", partial(measure_stock, "asgi", connections, posts)),
+            Case("quart-trio, stock", partial(measure_stock, "quart", connections, posts)),
+        ]
+    run_cases("http", cases, compared=POSTS_COMPARED, **report)
 
 
 @bench.command()
-@click.option(
-    "--records",
-    "sizes",
-    multiple=True,
-    default=(100_000, 1_000_000),
-    type=click.IntRange(0, 1_000_000),
-    help="Can be given several times.",
-)
+@reported
+def start(**report: Any) -> None:
+    """Measure the time from `dayfly up` until the node listens and answers.
+
+    For comparison, a program starts that only imports trio, hypercorn and quart-trio and has one route.
+    """
+    cases = [
+        Case("quart-trio, stock", partial(measure_start, "scripts.benches.stock_server", "quart")),
+        Case(
+            "dayfly",
+            partial(measure_start, "node", "up --multicast off --log-level error --http"),
+            START_REQUIRED,
+        ),
+    ]
+    run_cases("start", cases, compared=("answers_s", "rss_mb"), **report)
+
+
+@bench.command()
+@several("--records", "sizes", (100_000, 1_000_000), click.IntRange(0, 1_000_000))
 @reported
 def memory(sizes: tuple[int, ...], **report: Any) -> None:
     """Measure the memory that records need.
@@ -328,14 +347,7 @@ def memory(sizes: tuple[int, ...], **report: Any) -> None:
 
 
 @bench.command()
-@click.option(
-    "--records",
-    "sizes",
-    multiple=True,
-    default=(10_000, 100_000, 1_000_000),
-    type=click.IntRange(100, 1_000_000),
-    help="Can be given several times.",
-)
+@several("--records", "sizes", (10_000, 100_000, 1_000_000), click.IntRange(100, 1_000_000))
 @reported
 def store(sizes: tuple[int, ...], **report: Any) -> None:
     """Measure the operations of the store.
@@ -348,14 +360,7 @@ def store(sizes: tuple[int, ...], **report: Any) -> None:
 
 @bench.command()
 @click.option("--records", default=100_000, show_default=True, type=click.IntRange(1, 500_000))
-@click.option(
-    "--readers",
-    "counts",
-    multiple=True,
-    default=(1, 32),
-    type=click.IntRange(1, 64),
-    help="Can be given several times.",
-)
+@several("--readers", "counts", (1, 32), click.IntRange(1, 64))
 @reported
 def listing(records: int, counts: tuple[int, ...], **report: Any) -> None:
     """Measure many clients that list all records.
@@ -372,14 +377,7 @@ def listing(records: int, counts: tuple[int, ...], **report: Any) -> None:
 
 @bench.command()
 @click.option("--records", default=100_000, show_default=True, type=click.IntRange(1, 900_000))
-@click.option(
-    "--clients",
-    "counts",
-    multiple=True,
-    default=(1, 8),
-    type=click.IntRange(1, 64),
-    help="Can be given several times.",
-)
+@several("--clients", "counts", (1, 8), click.IntRange(1, 64))
 @reported
 def search(records: int, counts: tuple[int, ...], **report: Any) -> None:
     """Measure how fast a node searches all its records.
@@ -491,14 +489,7 @@ def reconcile(records: int, **report: Any) -> None:
 
 
 @bench.command()
-@click.option(
-    "--size",
-    "sizes",
-    multiple=True,
-    default=(1_000, 100),
-    type=click.IntRange(1, 10_000),
-    help="Can be given several times.",
-)
+@several("--size", "sizes", (1_000, 100), click.IntRange(1, 10_000))
 @click.option("--records", default=100_000, show_default=True, type=click.IntRange(1, 900_000))
 @reported
 def batch(sizes: tuple[int, ...], records: int, **report: Any) -> None:
@@ -514,14 +505,7 @@ def batch(sizes: tuple[int, ...], records: int, **report: Any) -> None:
 
 
 @bench.command()
-@click.option(
-    "--subscribers",
-    "counts",
-    multiple=True,
-    default=(100,),
-    type=click.IntRange(2),
-    help="Can be given several times.",
-)
+@several("--subscribers", "counts", (100,), click.IntRange(2))
 @click.option("--records", default=20_000, show_default=True, type=click.IntRange(100, 900_000))
 @click.option(
     "--bare-records",

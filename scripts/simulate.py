@@ -15,6 +15,7 @@ With --scenario one large cluster starts, settles and is measured (docs/scale.md
   origin-dies  a node is killed while it sends a new record, --records times
   partition    the cluster is cut into halves for --seconds while clients post to both
   churn        nodes are killed and replaced while clients post; --churn is the share per minute
+  glomers      the task of Gossip Glomers: 25 nodes, links of 100 ms; --seconds adds a partition
 
 With --scenario, --nodes can be given several times. The result is a table with all sizes, or a picture
 (--plot).
@@ -59,7 +60,6 @@ DRAWN_NODES_MAX = 60
 """The largest number of nodes in a simulation without --scenario. It checks the records of all nodes every
 second, so a larger cluster would take minutes."""
 
-NODES_DEFAULT = 100
 NODES_MAX = 20_000
 """The largest number of nodes in a simulation with --scenario. Ten thousand nodes already take gigabytes of
 memory and several minutes. A much larger number is probably a typing error."""
@@ -96,7 +96,7 @@ def _seeds(context: click.Context, parameter: click.Parameter, text: str | None)
     "--nodes",
     type=click.IntRange(2, NODES_MAX),
     multiple=True,
-    help=f"Nodes: up to {DRAWN_NODES_MAX} without --scenario. With it [{NODES_DEFAULT}], several times.",
+    help=f"Nodes: up to {DRAWN_NODES_MAX} without --scenario. With it [100], several times.",
 )
 @click.option(
     "--records",
@@ -179,11 +179,11 @@ def simulate(
         origins=origins or 1,
         loss=loss or 0.0,
         churn=CHURN_DEFAULT if churn is None else churn,
-        link_ms=link_ms or 1.0,
+        link_ms=link_ms or usual.link_ms,
         seed=seed or 0,
         shared=None if member_list is None else member_list == "shared",
     )
-    _sizes_in_turn(scenario, setup, nodes or (NODES_DEFAULT,), plot, trace=trace, as_json=as_json)
+    _sizes_in_turn(scenario, setup, nodes or (usual.nodes,), plot, trace=trace, as_json=as_json)
 
 
 def _seeds_in_turn(chosen: range, options: Options, *, trace: bool, as_json: bool) -> None:

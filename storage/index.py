@@ -57,6 +57,12 @@ class Index:
 
     def extend(self, keys: Sequence[bytes]) -> None:
         """Add the keys of new records (40 bytes each). None of them may be in the set yet."""
+        last = self._chunks[-1] if self._chunks else ()
+        if len(keys) == 1 and type(last) is list and len(last) < self._chunk_keys_max and last[-1] < keys[0]:
+            last.append(keys[0])  # a single post is usually the newest record
+            self._newest_due = True
+            self._changed(len(self._chunks) - 1, 1)
+            return
         # One call with many keys takes 0.1 µs for each key. Separate calls take 0.4 µs (measured).
         if (new := sorted(keys)) and not self._chunks:
             self._insert_chunk(0, [], new[0], 0)

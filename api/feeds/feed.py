@@ -7,9 +7,9 @@ reads later, and misses no record that has not expired yet.
 from collections import deque
 from collections.abc import Iterable
 from itertools import islice
-from typing import NamedTuple
 
 from cachetools import LRUCache
+from msgspec import Struct
 from msgspec.structs import replace
 
 from api.feeds.cursor import Position, make_cursor
@@ -66,7 +66,7 @@ Prefix = str | tuple[str, ...]
 texts."""
 
 
-class FeedPosition(NamedTuple):
+class FeedPosition(Struct, frozen=True, gc=False):
     """How far a client has read the new records and the other events of a node."""
 
     seq: int
@@ -78,7 +78,7 @@ class FeedPosition(NamedTuple):
     quiet_until: int = 0
 
 
-class Chunk(NamedTuple):
+class Chunk(Struct, frozen=True, gc=False):
     """The data that a client is sent in one write: new records and other events.
 
     Attributes:
@@ -110,11 +110,6 @@ class Notices:
                 self._kept.append(notice)
                 self.newest += 1
 
-    def skip(self, count: int) -> None:
-        """Count events that were lost. Every client is then told that it missed some events."""
-        self._kept.clear()
-        self.newest += count
-
     def after(self, number: int, count_max: int) -> tuple[list[Notice], int, int]:
         """Return the events to send to a client that has read up to event `number`.
 
@@ -122,6 +117,8 @@ class Notices:
             at most `count_max` events, the number of events that the client has missed, and the number of the
             last event in the list.
         """
+        if number == self.newest:
+            return [], 0, number
         oldest = self.newest - len(self._kept)
         start = max(number, oldest)
         found = list(islice(self._kept, start - oldest, start - oldest + count_max))
@@ -134,6 +131,8 @@ class ChunkCache:
     def __init__(self, node: Node) -> None:
         self._node = node
         self.notices = Notices()
+        self.newest_seq = node.store_statistics().seq
+        self.is_shared = True  # False if there is only one client, so that a cache would only cost time
         self._sources = deque[tuple[int, str]](maxlen=SOURCES_MAX)
         self._kept: LRUCache[tuple[FeedPosition, Prefix, Encoding], Chunk] = LRUCache(
             CACHE_BYTES_MAX, getsizeof=lambda chunk: len(chunk.data) + CHUNK_OVERHEAD_BYTES
@@ -143,6 +142,8 @@ class ChunkCache:
         """Remember which peers sent the newest records, so that clients can be told. Each pair has the number
         of a record and the peer, which is empty if a client posted the record here."""
         self._sources.extend(sources)
+        if sources:
+            self.newest_seq = sources[-1][0]
 
     def source(self, seq: int) -> str:
         """Return where a record came from: `here` if a client posted it to this node, or the id of the peer
@@ -151,10 +152,12 @@ class ChunkCache:
         if not 0 <= back < len(self._sources):
             return ""
         number, peer = self._sources[-1 - back]
-        return (peer or "here") if number == seq else ""  # numbers are missing if events were lost
+        return (peer or "here") if number == seq else ""
 
     def after(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
         """Return the next data for a client that has read up to `position`, or None if nothing is new."""
+        if not self.is_shared:
+            return self._make(position, prefix, encoding)
         key = position, prefix, encoding
         chunk = self._kept.get(key)
         if chunk is not None and self._node.wall_ms() < chunk.good_until_ms:
@@ -165,12 +168,8 @@ class ChunkCache:
             self._kept[key] = chunk
         return chunk
 
-    def forget_texts(self) -> None:
-        """Empty the cache of encoded records, because it may contain a text that was taken back."""
-        self._kept.clear()
-
     def clear(self) -> None:
-        """Empty the cache to free its memory. Call this when the last client has left."""
+        """Empty the cache, because a text in it may have been taken back, or the last client has left."""
         self._kept.clear()
 
     def cursor(self, position: FeedPosition) -> str:
@@ -181,7 +180,7 @@ class ChunkCache:
         node, floor_ms, quiet_until = self._node, position.floor_ms, position.quiet_until
         arrived = node.arrivals(position.seq, CHUNK_RECORDS, withdrawals=True)
         notices, lost, notice = self.notices.after(position.notice, CHUNK_RECORDS)
-        if not arrived and not notices and not lost:
+        if not arrived and not notices:
             return None
         events: list[FeedEvent] = []
         seq, records, size, good_until_ms = position.seq, 0, 0, 1 << 62
@@ -200,10 +199,11 @@ class ChunkCache:
             size += event.size
             if size >= FEED_CHUNK_BYTES:
                 break
-        cursor = make_cursor(node.boot, seq, floor_ms)
-        if lost:
-            events.append(SkippedEvent(lost, cursor))
-        events += [replace(n, cursor=cursor) for n in notices if _is_wanted(n, prefix)]
+        if notices:
+            cursor = make_cursor(node.boot, seq, floor_ms)
+            if lost:
+                events.append(SkippedEvent(lost, cursor))
+            events += [replace(n, cursor=cursor) for n in notices if _is_wanted(n, prefix)]
         end = FeedPosition(seq, floor_ms, notice, quiet_until if seq < quiet_until else 0)
         return Chunk(encoding.encode(events), end, records, good_until_ms)
 
@@ -226,6 +226,7 @@ class Feed:
             start.after_seq, start.floor_ms, chunks.notices.newest, start.quiet_until
         )
         self._reset_due = start.reset
+        self.is_behind = True  # whether more may have been waiting when `next_chunk` last returned
 
     @property
     def cursor(self) -> str:
@@ -237,9 +238,11 @@ class Feed:
         if self._reset_due:
             self._reset_due = False
             return Chunk(self._encoding.encode([ResetEvent(self.cursor)]), self._position, 0, 0)
-        chunk = self._chunks.after(self._position, self._prefix, self._encoding)
+        chunks, self.is_behind = self._chunks, False
+        chunk = chunks.after(self._position, self._prefix, self._encoding)
         if chunk is not None:
-            self._position = chunk.position
+            self._position = end = chunk.position
+            self.is_behind = end.seq < chunks.newest_seq or end.notice < chunks.notices.newest
         return chunk
 
 

@@ -5,7 +5,7 @@ A feed sends new records to one client. A slow client delays only its own feed.
 
 import math
 from collections import Counter
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Final, Self
 
@@ -19,16 +19,10 @@ from api.feeds.encodings import Encoding
 from api.feeds.feed import ChunkCache, Feed, Prefix
 from api.http.limits import HttpLimits
 from eventbus import (
-    BusClosed,
     Event,
-    PeerDown,
-    PeerUp,
-    RecordExpired,
+    Pacer,
     RecordRetracted,
     RecordStored,
-    RecordSuperseded,
-    SubscriberLagged,
-    Subscription,
 )
 from node.exports import Node, counted_address
 
@@ -41,6 +35,10 @@ SHORTEST_PAUSE_S: Final = 0.002
 """The node skips the pause between two deliveries if it would be shorter than this many seconds."""
 
 LONGEST_PAUSE_S: Final = 0.1
+
+DIRECT_EVENTS_MAX: Final = 8
+"""How many events the task that stores a record sends to readers itself, to all of them together. More would
+delay its own client, so the tasks of the readers send them."""
 
 FEED_KINDS: Final = ("sse", "ndjson", "poll", "ws", "raw", "publish", "ntfy", "redis")
 
@@ -111,6 +109,12 @@ class Reader:
         self.kind = kind
         self.address = address
         self._bell = trio.Event()
+        self._send_now: Callable[[], bool] | None = None
+
+    def deliver(self) -> None:
+        """Send this client what is new. Wake its task only if that is not possible at once."""
+        if self._send_now is None or self._bell.is_set() or not self._send_now():
+            self._bell.set()
 
     def ring(self) -> None:
         """Wake the task that serves this client, because there may be something new to send."""
@@ -122,10 +126,18 @@ class Reader:
         if self._bell.is_set():
             self._bell = trio.Event()
 
-    async def wait_for_bell(self) -> None:
+    async def wait_for_bell(self, send_now: Callable[[], bool] | None = None) -> None:
         """Wait until there may be something new to send to this client. Return at once if `ring` was called
-        meanwhile."""
-        await self._bell.wait()
+        meanwhile.
+
+        Args:
+            send_now: sends what is new while this task sleeps on. It returns False if the task must wake.
+        """
+        self._send_now = send_now
+        try:
+            await self._bell.wait()
+        finally:
+            self._send_now = None
 
     def count_sent(self, records: int) -> None:
         """Add `records` to the statistics: the number of records that were just sent to this client."""
@@ -178,31 +190,16 @@ class Feeds:
         self._chunks = ChunkCache(node)
         self._readers: dict[Reader, None] = {}
         self._by_address: Counter[str] = Counter()
-        self._record_queued = False
-        self._subscription = self._subscribe()
+        self._undelivered = 0
+        self._pacer = Pacer(self._deliver)
+        node.bus.listen(self._hear)
 
     async def run(self) -> None:
-        """Wake the feeds whenever something happens in the node, so that they can tell their clients.
-
-        Return when the event bus closes, because the node is stopping.
-        """
-        while True:
-            try:
-                events = await self._subscription.receive()
-                self._record_queued = False
-                self._chunks.notices.add(events)
-                # While this task waits for the next event, it must not keep a text that is taken back.
-                del events
-            except BusClosed:
-                return
-            except SubscriberLagged:
-                self._chunks.notices.skip(1)
-                self._subscription = self._subscribe()
-            for reader in self._readers:
-                reader.ring()
-            pause_s = len(self._readers) * PAUSE_PER_FEED_S
-            if pause_s > SHORTEST_PAUSE_S:
-                await trio.sleep(min(pause_s, LONGEST_PAUSE_S))
+        """Deliver the records that arrive too fast to be sent one by one. Return when the node stops."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._pacer.run)
+            await self.node.bus.closed.wait()
+            nursery.cancel_scope.cancel()
 
     def open(self, kind: str, address: str) -> Reader:
         """Register a client that wants to receive new records.
@@ -226,6 +223,7 @@ class Feeds:
                 )
         reader = Reader(self, kind, address)
         self._readers[reader] = None
+        self._chunks.is_shared = len(self._readers) > 1
         self._by_address[host] += 1
         self.statistics.open[kind] += 1
         self.statistics.opened[kind] += 1
@@ -257,6 +255,7 @@ class Feeds:
         if reader not in self._readers:
             return
         del self._readers[reader]
+        self._chunks.is_shared = len(self._readers) > 1
         host = counted_address(reader.address)
         self._by_address[host] -= 1
         if not self._by_address[host]:
@@ -279,31 +278,26 @@ class Feeds:
         for reader in self._readers:
             reader.ring()
 
-    def _subscribe(self) -> Subscription:
-        self._record_queued = False
-        return self.node.bus.subscribe(
-            RecordStored,
-            RecordSuperseded,
-            RecordRetracted,
-            RecordExpired,
-            PeerUp,
-            PeerDown,
-            wants=self._wanted,
-        )
-
-    def _wanted(self, events: Sequence[Event]) -> Sequence[Event]:
-        """Filter the node's events: return those that the feeds need. If no feed is open, return none."""
-        # No call for each record: this runs for every post, even if no feed is open.
+    def _hear(self, events: Sequence[Event]) -> None:
+        """Listen to the event bus. Feeds read new records from the store, so only other events are kept."""
         sources = [(event.seq, event.source) for event in events if type(event) is RecordStored]
         self._chunks.add_sources(sources)
-        if len(sources) < len(events) and RecordRetracted in map(type, events):
-            self._chunks.forget_texts()
-        return [event for event in events if self._is_wanted(event)] if self._readers else ()
+        if len(sources) < len(events):
+            if RecordRetracted in map(type, events):
+                self._chunks.clear()
+            if self._readers:
+                self._chunks.notices.add(events)
+        if self._readers:
+            self._undelivered += len(events)
+            self._pacer.ring()
 
-    def _is_wanted(self, event: Event) -> bool:
-        """Return whether the feeds need to know about this event."""
-        if isinstance(event, RecordStored):
-            # One event is enough to wake the feeds. They then read all new records from the store.
-            was_queued, self._record_queued = self._record_queued, True
-            return not was_queued
-        return not isinstance(event, RecordRetracted)  # the withdrawal itself comes as a new record
+    def _deliver(self) -> float:
+        """Send all clients what is new. Return how many seconds to pause after that."""
+        is_little, self._undelivered = self._undelivered * len(self._readers) <= DIRECT_EVENTS_MAX, 0
+        for reader in self._readers:
+            if is_little:
+                reader.deliver()
+            else:
+                reader.ring()
+        pause_s = len(self._readers) * PAUSE_PER_FEED_S
+        return min(pause_s, LONGEST_PAUSE_S) if pause_s > SHORTEST_PAUSE_S else 0.0

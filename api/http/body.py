@@ -93,7 +93,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
         guard, path, address = Exchange.of(self.scope).guard, self.scope["path"], client_address(self.scope)
         content_type = next((value for name, value in self.scope["headers"] if name == b"content-type"), b"")
         if skips_quart(guard, self.scope):
-            return await answer_whole(guard, path, content_type, body, address)
+            return await answer_whole(guard, path, content_type, body, address, trio.current_time())
         if is_writing(self.scope["method"], path):
             guard.access.charge_post(address, path, content_type, body, trio.current_time())
         request = self._create_request_from_scope(send)

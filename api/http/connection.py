@@ -4,10 +4,7 @@ Each phase has a time limit: the handshake, the headers, each write, and the pau
 """
 
 import math
-import os
 import ssl
-import struct
-from socket import SO_LINGER, SOL_SOCKET
 from typing import Final
 
 import trio
@@ -15,9 +12,11 @@ from hypercorn.events import Closed, Event, RawData, Updated
 from hypercorn.typing import AppWrapper
 
 from api.http.exchange import ConnectionTasks, log_failure
+from api.http.fast_path import answer_small, parse_post
 from api.http.guard import Guard
 from api.http.http1 import GuardedH11
 from api.http.tls import agree_on_tls
+from node.exports import receive_some, reset_on_close, send_now
 
 RECEIVE_BYTES_MAX: Final = 64 * 1024
 """The largest number of bytes to read from the socket at once."""
@@ -30,9 +29,6 @@ answer faster (api/http/fast_path.py)."""
 WRITE_BYTES: Final = 64 * 1024
 """How many bytes of an answer are sent in one piece. A client that does not accept a piece in time is
 disconnected."""
-
-_RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
-"""A value for the socket option SO_LINGER. With it, `close` drops unsent data and resets the connection."""
 
 
 class ClientConnection:
@@ -61,6 +57,8 @@ class ClientConnection:
         self._client_ended = False
         self._may_write_now = False
         self._was_cut = False
+        self._address = ""
+        self._unsent = b""  # what `_send_frames_now` has left for the next write
         self._left_s = 0.0
 
     async def run(self) -> None:
@@ -94,8 +92,11 @@ class ClientConnection:
         return False
 
     async def _serve(self, client: tuple[str, int]) -> None:
+        self._address = client[0]
         is_https, server = self._stream is not self._transport, self._transport.socket.getsockname()[:2]
-        tasks = ConnectionTasks(self._guard, lambda: self._http.finished, lambda: self._http.invite_body())
+        tasks = ConnectionTasks(
+            self._guard, lambda: self._http.finished, lambda: self._http.invite_body(), self._send_frames_now
+        )
         with self._life:
             async with tasks:
                 self._http = GuardedH11(self._guard, self._app, tasks, is_https, client, server, self._handle)
@@ -110,13 +111,17 @@ class ClientConnection:
         elif isinstance(event, Closed):
             await self._finish()
         elif isinstance(event, Updated):
-            self._idle = event.idle
-            if event.idle:
-                self._reading.deadline = trio.current_time() + self._limits.keep_alive_timeout_s
-                self._guard.idle.add(self._reading)
-            else:
-                self._reading.deadline = math.inf
-                self._guard.idle.discard(self._reading)
+            self._set_idle(event.idle)
+
+    def _set_idle(self, idle: bool) -> None:
+        """Start or stop the time limit for the pause between two requests."""
+        self._idle = idle
+        if idle:
+            self._reading.deadline = trio.current_time() + self._limits.keep_alive_timeout_s
+            self._guard.idle.add(self._reading)
+        else:
+            self._reading.deadline = math.inf
+            self._guard.idle.discard(self._reading)
 
     async def _read(self) -> None:
         """Read requests until the client stops sending. Then set a deadline for the remaining answers."""
@@ -140,30 +145,44 @@ class ClientConnection:
     async def _read_requests(self) -> bool:
         """Read requests until the client sends no more. Return whether the client may still wait for an
         answer."""
+        is_first = not self._reading.cancel_called
         while True:
             try:
-                data = await self._receive()
+                data = await receive_some(self._stream, RECEIVE_BYTES_MAX, expected=is_first)
+                self._may_write_now, is_first = True, False
+                if data and self._http.between_requests and not self._http.finished:
+                    data = await self._answer_posts(data)
+                    if not (data or self._http.finished):
+                        continue
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 return False
             if self._http.finished:
                 return False  # this data came after the last answer
-            self._may_write_now = True
             if self._idle and data:
                 self._idle = False
                 self._reading.deadline = trio.current_time() + self._limits.head_timeout_s
-            await self._http.handle(RawData(bytes(data)))
+            await self._http.handle(RawData(data))
             if not data:
                 return self._http.answering
             del data  # while we wait for more, do not keep a text that may be taken back
 
-    async def _receive(self) -> bytes | bytearray:
-        """Wait for the next data from the client, and return it."""
-        if self._http.awaits_body:
-            with trio.move_on_after(FAST_WAIT_S):
-                return await self._stream.receive_some(RECEIVE_BYTES_MAX)
-            # The web framework can handle bodies that arrive slowly.
-            await self._http.stop_awaiting_body()
-        return await self._stream.receive_some(RECEIVE_BYTES_MAX)
+    async def _answer_posts(self, data: bytes) -> bytes:
+        """Answer all small posts at the beginning of `data`. Return the rest, which is for hypercorn."""
+        while data and not self._http.finished and (post := parse_post(self._guard, data)):
+            self._set_idle(False)
+            if len(data) < post.end:
+                with trio.move_on_after(FAST_WAIT_S):
+                    data += await receive_some(self._stream, RECEIVE_BYTES_MAX)
+                if len(data) < post.end:
+                    break
+            await self._write(
+                await answer_small(self._guard, post, data[post.start : post.end], self._address)
+            )
+            data = data[post.end :]
+            self._set_idle(True)
+            if post.closes or self._guard.context.terminated.is_set():
+                await self._finish()
+        return data
 
     async def _drain(self) -> None:
         """Read and discard what the client still sends after the last answer."""
@@ -200,24 +219,23 @@ class ClientConnection:
     async def _write(self, data: bytes) -> None:
         """Send data to the client. If that fails, reset the connection."""
         # Never raise an exception here: ASGI does not allow that.
-        rest = memoryview(data)[self._write_now(data) :]
-        sent = not rest or await self._write_rest(rest)
+        data, self._unsent = self._unsent + data, b""
+        # Most answers fit into the socket's buffer. To prepare for waiting (time limit, lock, task switch)
+        # takes 30 µs of CPU time, which a direct write saves. Only one is allowed after each read. Otherwise
+        # an application that writes in a loop would never let other tasks run.
+        written = 0
+        if data and self._may_write_now and not self._sending.locked():
+            self._may_write_now, written = False, send_now(self._stream, data)
+        sent = written == len(data) or await self._write_rest(memoryview(data)[written:])
         if self._client_ended and sent:  # the client has stopped sending, but still reads
             self._life.deadline = trio.current_time() + self._left_s
 
-    def _write_now(self, data: bytes) -> int:
-        """Write as much as the socket's buffer accepts, without waiting. Return how many bytes were
-        written."""
-        # Most answers fit into the buffer. To prepare for waiting (time limit, lock, task switch) takes 30 µs
-        # of CPU time, which this saves. Only one such write is allowed after each read. Otherwise an
-        # application that writes in a loop would never let other tasks run.
-        if not self._may_write_now or self._sending.locked() or self._stream is not self._transport:
-            return 0
-        self._may_write_now = False
-        try:
-            return os.write(self._transport.socket.fileno(), data)
-        except OSError:
-            return 0
+    def _send_frames_now(self, frames: bytes) -> bool:
+        """Send WebSocket frames without waiting. Return False if a part is left for the next write."""
+        if self._http.is_open_socket:
+            written = 0 if self._unsent or self._sending.locked() else send_now(self._stream, frames)
+            self._unsent += frames[written:]
+        return not self._unsent
 
     async def _write_rest(self, rest: memoryview) -> bool:
         """Send all of `rest` to the client, and wait if necessary. Return False if that fails."""
@@ -246,7 +264,5 @@ class ClientConnection:
         """Close the connection at once, so that the client learns that its answer is incomplete."""
         self._http.finished = True
         self._reading.cancel()
-        socket = self._transport.socket
-        if socket.fileno() >= 0:  # not closed yet
-            socket.setsockopt(SOL_SOCKET, SO_LINGER, _RESET_ON_CLOSE)
-            socket.close()
+        reset_on_close(self._transport)
+        self._transport.socket.close()

@@ -59,6 +59,7 @@ class Exchange(NamedTuple):
         receive: returns the next message from the client.
         is_over: returns whether the connection has ended.
         invite_body: tells a client that waits for `100 Continue` to send its upload.
+        send_now: sends WebSocket frames without waiting; see `Socket.send_now`.
     """
 
     guard: Guard
@@ -67,6 +68,7 @@ class Exchange(NamedTuple):
     # reads.
     is_over: Callable[[], bool]
     invite_body: Callable[[], Awaitable[None]]
+    send_now: Callable[[bytes], bool]
 
     @classmethod
     def of(cls, scope: HTTPScope | WebsocketScope) -> "Exchange":
@@ -134,12 +136,17 @@ class ConnectionTasks(TaskGroup):
     """
 
     def __init__(
-        self, guard: Guard, is_over: Callable[[], bool], invite_body: Callable[[], Awaitable[None]]
+        self,
+        guard: Guard,
+        is_over: Callable[[], bool],
+        invite_body: Callable[[], Awaitable[None]],
+        send_now: Callable[[bytes], bool],
     ) -> None:
         super().__init__()
         self._guard = guard
         self._is_over = is_over
         self._invite_body = invite_body
+        self._send_now = send_now
 
     async def spawn_app(
         self,
@@ -152,7 +159,9 @@ class ConnectionTasks(TaskGroup):
         of the client to it."""
         inbox = Inbox()
         extensions = cast("dict[str, dict[str, object]]", scope)["extensions"]
-        extensions[_EXTENSION] = Exchange(self._guard, inbox.receive, self._is_over, self._invite_body)
+        extensions[_EXTENSION] = Exchange(
+            self._guard, inbox.receive, self._is_over, self._invite_body, self._send_now
+        )
         assert self._nursery is not None  # the connection enters the task group before it reads
         self._nursery.start_soon(_run_app, app, scope, inbox.receive, send)
         return inbox.put
@@ -239,13 +248,18 @@ class GuardedWSStream(WSStream):
     _delivering = False
     """True while we wait for the application to accept the data that the client sent last."""
 
+    @property
+    def is_open(self) -> bool:
+        """Whether messages may still be sent. Use this only after the WebSocket was accepted."""
+        return not self.closed and self.connection.state is ConnectionState.OPEN
+
     async def app_send(self, message: ASGISendEvent | None) -> None:
         """Send the client a message from the application. None means that the application has returned."""
         # Many clients are sent the same frames, so these are encoded only once (api/feeds/encodings.py).
         frames = cast("dict[str, bytes]", message or {}).get("frames")
         # In hypercorn, an application that sends to a closed WebSocket in a loop freezes the whole process.
         # So let other tasks run here.
-        if self.closed or (frames is not None and self.connection.state is not ConnectionState.OPEN):
+        if self.closed or (frames is not None and not self.is_open):
             if message is not None:
                 await trio.lowlevel.checkpoint()
         elif frames is not None:

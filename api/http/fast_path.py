@@ -1,15 +1,18 @@
-"""The fast path: answer small POST requests without the web framework (Quart), to save CPU time.
+"""The fast path: answer small, ordinary posts in the task that reads the connection.
 
-With the framework, such a request takes 2.8 times as much CPU time (docs/performance.md).
+The parser is llhttp, which is written in C. A request that is unusual or malformed goes to hypercorn
+unchanged, so all such requests are handled in one place (docs/decisions/0018).
 """
 
+from functools import lru_cache
+from http import HTTPStatus
 from typing import Final
 
-import h11
+import httptools
 import trio
+from hypercorn.config import Config
 from hypercorn.typing import HTTPScope
 
-from api.access.rules import Headers
 from api.errors import Problem, internal
 from api.http.exchange import log_failure
 from api.http.guard import Guard
@@ -18,30 +21,97 @@ from api.http.reply import Reply
 # One read of a socket returns up to twice as much, so headers and body can arrive in one read. For a larger
 # body, the saved time would be small compared with the time for the whole request.
 FAST_BYTES_MAX: Final = 32 * 1024
-"""The largest request body, in bytes, that can be answered without the web framework."""
+"""The largest request body, in bytes, that can be answered without hypercorn."""
 
-_ORDINARY: Final = frozenset({b"transfer-encoding", b"expect", b"upgrade"})
-"""Headers that only the web framework can handle."""
+_UNUSUAL: Final = frozenset({b"transfer-encoding", b"expect", b"upgrade", b"proxy-connection"})
+"""Requests with one of these headers are left to hypercorn."""
 
 ATTRIBUTE_HEADER: Final = b"dayfly-"
 """Headers whose names begin with this text give attributes to a record, such as a title. Only routes of the
 web framework read them."""
 
 
-def fast_body_bytes(guard: Guard, request: h11.Request, headers: Headers) -> int | None:
-    """Return the size of a request's body if the request can be answered without the web framework.
+class FastPost:
+    """The first line and the headers of a small post.
 
-    Return None if the request needs the web framework.
+    Attributes:
+        start, end: where the body begins and ends in the bytes of the request.
+        closes: whether the connection ends after the answer.
     """
-    if request.method != b"POST" or request.target not in guard.fast_routes or request.http_version != b"1.1":
+
+    def __init__(self, path: str, start: int) -> None:
+        self.path = path
+        self.start = self.end = start
+        self.headers: list[tuple[bytes, bytes]] = []
+        self.content_type = b""
+        self.closes = False
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        """Keep one header. The parser calls this."""
+        self.headers.append((name.lower(), value.rstrip(b" \t")))
+
+
+def parse_post(guard: Guard, data: bytes) -> FastPost | None:
+    """Return the post with which `data` begins. Return None if that request must go to hypercorn."""
+    limits = guard.limits
+    # hypercorn counts the size of headers differently, so it gets all that come near the limit.
+    start = data.find(b"\r\n\r\n", 0, limits.header_bytes_max // 2) + 4
+    head = data[:start]
+    path = guard.fast_lines.get(head[: head.find(b"\r\n")])
+    if path is None or b"\n" + ATTRIBUTE_HEADER in head.lower():
         return None
-    size = None
-    for name, value in headers:
-        if name == b"content-length":
-            size = int(value)  # h11 has checked that these are digits
-        elif name in _ORDINARY or name.startswith(ATTRIBUTE_HEADER):
-            return None
-    return size if size is not None and size <= min(FAST_BYTES_MAX, guard.limits.body_bytes_max) else None
+    post = FastPost(path, start)
+    try:
+        httptools.HttpRequestParser(post).feed_data(head)
+    except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+        return None
+    values = dict(post.headers)
+    length, connection = values.get(b"content-length", b""), values.get(b"connection", b"").lower()
+    if not (
+        len(values) == len(post.headers) <= limits.headers_max  # no header is repeated
+        and b"host" in values
+        and _UNUSUAL.isdisjoint(values)
+        and connection in (b"", b"keep-alive", b"close")
+        and 0 < len(length) < 10
+        and (size := int(length)) <= FAST_BYTES_MAX
+        and size <= limits.body_bytes_max
+    ):
+        return None
+    post.end += size
+    post.content_type, post.closes = values.get(b"content-type", b""), connection == b"close"
+    return post
+
+
+async def answer_small(guard: Guard, post: FastPost, body: bytes, address: str) -> bytes:
+    """Check that a post is allowed, store its records, and return the bytes of the answer."""
+    now_s = trio.current_time()
+    try:
+        if problem := guard.access.check(post.headers, "POST", post.path, address, now_s, is_websocket=False):
+            raise problem
+        guard.reserve_body(len(body))
+    except Problem as problem:
+        reply = Reply.refusing(problem, post.path)
+    else:
+        try:
+            reply = await answer_whole(guard, post.path, post.content_type, body, address, now_s)
+        finally:
+            guard.release_body(len(body))
+    post.closes |= guard.context.terminated.is_set()
+    head = _first_lines(reply.status, guard.config, int(now_s))
+    for name, value in reply.headers.items():
+        head += f"{name}: {value}\r\n".encode("latin-1")
+    for pair in guard.access.cors_headers(post.headers):
+        head += b"%b: %b\r\n" % pair
+    if post.closes:
+        head += b"connection: close\r\n"
+    return b"%bcontent-length: %d\r\n\r\n%b" % (head, len(reply.body), reply.body)
+
+
+@lru_cache(16)
+def _first_lines(status: int, config: Config, second: int) -> bytes:
+    """Return the status line and the date of an answer. `second` makes the cache renew the date."""
+    date = b"".join(b"%b: %b\r\n" % pair for pair in config.response_headers("h11"))
+    return b"HTTP/1.1 %d %b\r\n%b" % (status, HTTPStatus(status).phrase.encode(), date)
 
 
 def skips_quart(guard: Guard, scope: HTTPScope) -> bool:
@@ -54,23 +124,12 @@ def skips_quart(guard: Guard, scope: HTTPScope) -> bool:
     )
 
 
-async def answer_small(guard: Guard, path: str, headers: Headers, body: bytes, address: str) -> Reply:
-    """Answer a small POST request without the web framework. After an exception, return an error answer."""
-    content_type = next((value for name, value in headers if name == b"content-type"), b"")
-    try:
-        guard.reserve_body(len(body))
-    except Problem as problem:
-        return Reply.refusing(problem, path)
-    try:
-        return await answer_whole(guard, path, content_type, body, address)
-    finally:
-        guard.release_body(len(body))
-
-
-async def answer_whole(guard: Guard, path: str, content_type: bytes, body: bytes, address: str) -> Reply:
+async def answer_whole(
+    guard: Guard, path: str, content_type: bytes, body: bytes, address: str, now_s: float
+) -> Reply:
     """Answer a POST request without the web framework. The whole body has already arrived."""
     try:
-        guard.access.charge_post(address, path, content_type, body, trio.current_time())
+        guard.access.charge_post(address, path, content_type, body, now_s)
         return await guard.fast_routes[path.encode()](body, content_type.decode("latin-1"))
     except Problem as problem:
         return Reply.refusing(problem, path)

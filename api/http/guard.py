@@ -20,6 +20,7 @@ class Guard:
 
     Attributes:
         fast_routes: functions that answer the most frequent requests, by URL path.
+        fast_lines: the same paths, by the first line of a request.
         idle: the connections that are between two requests. They are closed when the server stops.
         connections_by_address: how many connections each client address has open.
         config, context: settings for the classes that come from hypercorn, another HTTP server.
@@ -36,6 +37,7 @@ class Guard:
         self.statistics = statistics or ServerStatistics()
         self.access = access or Access()
         self.fast_routes = fast_routes or {}
+        self.fast_lines = {b"POST %b HTTP/1.1" % path: path.decode() for path in self.fast_routes}
         self.idle: set[trio.CancelScope] = set()
         self.connections_by_address: Counter[str] = Counter()
         self.config = _hypercorn_config(limits)

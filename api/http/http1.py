@@ -22,7 +22,6 @@ from hypercorn.typing import AppWrapper, ConnectionState, H11SendableEvent
 from api.access.rules import Headers
 from api.errors import Problem
 from api.http.exchange import ConnectionTasks, GuardedHTTPStream, GuardedWSStream
-from api.http.fast_path import answer_small, fast_body_bytes
 from api.http.guard import Guard
 from api.http.heads import check_head, head_too_large, is_upload, is_websocket
 from api.http.reply import Reply
@@ -95,23 +94,23 @@ class GuardedH11(H11Protocol):
         self._address = client[0]
         self._head = b""
         self._request: h11.Request | None = None
-        self._awaited: tuple[h11.Request, Headers, int] | None = None
         self._pieces = self._pieces_bytes = 0
         self._cors: list[tuple[bytes, bytes]] = []
 
     @property
-    def awaits_body(self) -> bool:
-        """Whether the headers of a small request have arrived, but not yet its body."""
-        return self._awaited is not None
+    def between_requests(self) -> bool:
+        """Whether all requests are answered, and no byte of the next one has arrived."""
+        return self.connection.their_state is h11.IDLE and not self.connection.trailing_data[0]
+
+    @property
+    def is_open_socket(self) -> bool:
+        """Whether this connection is a WebSocket on which messages may be sent."""
+        return isinstance(self.stream, GuardedWSStream) and self.stream.is_open
 
     @property
     def answering(self) -> bool:
         """Whether the application is working on an HTTP request from this connection."""
         return isinstance(self.stream, GuardedHTTPStream)
-
-    async def stop_awaiting_body(self) -> None:
-        """Stop waiting for the body of a small request, and let the web framework handle the request."""
-        await self._handle_events()
 
     async def invite_body(self) -> None:
         """If the client waits for permission to send its body (`Expect: 100-continue`), give it."""
@@ -127,10 +126,7 @@ class GuardedH11(H11Protocol):
     # the number of headers nor the number of chunks in a body. And it can wait forever on a connection that
     # it has closed.
     async def _handle_events(self) -> None:
-        if self._awaited is not None:
-            (request, headers, size), self._awaited = self._awaited, None
-            await self._answer(request, headers, self._has_bytes(size))
-        while self._awaited is None and not self.finished:
+        while not self.finished:
             try:
                 event = self._next_event()
             except h11.RemoteProtocolError as error:
@@ -169,7 +165,7 @@ class GuardedH11(H11Protocol):
         return Problem("bad-request", "this is not a valid HTTP/1.1 request")
 
     async def _begin(self, request: h11.Request) -> None:
-        """Check the headers of a new request, then answer it or wait for its body."""
+        """Check the headers of a new request, then refuse it or pass it to the web framework."""
         await self.send(Updated(idle=False))
         headers = list(request.headers)
         problem = check_head(request, headers, self._guard.limits)
@@ -177,17 +173,6 @@ class GuardedH11(H11Protocol):
             await self._refuse(problem, request)
             return
         self._request, self._pieces, self._pieces_bytes = request, 0, 0
-        size = fast_body_bytes(self._guard, request, headers)
-        if size is None or self._has_bytes(size):
-            await self._answer(request, headers, is_fast=size is not None)
-        else:
-            self._awaited = request, headers, size
-
-    def _has_bytes(self, size: int) -> bool:
-        return len(self.connection.trailing_data[0]) >= size
-
-    async def _answer(self, request: h11.Request, headers: Headers, is_fast: bool) -> None:
-        """Decide how to handle a request: refuse it, answer it directly, or pass it to the web framework."""
         guard, method, path = self._guard, request.method.decode("ascii").upper(), _path(request)
         is_socket, now_s = is_websocket(request, headers), trio.current_time()
         self._cors = guard.access.cors_headers(headers)
@@ -196,28 +181,20 @@ class GuardedH11(H11Protocol):
             headers, method, path, self._address, now_s, is_websocket=is_socket, query=query
         )
         if problem is not None:
-            self._take_body()
-            reply = guard.refuse(problem, path)
-        elif is_fast:
-            reply = await answer_small(guard, path, headers, self._take_body(), self._address)
-        else:
-            if not is_upload(request.method, request.target):  # that route first checks whether the file fits
-                await self.invite_body()
-            await self._create_stream(request)
+            self._drop_body()
+            await self._send_reply(guard.refuse(problem, path), request)
+            await self._maybe_recycle()
             return
-        await self._send_reply(reply, request)
-        await self._maybe_recycle()
+        if not is_upload(request.method, request.target):  # that route first checks whether the file fits
+            await self.invite_body()
+        await self._create_stream(request)
 
-    def _take_body(self) -> bytes:
-        """Return the part of a request's body that has already arrived."""
-        pieces: list[bytes] = []
+    def _drop_body(self) -> None:
+        """Skip the part of a request's body that has already arrived."""
         with suppress(h11.RemoteProtocolError):  # the connection then closes after the answer
             for _ in range(PIECES_DROPPED + 1):
-                event = self.connection.next_event()
-                if not isinstance(event, h11.Data):
+                if not isinstance(self.connection.next_event(), h11.Data):
                     break
-                pieces.append(bytes(event.data))
-        return b"".join(pieces)
 
     async def _pass_on(self, piece: h11.Data) -> None:
         """Pass a piece of a request body to the application.

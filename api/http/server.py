@@ -3,8 +3,8 @@
 A request passes through these files, in this order:
 
     connection   one TCP connection: HTTPS, time limits, closing
+    fast_path    answer small posts at once, without the next three files
     http1        HTTP/1.1: refuse requests that are invalid or not allowed
-    fast_path    answer small posts at once, without the next two files
     exchange     start a task that handles the request or WebSocket
     body         read the whole body, then call the function of the route
 
@@ -34,6 +34,10 @@ from api.statistics import ServerStatistics
 # After a restart, all subscribers connect at the same moment.
 BACKLOG: Final = 1024
 """How many new connections may wait until the server accepts them."""
+
+ACCEPTS_MAX: Final = 64
+"""How many waiting connections to accept before other tasks run. Each needs an open file, even if the server
+then refuses it."""
 
 FILES_RESERVED: Final = 256
 """How many open files to reserve for everything except HTTP connections, for example for up to three
@@ -78,19 +82,19 @@ async def serve(
 
     with listen_for_clients(bind, limits) as listener:
         async with trio.open_nursery() as connections:
-            listeners = [trio.SocketListener(listener)]
-            accept = partial(trio.serve_listeners, run_connection, listeners, handler_nursery=connections)
+            accept = partial(accept_clients, listener, run_connection, connections)
             async with trio.open_nursery() as accepting:
                 accepting.start_soon(accept)
                 task_status.started([_url(listener, tls is not None)])
                 await shutdown()
                 await guard.context.terminated.set()  # from now on, each answer closes its connection
                 accepting.cancel_scope.cancel()
+            listener.close()
             guard.close_idle()
             connections.cancel_scope.deadline = trio.current_time() + limits.graceful_timeout_s
 
 
-def listen_for_clients(bind: str, limits: HttpLimits) -> trio.socket.SocketType:
+def listen_for_clients(bind: str, limits: HttpLimits) -> socket.socket:
     """Open a port for clients. `serve` explains `bind` and the errors."""
     host, colon, port = bind.rpartition(":")
     if not colon or not port.isdecimal():
@@ -101,10 +105,34 @@ def listen_for_clients(bind: str, limits: HttpLimits) -> trio.socket.SocketType:
     # Accepted connections inherit this limit for data that the client's machine does not acknowledge.
     vanished_ms = round(limits.vanished_timeout_s * 1000)
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, vanished_ms)
-    return trio.socket.from_stdlib_socket(listener)
+    listener.setblocking(False)
+    return listener
 
 
-def _url(listener: trio.socket.SocketType, is_https: bool) -> str:
+# trio's `serve_listeners` accepts one connection in each pass of the event loop. On a busy node a pass is
+# long, so the last of many new clients would wait for most of a second.
+async def accept_clients(
+    listener: socket.socket, serve_one: Callable[[trio.SocketStream], Awaitable[None]], nursery: trio.Nursery
+) -> None:
+    """Accept all waiting connections, again and again, and serve each in a task of `nursery`."""
+
+    async def serve_and_close(connection: socket.socket) -> None:
+        with trio.socket.from_stdlib_socket(connection) as wrapped:
+            await serve_one(trio.SocketStream(wrapped))
+
+    while True:
+        await trio.lowlevel.wait_readable(listener)
+        try:
+            for _ in range(ACCEPTS_MAX):
+                nursery.start_soon(serve_and_close, listener.accept()[0])
+        except (BlockingIOError, ConnectionError):
+            pass
+        except OSError as error:  # for example, too many files are open
+            _log.warning("cannot accept a client; trying again", reason=error.strerror)
+            await trio.sleep(0.1)
+
+
+def _url(listener: socket.socket, is_https: bool) -> str:
     host, port = listener.getsockname()[:2]
     host = f"[{host}]" if ":" in host else host
     return f"{'https' if is_https else 'http'}://{host}:{port}"

@@ -13,7 +13,7 @@ from api.feeds.hub import Feeds, Reader
 from api.http.connection import RECEIVE_BYTES_MAX, WRITE_BYTES
 from api.http.exchange import log_failure
 from api.http.guard import Guard
-from api.http.server import listen_for_clients
+from api.http.server import accept_clients, listen_for_clients
 from api.redis.channels import Audience
 from api.redis.resp import CommandReader, RespError, Words, error
 from api.redis.session import RedisSession
@@ -52,7 +52,8 @@ async def serve_redis(
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 60)
         task_status.started(listener.getsockname()[1])
-        await trio.serve_listeners(accept, [trio.SocketListener(listener)])
+        async with trio.open_nursery() as connections:
+            await accept_clients(listener, accept, connections)
 
 
 class _Connection:

@@ -4,11 +4,13 @@ The page works offline, because it loads nothing from other servers.
 """
 
 import inspect
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import cache
 from html import escape
 from typing import Final
 
 import msgspec
+import trio
 from quart import Blueprint, Response, request
 from quart_trio import QuartTrio
 
@@ -41,11 +43,17 @@ def add_reference(app: QuartTrio, credentials: Credentials) -> None:
     Raises:
         ValueError: a route is not described by `@operation(...)`.
     """
-    files: dict[str, StaticFile] = {}
+
+    @cache  # most nodes are never asked, so this would only delay their start
+    def files() -> dict[str, StaticFile]:
+        document = make_document(routes, VERSION, credentials)
+        return {
+            "document": StaticFile.of(msgspec.json.encode(document) + b"\n", JSON),
+            "page": StaticFile.of(make_page(document).encode(), TYPES[".html"]),
+        }
+
     app.register_blueprint(_make_blueprint(files))
-    document = make_document(routes_of(app), VERSION, credentials)
-    files["document"] = StaticFile.of(msgspec.json.encode(document) + b"\n", JSON)
-    files["page"] = StaticFile.of(make_page(document).encode(), TYPES[".html"])
+    routes = list(routes_of(app))
 
 
 def routes_of(app: QuartTrio) -> Iterator[Route]:
@@ -62,14 +70,15 @@ def routes_of(app: QuartTrio) -> Iterator[Route]:
             yield Route(openapi_path(rule.rule), method, inspect.getdoc(view) or "", declared)
 
 
-def _make_blueprint(files: dict[str, StaticFile]) -> Blueprint:
+def _make_blueprint(files: Callable[[], dict[str, StaticFile]]) -> Blueprint:
     routes = Blueprint("docs", __name__)
+    turn = trio.CapacityLimiter(1)  # so that only the first request makes the files
 
     @routes.get(REFERENCE_PATHS[0])
     @operation(ResponseDoc(200, "The document.", {JSON: {"type": "object"}}, _TAG), NOT_MODIFIED)
     async def openapi_json() -> Response:
         """Get the description of all routes, for programs, as an OpenAPI 3.1 document."""
-        return answer_file(files["document"], _SECURITY_POLICY)
+        return answer_file((await trio.to_thread.run_sync(files, limiter=turn))["document"], _SECURITY_POLICY)
 
     @routes.get(REFERENCE_PATHS[1])
     @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}, _TAG), NOT_MODIFIED)
@@ -77,7 +86,9 @@ def _make_blueprint(files: dict[str, StaticFile]) -> Blueprint:
         """Read the description of all routes in a browser."""
         # The examples work when they are copied, whichever node of whichever machine shows the page.
         url = escape(request.url_root.rstrip("/")).encode()
-        page = files["page"].body.replace(EXAMPLE_URL.encode(), url)
+        page = (await trio.to_thread.run_sync(files, limiter=turn))["page"].body.replace(
+            EXAMPLE_URL.encode(), url
+        )
         return answer_file(StaticFile.of(page, TYPES[".html"]), _SECURITY_POLICY)
 
     return routes

@@ -167,35 +167,35 @@ class Conversation:
         """Answer messages and send new records, until the client closes the WebSocket or the node stops."""
         while not self._feeds.closing:
             self._reader.reset_bell()
-            busy = False
             if self._unanswered:
-                busy = True
                 await self._socket.send(await self._answers())
             # Messages that the client sent before it closed the WebSocket are still answered.
             if self._all_read and not self._unanswered:
                 if self._closed is not None:
                     raise self._closed
                 return
-            for feed in list(self._followed.values()):
-                busy = await self._send_news(feed) or busy
-            if busy:
-                await trio.lowlevel.checkpoint()
-            else:
-                await self._reader.wait_for_bell()
+            for feed in self._followed.values():
+                await self._socket.send(self._news(feed))
+            if any(feed.is_behind for feed in self._followed.values()):
+                self._reader.ring()
+            await self._reader.wait_for_bell(self._send_news_now if len(self._followed) == 1 else None)
         # One message for each feed, because the close message is too short for several cursors.
         ends = [SocketAnswer("unsubscribed", None, name, f.cursor) for name, f in self._followed.items()]
         await self._socket.send(b"".join([text_frame(_encode(end)) for end in ends]))
         raise Closed(GOING_AWAY, self.cursors if len(self._followed) == 1 else "")
 
-    async def _send_news(self, feed: Feed) -> bool:
-        """Send the next records and other events of a feed. Return False if there are none."""
+    def _send_news_now(self) -> bool:
+        """Send what is new in the only feed, without waiting. Return False if `answer` has to continue."""
+        (feed,) = self._followed.values()
+        return self._socket.send_now(self._news(feed)) and not feed.is_behind
+
+    def _news(self, feed: Feed) -> bytes:
+        """Return the frames with the next records and other events of a feed."""
         chunk = feed.next_chunk()
         if chunk is None:
-            return False
+            return b""
         self._reader.count_sent(chunk.records)
-        if chunk.data:
-            await self._socket.send(chunk.data)
-        return True
+        return chunk.data
 
     async def _answers(self) -> bytes:
         """Handle all messages that have arrived. Return the answers in the same order."""

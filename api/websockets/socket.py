@@ -8,7 +8,7 @@ from urllib.parse import parse_qs
 from hypercorn.typing import ASGIReceiveCallable, ASGISendCallable, ASGISendEvent, WebsocketScope
 
 from api.http.body import client_address
-from api.http.exchange import CUT
+from api.http.exchange import CUT, Exchange
 
 GOING_AWAY: Final = 1001
 """Close code: the node is stopping. The reason is a cursor, with which the client can continue later."""
@@ -100,6 +100,10 @@ class Socket:
         `frames` must contain complete frames. `api.feeds.encodings.text_frame` makes such frames.
         """
         await self._send(cast("ASGISendEvent", {"type": "websocket.send", "frames": frames}))
+
+    def send_now(self, frames: bytes) -> bool:
+        """Like `send`, but never wait. If the result is False, call `send` soon: it sends the rest first."""
+        return Exchange.of(self._scope).send_now(frames)
 
     async def close(self, code: int, reason: str) -> None:
         """Close the WebSocket, and tell the client a code and a reason.

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 
 from cluster.protocol.codec import split_digests
-from cluster.protocol.engine_io import Effect, NotifyWaiter, Now, Send, WaitStarted
+from cluster.protocol.engine_io import Effect, NotifyWaiter, Now, Send, WaitStarted, earliest
 from cluster.protocol.items import Holdings
 from cluster.protocol.messages import CONFIRM_DIGESTS_MAX, NODES_MAX, Confirm, Held
 
@@ -88,7 +88,7 @@ class Confirmations:
     def deadline_s(self) -> float | None:
         """When to call `tick` next (monotonic seconds), to send answers or to forget old questions. None if
         there is nothing to do."""
-        return min((t for t in (self._report_s, self._sweep_s) if t is not None), default=None)
+        return earliest(self._report_s, self._sweep_s)
 
     def __len__(self) -> int:
         return len(self._questions)

@@ -1,13 +1,15 @@
 """Bring new records to every node.
 
-The node that accepted a record from a client pushes it to its peers. Each peer also announces the record to a
-few others, because the first node may die before it has sent all copies. In a large cluster, records travel
-along trees (`plumtree.py`).
+The node that accepted a record from a client pushes it to its peers. Usually that is all. But if this node
+lacks a link, or seems to have died (`origin_watch.py`), each peer announces the record to a few others. In a
+large cluster, records travel along trees (`plumtree.py`).
 """
 
 from collections.abc import Collection, Iterable, Sequence
 from random import Random
+from zlib import crc32
 
+from cluster.broadcast.origin_watch import OriginWatch
 from cluster.broadcast.plumtree import Trees
 from cluster.broadcast.pull import GRAFT_S_START, Pull
 from cluster.membership.member_list import MemberList
@@ -20,9 +22,10 @@ from cluster.protocol.engine_io import (
     RecordsReceived,
     Send,
     SendRecords,
+    earliest,
 )
 from cluster.protocol.items import Holdings
-from cluster.protocol.messages import FACTS, IHAVE_DIGESTS_MAX, Graft, IHave, Prune, Want
+from cluster.protocol.messages import FACTS, IHAVE_DIGESTS_MAX, NOBODY, Graft, IHave, Prune, Want
 from validator import Record
 
 PUSHED_RECORD_BYTES_MAX = 64 * 1024
@@ -76,14 +79,12 @@ class Dissemination:
         self._members = members
         self._pull = pull
         self._trees = Trees()
+        self.origins = OriginWatch()
+        self._mesh = 1  # see `Push.mesh`
         self._rng = rng
         self._to_announce: dict[tuple[bytes, bytes], list[bytes]] = {}  # by origin and sender
         self._announce_s: float | None = None
         self._announced_s = -ANNOUNCE_PAUSE_S
-        # The records that we announce in this round and announced in the last one. Four peers announce each
-        # of these records to us too. To find them here is eight times as fast as in the store, where the
-        # search took 12 % of a receiver's time.
-        self._recent: tuple[set[bytes], set[bytes]] = set(), set()
         self._facts: list[bytes] = []
         self._facts_s: float | None = None
         self.partial = False  # whether the cluster is so large that this node has links to only a few nodes
@@ -94,7 +95,7 @@ class Dissemination:
     @property
     def deadline_s(self) -> float | None:
         """When to call `tick` next to send announcements (monotonic seconds), or None if none are waiting."""
-        return min((t for t in (self._announce_s, self._facts_s) if t is not None), default=None)
+        return earliest(self._announce_s, self._facts_s)
 
     def set_partial(self, *, partial: bool) -> None:
         """Change how new records travel, because the cluster has grown or shrunk past a limit.
@@ -110,7 +111,12 @@ class Dissemination:
 
     def posted(self, digests: Sequence[bytes], large: Sequence[bytes], now: Now) -> list[Effect]:
         """Send records that clients posted to this node to all peers. The `large` ones are only announced."""
-        effects = self._push(self._node_id, self._node_id, digests, now) if digests else []
+        effects: list[Effect] = []
+        if digests and self.partial:
+            effects = self._push(self._node_id, self._node_id, digests, now)
+        elif digests and self._peers:
+            self.pushed_total += len(digests) * len(self._peers)
+            effects = [PushRecords(list(self._peers), digests, self._node_id, self._mesh)]
         if large:
             origin = b"" if self.partial else self._node_id
             effects += [message for peer in self._peers for message in announce(peer, origin, large)]
@@ -128,13 +134,16 @@ class Dissemination:
         if event.origin:
             self._pull.pushed(event.peer, event.origin, now.s)
         expected = self._pull.arrived(admitted.stored, now.s)
+        if event.mesh == self._mesh and not self.partial:  # the origin sends them to all our peers, too
+            self.origins.pushed(event.peer, admitted.stored, now.s)
         # Records that were copied page by page are old. A node that lacks them copies them itself.
-        if admitted.stored and not event.of_page:
+        elif admitted.stored and not event.of_page:
             effects += self._spread(event, expected, now)
-        if any(not self._members.has(digest) for digest in admitted.stored):
+        if len(admitted.stored) > len(self._members.among(admitted.stored)):
             self._pull.resume()
-        self._pull.arrived(admitted.known, now.s)
-        self._pull.forget(admitted.ignored)
+        if admitted.known or admitted.ignored:
+            self._pull.arrived(admitted.known, now.s)
+            self._pull.forget(admitted.ignored)
         if admitted.known and not event.of_page:
             effects += self._received_twice(event, now)
         if admitted.full:
@@ -146,7 +155,7 @@ class Dissemination:
         effects: list[Effect] = []
         stored, large = event.admitted.stored, event.admitted.large
         if event.origin and not (expected or large or self._members.among(stored)):
-            return self._pass_on(event.origin, event.peer, stored, now)  # the usual case
+            return self._pass_on(event.origin, event.peer, stored, now)
         # `expected` has the records that were announced before they came, each with its origin.
         by_origin: dict[bytes, list[bytes]] = {}
         pulled_facts: list[bytes] = []
@@ -216,9 +225,7 @@ class Dissemination:
         digests, origin = split_digests(message.digests), message.origin
         if self._pull.paused(now.s) and origin != FACTS:
             return
-        recent, before = self._recent
-        unsure = [d for d in digests if d not in recent and d not in before]
-        missing = [d for d in unsure if not (self._holdings.has(d) or self._members.has(d))]
+        missing = [d for d in digests if not (self._holdings.has(d) or self._members.has(d))]
         pusher = (self._trees.parent(origin) or b"") if self.partial else origin
         # Usually another peer is about to push these records, and we first wait for that. In three cases
         # nobody will push them, so we request them at once: the peer that should push them has only announced
@@ -262,25 +269,43 @@ class Dissemination:
     def link_up(self, peer: bytes) -> None:
         """Include a new peer in the trees along which records travel in a large cluster."""
         self._trees.link_up(peer)
+        self._sum_mesh()
 
     def link_down(self, peer: bytes, now: Now) -> None:
         """Handle the end of the link to a peer: ask other peers for the records that it should have sent."""
         self._pull.link_down(peer, now.s)
         self._trees.link_down(peer)
+        self._sum_mesh()
+        self._rescue(peer, now)
         # Other nodes may lack the same records, so send our waiting announcements now.
         if self._announce_s is not None:
             self._announce_s = now.s
 
+    def _sum_mesh(self) -> None:
+        self._mesh = crc32(b"".join(sorted((self._node_id, *self._peers)))) or 1
+
+    def _rescue(self, origin: bytes, now: Now) -> None:
+        """Announce the last records of a peer that seems to be dead, because other nodes may lack them."""
+        self._plan(NOBODY, origin, [d for d in self.origins.pop(origin) if self._holdings.has(d)], now)
+
     # --- time -------------------------------------------------------------------------------------------
+
+    def check_origins(self, now: Now) -> list[bytes]:
+        """Announce the last records of peers that seem to be dead. Return the peers that must be pinged to
+        find out whether they are."""
+        quiet, silent = self.origins.tick(now.s)
+        for origin in silent:
+            self._rescue(origin, now)
+        return quiet
 
     def tick(self, now: Now) -> list[Effect]:
         """Do what is due: replace lost peers in the trees along which records travel, send announcements, and
         request missing records."""
-        grafts = self._trees.replace_parents()
-        effects: list[Effect] = [Send(p, Graft(b"".join(origins))) for p, origins in grafts.items()]
+        effects: list[Effect] = []
+        if self.partial:
+            effects += [Send(p, Graft(b"".join(ids))) for p, ids in self._trees.replace_parents().items()]
         if self._announce_s is not None and now.s >= self._announce_s:
             self._announce_s, self._announced_s = None, now.s
-            self._recent = set(), self._recent[0]
             for (origin, sender), digests in self._to_announce.items():
                 for peer in self._audience(origin, sender):
                     effects += announce(peer, origin, digests)
@@ -309,7 +334,6 @@ class Dissemination:
             self._facts_s = self._facts_s or now.s + FACT_ANNOUNCE_DELAY_S
         if records:
             self._to_announce.setdefault((origin, sender), []).extend(records)
-            self._recent[0].update(records)
             due_s = max(now.s + ANNOUNCE_DELAY_S, self._announced_s + ANNOUNCE_PAUSE_S)
             self._announce_s = self._announce_s or due_s
 

@@ -20,7 +20,7 @@ from cluster.membership.member_list import MemberList
 from cluster.membership.peers import STALL_S, Membership
 from cluster.protocol import engine_io as io
 from cluster.protocol import messages as m
-from cluster.protocol.engine_io import Effect, Input, Now
+from cluster.protocol.engine_io import Effect, Input, Now, earliest
 from cluster.protocol.items import Holdings
 from cluster.protocol.messages import LABELS_PROTOCOL, Hello, Message
 from cluster.sync.reconciliation import Reconciliation
@@ -86,16 +86,19 @@ class Engine:
     def deadline_s(self) -> float:
         """When to call `handle` with a `Tick`, because the engine has something to do (monotonic seconds)."""
         # This may be too early, but is never too late.
-        times = (
+        due_s = earliest(
             self._membership_s,
+            self._pings.deadline_s,
             self._pull.deadline_s,
             self._dissemination.deadline_s,
+            self._dissemination.origins.deadline_s,
             self._reconciliation.deadline_s,
             self._beacons.next_s,
             self.confirmations.deadline_s,
             self._readiness.deadline_s,
         )
-        return min(t for t in times if t is not None)
+        assert due_s is not None  # there is always a next beacon
+        return due_s
 
     @property
     def ready(self) -> bool:
@@ -146,7 +149,7 @@ class Engine:
         if self._old_peers and self._holdings.has_labels:
             reason = "the cluster has labels or withdrawals, which older releases do not know: upgrade them"
             effects = [io.CloseLink(p, "version", reason) for p in self._old_peers] + effects
-        if any(isinstance(e, io.CloseLink) for e in effects):
+        if io.CloseLink in map(type, effects):
             effects = self._forget_closed(effects, now)
         return effects + self._dissemination.tick(now) + self._readiness.tick(now)
 
@@ -155,7 +158,7 @@ class Engine:
         closed: dict[bytes, str] = {}
         kept: list[Effect] = []
         for e in effects:
-            if isinstance(e, io.PushRecords):
+            if isinstance(e, io.PushRecords):  # without `mesh`, because a node may now be left out
                 kept.append(io.PushRecords([p for p in e.peers if p not in closed], e.digests, e.origin))
                 continue
             if isinstance(e, io.Send | io.SendRecords | io.SendPage | io.CloseLink) and e.peer in closed:
@@ -185,8 +188,6 @@ class Engine:
             case io.WaitEnded():
                 self.confirmations.forget(event.number)
                 return []
-            case io.PostsMissed():
-                return [e for p in self._peers for e in self._reconciliation.join(p, 0, now)]
             case io.Tick():
                 return self._tick(event.late_s, now)
             case io.LinkUp():
@@ -238,8 +239,7 @@ class Engine:
         """Remember the address of a node that sent a beacon. This must be fast, because anybody can send
         thousands of beacons."""
         due_s = self.views.beacon(event, now)
-        if due_s is not None:
-            self._membership_s = min(due_s, due_s if self._membership_s is None else self._membership_s)
+        self._membership_s = earliest(due_s, self._membership_s)
         return []
 
     def _records_received(self, event: io.RecordsReceived, now: Now) -> list[Effect]:
@@ -281,6 +281,8 @@ class Engine:
             case m.Ping():
                 return self._pings.ping(peer, message, self._lag_ms, now)
             case m.Pong():
+                if message.seq == self.membership.peers[peer].ping_seq:
+                    self._dissemination.origins.answered(peer)
                 return self._pings.pong(peer, message, now)
             case m.Reconcile():
                 return self._reconciliation.reconcile(peer, message)
@@ -317,10 +319,10 @@ class Engine:
         self._lag_ms = max(int(late_s * 1000), self._lag_ms * 3 // 4)
         due = self.views.publishes and self.members.due(now.s)
         effects = self._publish(now) if due else []
-        effects += self._pings.tick(self._lag_ms, now)
+        effects += self._pings.tick(self._lag_ms, now, self._dissemination.check_origins(now))
         effects += self.views.tick(now)
         effects += self._reconciliation.tick(now) + self.confirmations.tick(now)
-        if self._beacons.due(now.s, complete=self.views.complete):
+        if now.s >= self._beacons.next_s and self._beacons.due(now.s, complete=self.views.complete):
             effects.append(io.SendBeacon())
         self._links_changed()
         return effects
@@ -335,8 +337,8 @@ class Engine:
     def _links_changed(self) -> None:
         """Adapt to new or lost links: compute when the engine must be called next, and how new records
         travel."""
-        times = [t for t in (self.membership.deadline_s, self.views.deadline_s) if t is not None]
-        self._membership_s = min(times, default=None)
+        self._membership_s = self.views.deadline_s
+        self._pings.plan()
         self._old_peers = {
             node_id: f"{peer.hello.name} runs {peer.hello.version or 'an older release'}"
             for node_id, peer in self.membership.peers.items()

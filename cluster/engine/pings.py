@@ -4,7 +4,9 @@ Each ping has a fingerprint (a hash) of the sender's records. If it differs from
 compare all their records (a reconciliation).
 """
 
-from cluster.membership.peers import CLOSE_AFTER_S, Membership, Peer
+from collections.abc import Container
+
+from cluster.membership.peers import Membership, Peer
 from cluster.protocol.compatibility import clock_refusal
 from cluster.protocol.engine_io import CloseLink, Effect, Now, Send
 from cluster.protocol.items import Holdings
@@ -19,21 +21,27 @@ class Pings:
         self._membership = membership
         self._reconciliation = reconciliation
         self._holdings = holdings
+        self.deadline_s: float | None = None  # when to call `tick` next; it may be too early
 
-    def tick(self, lag_ms: int, now: Now) -> list[Effect]:
+    def plan(self) -> None:
+        """Compute again when the next peer must be pinged."""
+        self.deadline_s = self._membership.deadline_s
+
+    def tick(self, lag_ms: int, now: Now, doubtful: Container[bytes]) -> list[Effect]:
         """Ping peers after a short silence, and close the links to them after a long one.
 
         Args:
             lag_ms: how late this node's own tasks run. The pings tell this to the peers.
+            doubtful: peers to ping now, however short their silence is.
         """
         effects: list[Effect] = []
         for node_id, peer in self._membership.peers.items():
-            if now.s >= peer.heard_s + CLOSE_AFTER_S:  # the same sum as in `Membership.deadline_s`
+            if now.s >= peer.close_s:
                 silent_s = now.s - peer.heard_s
                 effects.append(
                     CloseLink(node_id, "silent", f"link closed: the peer was silent for {silent_s:.1f} s")
                 )
-            elif now.s >= peer.ping_due_s:
+            elif now.s >= peer.ping_due_s or node_id in doubtful:
                 effects.append(Send(node_id, self._make_ping(peer, lag_ms, now)))
         return effects
 
@@ -76,6 +84,8 @@ class Pings:
         """Check what a ping says about a peer: whether its clock is right, and whether it holds the same
         records as this node."""
         peer = self._membership.peers[node_id]
+        peer.quiet_s = self._membership.quiet_s
+        self.plan()
         refusal = clock_refusal(peer.offset_ms)
         if refusal is not None:
             return [CloseLink(node_id, *refusal)]

@@ -1,7 +1,7 @@
 """Slow down large batches of posts while peers cannot process the records as fast (flow control).
 
-Without this, records would wait in the sockets of slow peers. The peers would request them again, because
-they hear announcements of the same records. A single post never waits.
+Without this, records would wait in the sockets of slow peers, until the peers miss them and request them
+again. A single post never waits.
 """
 
 from collections import deque
@@ -101,7 +101,9 @@ class ReceiveWindow:
         self._records += len(records)
         # Count UTF-8 bytes, as the sender does. Otherwise the sender could wait for an acknowledgement that
         # never comes.
-        self._bytes += sum([len(r.raw) if r.raw.isascii() else len(r.raw.encode()) for r in records])
+        if self._records < ACK_RECORDS:
+            for record in records:
+                self._bytes += len(record.raw) if record.raw.isascii() else len(record.raw.encode())
         if self._records < ACK_RECORDS and self._bytes < ACK_BYTES:
             return 0
         self._records = self._bytes = 0

@@ -6,7 +6,7 @@ from socket import IPPROTO_TCP, SO_RCVLOWAT, SOL_SOCKET, TCP_NOTSENT_LOWAT
 import trio
 
 from cluster.links.encryption import TLS_RECORD_BYTES, TlsChannel
-from cluster.links.transport import LinkError, link_errors
+from cluster.links.transport import LinkError, link_errors, receive_some
 from cluster.protocol.codec import FRAME_BYTES_MAX, HELLO_BYTES_MAX, FrameError, FrameReader
 from cluster.protocol.messages import Message
 
@@ -150,11 +150,14 @@ class FrameStream:
     async def read_sealed(self) -> bytes:
         """Wait for bytes from the peer and return them without decrypting them. Raises LinkError if the
         connection is gone."""
-        with link_errors():
-            data = await self.stream.receive_some(READ_BYTES)
+        try:
+            data = await receive_some(self.stream, READ_BYTES)
+        except (trio.BrokenResourceError, trio.ClosedResourceError):
+            with link_errors():  # only here, because it would cost time for each record
+                raise
         if not data:
             raise LinkError("closed by the peer")
-        return bytes(data)
+        return data
 
     async def write_sealed(self, data: bytes) -> None:
         """Send bytes that `seal` has returned. After a LinkError, close the connection."""

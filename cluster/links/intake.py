@@ -5,8 +5,7 @@ message is lost.
 """
 
 from collections.abc import Callable
-
-import trio
+from time import perf_counter
 
 from cluster.links.frames import let_others_run
 from cluster.links.link import Link
@@ -43,16 +42,16 @@ class Intake:
         # Only a part of a message has arrived. That still shows that the peer is alive.
         if not messages:
             self._feed(MessageReceived(link.peer, None))
-        began_s = trio.current_time()
+        began_s = perf_counter()
         for message in messages:
-            records = len(message.records) if isinstance(message, Push | Page) else 1
+            records = len(message.records) if isinstance(message, (Push, Page)) else 1
             for start in range(0, max(records, 1), ADMIT_RECORDS):
-                if trio.current_time() - began_s >= TURN_S:
+                if perf_counter() - began_s >= TURN_S:
                     await let_others_run()
-                    began_s = trio.current_time()
+                    began_s = perf_counter()
                 if link.closing:
                     return
-                if isinstance(message, Push | Page):
+                if isinstance(message, (Push, Page)):
                     self._admit(link, message, start)
                 elif isinstance(message, Have | OpenLine):
                     self._about_files(link.peer, message)
@@ -64,21 +63,14 @@ class Intake:
         Then tell the engine which of them are new."""
         records = message.records[start : start + ADMIT_RECORDS]
         self.records_total += len(records)
-        page = message if isinstance(message, Page) else None
-        is_last_part = start + ADMIT_RECORDS >= len(message.records)
+        admitted = self._desk.admit(records, link.peer.hex())
+        if isinstance(message, Push):
+            self._feed(RecordsReceived(link.peer, admitted, message.origin, mesh=message.mesh))
+            if message.origin:
+                link.count_admitted(records)
+            return
         # If there is another page, request it before this page is stored, so that the next page is already on
         # its way.
-        ends_page = page is not None and (start == 0 if page.more else is_last_part)
-        admitted = self._desk.admit(records, link.peer.hex())
-        self._feed(
-            RecordsReceived(
-                link.peer,
-                admitted,
-                origin=message.origin if isinstance(message, Push) else b"",
-                of_page=page is not None,
-                last=page.last if page is not None and ends_page else None,
-                more=page is not None and page.more,
-            )
-        )
-        if isinstance(message, Push) and message.origin:
-            link.count_admitted(records)
+        ends_page = start == 0 if message.more else start + ADMIT_RECORDS >= len(message.records)
+        last = message.last if ends_page else None
+        self._feed(RecordsReceived(link.peer, admitted, of_page=True, last=last, more=message.more))

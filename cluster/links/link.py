@@ -45,6 +45,7 @@ class Link:
         key: str = "",
     ) -> None:
         self.hello = hello
+        self.peer = hello.node_id
         self.ours = ours
         self.address = address
         self.dialled = dialled
@@ -54,7 +55,7 @@ class Link:
         self._received = ReceiveWindow()
         self.connection = connection
         self._has_work = trio.Event()
-        self._writer_waits = False  # whether the writer task waits for `_has_work`
+        self._idle = False  # whether the writer task sleeps, and nothing waits to be sent
         self._unsent = b""  # sealed bytes that are not sent yet; they may begin in the middle of a frame
         self._until_closed = trio.CancelScope()
         self._bye: Bye | None = None
@@ -63,26 +64,17 @@ class Link:
         self._last_ping: int | None = None  # the ping that the peer must answer before we send `Bye`
 
     @property
-    def peer(self) -> bytes:
-        """The node id of the peer at the other end of this link."""
-        return self.hello.node_id
-
-    @property
     def closing(self) -> bool:
         """Whether this link is about to end. Messages that still arrive on it must be ignored."""
         return self._bye is not None and self._last_ping is None
 
-    def send(self, message: Message, *, flush: bool = True) -> bool:
-        """Put a message into the queue of messages for the peer. Return False if the queue is full.
-
-        Args:
-            flush: whether to send the message now. Otherwise it is sent with the next one.
-        """
+    def send(self, message: Message) -> bool:
+        """Send a message to the peer, or put it into the queue. Return False if the queue is full."""
         queued = self.outbox.send(message)
         if isinstance(message, IHave):
             self._announced_s = trio.current_time()
-        if flush:
-            self.flush()
+        if self._idle:
+            self._write_now(self.outbox.next_write())
         return queued
 
     def push(self, frame: bytes, records: int) -> bool:
@@ -93,11 +85,12 @@ class Link:
             frame: the encoded `Push` message.
             records: the number of records in this message.
         """
-        queued = self.outbox.push(frame)
-        if queued:
-            self.window.pushed(records, len(frame))
-        self.flush()
-        return queued
+        if self._idle:
+            self._write_now(frame)
+        elif not self.outbox.push(frame):
+            return False
+        self.window.pushed(records, len(frame))
+        return True
 
     def count_admitted(self, records: Sequence[WireRecord]) -> None:
         """Count new records from the peer that this node has processed, and report the number to the peer now
@@ -108,13 +101,13 @@ class Link:
     def serve(self, digests: Sequence[bytes]) -> None:
         """Send the peer the records that it requested, as soon as it is ready to read them."""
         self.outbox.serve(digests)
-        self._has_work.set()
+        self._wake_writer()
 
     def serve_page(self, after: bytes) -> None:
         """Send a page of our records to a peer that copies all of them. The page begins after the key
         `after`."""
         self.outbox.serve_page(after)
-        self._has_work.set()
+        self._wake_writer()
 
     def close(self, code: str, reason: str, *, drain: bool = False) -> None:
         """End the link, and tell the peer why if possible.
@@ -124,7 +117,7 @@ class Link:
         """
         self._bye = self._bye or Bye(code, reason)
         self._drain, self._last_ping = drain, None
-        self._has_work.set()
+        self._wake_writer()
         # If closed links waited for slow peers, they would use sockets and memory without any limit.
         if not drain:
             self._until_closed.cancel()
@@ -161,16 +154,7 @@ class Link:
             async def read() -> None:
                 nonlocal reason, broken
                 try:
-                    bye: Bye | None = None
-                    while bye is None:
-                        messages = self._without_acks(await self.connection.receive())
-                        bye = next((m for m in messages if isinstance(m, Bye)), None)
-                        # Handle the messages that the peer sent before its `Bye`.
-                        await handle(self, messages if bye is None else messages[: messages.index(bye)])
-                        if any(isinstance(m, Pong) and m.seq == self._last_ping for m in messages):
-                            self._last_ping = None
-                            self._has_work.set()
-                    reason = bye.reason
+                    reason = (await self._read(handle)).reason
                 except LinkError as error:
                     reason = self._bye.reason if self._bye else str(error)
                 except FrameError as error:
@@ -195,27 +179,39 @@ class Link:
             raise broken
         return reason
 
-    def flush(self) -> None:
-        """Send the waiting messages now, without another task if possible."""
-        # Waking nine writer tasks costs more than nine writes (docs/performance.md). So the writer task only
-        # sends the rest: what the kernel did not accept at once, or what did not fit into one write.
-        if self._writer_waits and not self._has_work.is_set():
-            data = self.connection.seal(self.outbox.next_write())
-            self._unsent = data[send_now(self.connection.stream, data) :]
-            if self._unsent or self.outbox.queued_bytes:
-                self._has_work.set()
+    async def _read(self, handle: Callable[["Link", list[Message]], Awaitable[None]]) -> Bye:
+        """Pass the messages of the peer to `handle` until the peer says goodbye."""
+        while True:
+            messages: list[Message] = []
+            last_answered = False
+            for message in await self.connection.receive():
+                if isinstance(message, Bye):
+                    await handle(self, messages)
+                    return message
+                if not isinstance(message, Ack):
+                    messages.append(message)
+                    last_answered |= isinstance(message, Pong) and message.seq == self._last_ping
+                elif not self.window.acked(message.pushed):
+                    raise FrameError(
+                        f"the peer says that it received {message.pushed} records, which is impossible; "
+                        "upgrade the older node"
+                    )
+            await handle(self, messages)
+            if last_answered:
+                self._last_ping = None
+                self._wake_writer()
 
-    def _without_acks(self, messages: list[Message]) -> list[Message]:
-        """Handle the acknowledgements among these messages, and return all others. Raises FrameError if an
-        acknowledgement is impossible."""
-        acks = [m for m in messages if isinstance(m, Ack)]
-        for ack in acks:
-            if not self.window.acked(ack.pushed):
-                raise FrameError(
-                    f"the peer says that it received {ack.pushed} records, which is impossible; "
-                    "upgrade the older node"
-                )
-        return [m for m in messages if not isinstance(m, Ack)] if acks else messages
+    # Waking nine writer tasks costs more than nine writes (docs/performance.md). So the writer task only
+    # sends what the kernel did not accept at once.
+    def _write_now(self, frames: bytes) -> None:
+        data = self.connection.seal(frames)
+        self._unsent = data[send_now(self.connection.stream, data) :]
+        if self._unsent:
+            self._wake_writer()
+
+    def _wake_writer(self) -> None:
+        self._idle = False
+        self._has_work.set()
 
     # If one write takes longer than `WRITE_TIMEOUT_S`, the link ends, because half a frame may be sent.
     async def _write(self) -> None:
@@ -231,9 +227,8 @@ class Link:
                 await self.connection.write_sealed(self._unsent)
                 self._unsent = b""
             elif self._bye is None or self._last_ping is not None:
-                self._writer_waits = True
+                self._idle = True
                 await self._has_work.wait()
-                self._writer_waits = False
             else:
                 break
         if self._drain:

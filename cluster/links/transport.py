@@ -61,9 +61,28 @@ async def dial(address: str) -> trio.SocketStream:
             raise reasons[0] from None
 
 
+async def receive_some(stream: trio.abc.Stream, bytes_max: int, *, expected: bool = False) -> bytes:
+    """Wait for bytes on a connection, and return them. The errors are those of `stream.receive_some`.
+
+    Args:
+        expected: whether bytes are probably there already. If they are, no other task runs first.
+    """
+    # trio first tries to read, which nearly always fails, and runs through much more code.
+    while isinstance(stream, trio.SocketStream) and (descriptor := stream.socket.fileno()) >= 0:
+        if not expected:
+            await trio.lowlevel.wait_readable(descriptor)
+        try:
+            return os.read(stream.socket.fileno(), bytes_max)  # another task may have closed the socket
+        except BlockingIOError:
+            expected = False
+        except OSError as error:
+            raise trio.BrokenResourceError from error
+    return bytes(await stream.receive_some(bytes_max))
+
+
 def send_now(stream: trio.abc.Stream, data: bytes) -> int:
     """Send as much of `data` to the peer as is possible without waiting. Return the number of bytes
-    written."""
+    written, which is 0 unless the stream is a plain socket."""
     if not isinstance(stream, trio.SocketStream):
         return 0
     try:

@@ -15,7 +15,7 @@ from cluster.address import may_tell
 from cluster.membership.dial_limits import Candidate
 from cluster.membership.member_list import MemberList, MemberView
 from cluster.membership.peers import Membership, Peer
-from cluster.protocol.engine_io import BeaconReceived, CloseLink, Effect, LinkUp, Now, Send
+from cluster.protocol.engine_io import BeaconReceived, CloseLink, Effect, LinkUp, Now, Send, earliest
 from cluster.protocol.messages import PATH_BYTES_MAX, ForwardJoin, Hello, Member, Peers, Shuffle, Shuffled
 
 ACTIVE_MIN = 6
@@ -111,10 +111,7 @@ class Views:
     @property
     def deadline_s(self) -> float | None:
         """When to call `tick` next, to check the links of this node (monotonic seconds), or None."""
-        if self.partial:
-            return self._look_s
-        times = [t for t in (self._candidates.deadline_s, self._look_s) if t is not None]
-        return min(times, default=None)
+        return self._look_s if self.partial else earliest(self._candidates.deadline_s, self._look_s)
 
     @property
     def publishes(self) -> bool:

@@ -2,7 +2,7 @@
 or misbehave.
 
 If the machine or the network of a peer fails, the peer only becomes silent. So a silent peer is pinged after
-2 s, and its link is closed after 6 s.
+2 to 5 s, and its link is closed 4 s later.
 """
 
 from collections.abc import Iterable
@@ -16,6 +16,11 @@ from cluster.protocol.engine_io import LinkUp, Now
 from cluster.protocol.messages import Hello
 
 PING_AFTER_S = 2.0
+PING_S_PER_PEER = 0.55
+"""A node with many peers pings each of them less often: this many seconds for each peer, up to
+`PING_BUSY_S`."""
+# A ping and its answer take 280 bytes. So each of ten idle nodes sends less than 300 bytes a second.
+
 HIGHER_ID_PINGS_LATER_S = 0.5
 """How many seconds longer the node with the higher id waits before it pings a silent peer. So only one side
 pings."""
@@ -25,8 +30,8 @@ pings."""
 PING_BUSY_S = 5.0
 """How often, in seconds, to ping a peer that is sending messages all the time. The pings also compare the
 clocks and the records of the two nodes."""
-SUSPECT_AFTER_S = 4.0
-CLOSE_AFTER_S = 6.0
+SUSPECT_AFTER_S, CLOSE_AFTER_S = 2.0, 4.0
+"""How many seconds after a ping was due a silent peer counts as suspect, and when its link is closed."""
 STALL_S = 0.5
 """If a timer fires this many seconds late, this node assumes that it was paused. It then does not blame its
 peers for their silence."""
@@ -57,6 +62,7 @@ class Peer:
     heard_s: float  # when the peer last sent something
     pinged_s: float  # when a ping from either side was last answered
     ping_later_s: float = 0.0  # how much longer we wait before a ping than the peer does
+    quiet_s: float = PING_AFTER_S  # how long the peer may be silent before we ping it
     ping_seq: int = 0  # the number of our last ping
     # None once our last ping is answered
     ping_sent_s: float | None = None
@@ -73,13 +79,17 @@ class Peer:
     @property
     def ping_due_s(self) -> float:
         """When to ping the peer next, in monotonic seconds."""
-        due_s = min(self.heard_s + PING_AFTER_S, self.pinged_s + PING_BUSY_S) + self.ping_later_s
+        due_s = min(self.heard_s + self.quiet_s, self.pinged_s + PING_BUSY_S) + self.ping_later_s
         return due_s if self.ping_sent_s is None else max(due_s, self.ping_sent_s + PING_AFTER_S)
 
+    @property
+    def close_s(self) -> float:
+        """When to close the link if the peer stays silent, in monotonic seconds."""
+        return self.heard_s + self.quiet_s + CLOSE_AFTER_S
+
     def state(self, now_s: float) -> str:
-        """Return `suspect` if the peer has sent nothing for `SUSPECT_AFTER_S` seconds and may be dead, else
-        `up`."""
-        return "suspect" if now_s - self.heard_s >= SUSPECT_AFTER_S else "up"
+        """Return `suspect` if the peer does not answer and may be dead, else `up`."""
+        return "suspect" if now_s - self.heard_s >= self.quiet_s + SUSPECT_AFTER_S else "up"
 
 
 class Membership:
@@ -121,10 +131,15 @@ class Membership:
         return bool(self.peers) and not self.candidates.unlinked
 
     @property
+    def quiet_s(self) -> float:
+        """How many seconds a peer may be silent before this node pings it."""
+        return min(max(len(self.peers) * PING_S_PER_PEER, PING_AFTER_S), PING_BUSY_S)
+
+    @property
     def deadline_s(self) -> float | None:
         """When the next peer must be pinged, or its link closed (monotonic seconds). None if there are no
         peers."""
-        return min((min(p.ping_due_s, p.heard_s + CLOSE_AFTER_S) for p in self.peers.values()), default=None)
+        return min((min(p.ping_due_s, p.close_s) for p in self.peers.values()), default=None)
 
     def link_up(self, event: LinkUp, now: Now) -> None:
         """Add a new peer, because the link to it is ready."""

@@ -12,7 +12,7 @@ import msgspec
 
 from cluster.protocol import messages as m
 from cluster.protocol.messages import DIGEST_BYTES, NODE_ID_BYTES, Message, WireRecord
-from validator import Record
+from validator import Record, SpecialRecord
 
 FRAME_BYTES_MAX: Final = 1024 * 1024 + 4096
 """The size of the largest message between two nodes, in bytes. It is enough for the largest record."""
@@ -165,7 +165,7 @@ def _decode(number: int, flags: int, body: memoryview) -> Message | None:
     # msgspec raises UnicodeDecodeError for bad UTF-8 and RecursionError for deep nesting.
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise FrameError(f"malformed {_TYPES[number].__name__} message: {type(error).__name__}") from error
-    if isinstance(message, m.Push | m.IHave) and len(message.origin) not in (0, NODE_ID_BYTES):
+    if isinstance(message, (m.Push, m.IHave)) and len(message.origin) not in (0, NODE_ID_BYTES):
         raise FrameError(
             f"malformed {type(message).__name__} message: its origin has {len(message.origin)} bytes"
         )
@@ -208,11 +208,16 @@ def batches(records: Sequence[Record]) -> Iterator[list[Record]]:
         yield batch
 
 
-def encode_push(records: Sequence[Record], origin: bytes = b"") -> bytes:
+def encode_push(records: Sequence[Record], origin: bytes = b"", mesh: int = 0) -> bytes:
     """Encode a message that sends these records to peers.
 
     Args:
         records: no more than fit into one message (see `batches`).
         origin: the node that accepted the records from a client. Empty if the peer requested them.
+        mesh: see `Push.mesh`.
     """
-    return encode(m.Push([wire_record(r) for r in records], origin))
+    # Peers always announce these records to each other. If a link fails in silence, pings would not find a
+    # short-lived record, and would find a withdrawal late.
+    if SpecialRecord in map(type, records) and any(r.cut_ms or r.withdrawn for r in records):
+        mesh = 0
+    return encode(m.Push([wire_record(r) for r in records], origin, mesh))

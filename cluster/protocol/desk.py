@@ -2,16 +2,16 @@
 them."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from typing import Protocol
+
+import msgspec
 
 from cluster.protocol.items import Holdings
 from cluster.protocol.messages import WireRecord
 from validator import Record
 
 
-@dataclass(slots=True)
-class Admitted:
+class Admitted(msgspec.Struct):
     """What the node did with the records that a peer sent. Each list contains the hashes of records.
 
     Attributes:
@@ -24,14 +24,14 @@ class Admitted:
         lost: records that a new one with the same id has replaced.
     """
 
-    stored: list[bytes] = field(default_factory=list[bytes])
-    known: list[bytes] = field(default_factory=list[bytes])
+    stored: list[bytes] = []
+    known: list[bytes] = []
     # For example, a record has expired, or the node keeps another one with the same id.
-    ignored: list[bytes] = field(default_factory=list[bytes])
+    ignored: list[bytes] = []
     rejected: int = 0
     full: bool = False
-    large: list[bytes] = field(default_factory=list[bytes])
-    lost: list[bytes] = field(default_factory=list[bytes])
+    large: list[bytes] = []
+    lost: list[bytes] = []
 
 
 class Desk(Holdings, Protocol):

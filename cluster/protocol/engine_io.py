@@ -5,14 +5,14 @@ carries out the effects.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from cluster.protocol.desk import Admitted
 from cluster.protocol.messages import Hello, Message
 
 
-class Now(NamedTuple):
+class Now(Struct, frozen=True, gc=False):
     """The present time by two clocks.
 
     Attributes:
@@ -24,11 +24,19 @@ class Now(NamedTuple):
     wall_ms: int
 
 
+def earliest(*times_s: float | None) -> float | None:
+    """Return the earliest of several deadlines. None means that there is no deadline."""
+    first_s = None
+    for time_s in times_s:  # this runs for every record, and `min` with a filter is much slower
+        if time_s is not None and (first_s is None or time_s < first_s):
+            first_s = time_s
+    return first_s
+
+
 # --- inputs: what has happened --------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class LinkUp:
+class LinkUp(Struct, frozen=True):
     """There is a new link to a peer, and both nodes have accepted each other.
 
     Attributes:
@@ -44,16 +52,14 @@ class LinkUp:
     dialled: bool
 
 
-@dataclass(frozen=True, slots=True)
-class LinkDown:
+class LinkDown(Struct, frozen=True):
     """The link to a peer has ended. `reason` says why."""
 
     peer: bytes
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class MessageReceived:
+class MessageReceived(Struct, frozen=True):
     """A peer sent a message without records, such as a ping."""
 
     peer: bytes
@@ -61,8 +67,7 @@ class MessageReceived:
     message: Message | None
 
 
-@dataclass(frozen=True, slots=True)
-class RecordsReceived:
+class RecordsReceived(Struct, frozen=True):
     """A peer sent records, and this node has decided which of them to store."""
 
     peer: bytes
@@ -71,10 +76,10 @@ class RecordsReceived:
     of_page: bool = False  # whether this node copies all records of the peer page by page
     last: bytes | None = None  # the key after which the next page begins, if it is time to ask for that page
     more: bool = False  # whether the peer has more records after this page
+    mesh: int = 0  # see `Push.mesh`
 
 
-@dataclass(frozen=True, slots=True)
-class RecordsPosted:
+class RecordsPosted(Struct, frozen=True):
     """Clients posted new records to this node, and it stored them.
 
     Attributes:
@@ -88,13 +93,7 @@ class RecordsPosted:
     lost: Sequence[bytes] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class PostsMissed:
-    """Clients posted records to this node so fast that the engine was not told about all of them."""
-
-
-@dataclass(frozen=True, slots=True)
-class OutboxFull:
+class OutboxFull(Struct, frozen=True):
     """New records could not be sent to a peer, because too much was already waiting to be sent to it."""
 
     peer: bytes
@@ -102,8 +101,7 @@ class OutboxFull:
     origin: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class BeaconReceived:
+class BeaconReceived(Struct, frozen=True):
     """A beacon said that there is a node at this address. This may be false, because anybody on the network
     can send beacons."""
 
@@ -111,8 +109,7 @@ class BeaconReceived:
     address: str
 
 
-@dataclass(frozen=True, slots=True)
-class NameResolved:
+class NameResolved(Struct, frozen=True):
     """A host name that the user gave with `--join` was looked up. If that failed, `addresses` is empty and
     `reason` says why."""
 
@@ -121,8 +118,7 @@ class NameResolved:
     reason: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class DialFailed:
+class DialFailed(Struct, frozen=True):
     """This node tried to connect to `address`, but no link came up.
 
     Attributes:
@@ -140,8 +136,7 @@ class DialFailed:
     port_closed: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class WaitStarted:
+class WaitStarted(Struct, frozen=True):
     """A client waits until enough nodes hold the records that it posted.
 
     Attributes:
@@ -155,27 +150,23 @@ class WaitStarted:
     timeout_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class FileChanged:
+class FileChanged(Struct, frozen=True):
     """A file has become complete on this node, or is no longer complete. A client may wait for that."""
 
     content: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class WaitEnded:
+class WaitEnded(Struct, frozen=True):
     """A client no longer waits until enough nodes hold its records: it got its answer, or it has given up."""
 
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class Stopping:
+class Stopping(Struct, frozen=True):
     """This node is about to stop, so the engine can tell the other nodes."""
 
 
-@dataclass(frozen=True, slots=True)
-class Tick:
+class Tick(Struct, frozen=True):
     """Tells the engine that its timer has fired. `late_s` is how many seconds late it fired."""
 
     late_s: float = 0.0
@@ -187,7 +178,6 @@ Input = (
     | MessageReceived
     | RecordsReceived
     | RecordsPosted
-    | PostsMissed
     | OutboxFull
     | BeaconReceived
     | NameResolved
@@ -202,16 +192,14 @@ Input = (
 # --- effects: what to do --------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Send:
+class Send(Struct, frozen=True):
     """Send a message to a peer. The message goes before all records that wait to be sent to this peer."""
 
     peer: bytes
     message: Message
 
 
-@dataclass(frozen=True, slots=True)
-class PushRecords:
+class PushRecords(Struct, frozen=True):
     """Send new records to all these peers without being asked.
 
     `origin` is the node that accepted the records from a client.
@@ -220,18 +208,17 @@ class PushRecords:
     peers: Sequence[bytes]
     digests: Sequence[bytes]
     origin: bytes
+    mesh: int = 0  # see `Push.mesh`
 
 
-@dataclass(frozen=True, slots=True)
-class SendRecords:
+class SendRecords(Struct, frozen=True):
     """Send a peer the records that it requested, as fast as it reads them."""
 
     peer: bytes
     digests: Sequence[bytes]
 
 
-@dataclass(frozen=True, slots=True)
-class SendPage:
+class SendPage(Struct, frozen=True):
     """Send the next page of our records to a peer that copies all of them. The page begins after the key
     `after`."""
 
@@ -239,22 +226,19 @@ class SendPage:
     after: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class DialPeer:
+class DialPeer(Struct, frozen=True):
     """Connect to another node at `address` (`host:port`)."""
 
     address: str
 
 
-@dataclass(frozen=True, slots=True)
-class ResolveName:
+class ResolveName(Struct, frozen=True):
     """Look up a host name that the user gave with `--join`."""
 
     join: str
 
 
-@dataclass(frozen=True, slots=True)
-class CloseLink:
+class CloseLink(Struct, frozen=True):
     """End the link to a peer, and tell the peer why."""
 
     peer: bytes  # the engine does not get the input `LinkDown` for this link
@@ -262,21 +246,18 @@ class CloseLink:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class SendBeacon:
+class SendBeacon(Struct, frozen=True):
     """Send one multicast beacon, so that other nodes can find this one."""
 
 
-@dataclass(frozen=True, slots=True)
-class NotifyWaiter:
+class NotifyWaiter(Struct, frozen=True):
     """Wake a client that waits for confirmations, because the number of nodes that hold its records has
     changed."""
 
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class ReportReady:
+class ReportReady(Struct, frozen=True):
     """This node is now ready to serve clients.
 
     Attributes:

@@ -23,6 +23,10 @@ FACTS = b"\xff" * NODE_ID_BYTES
 """The value of the field `origin` in a message that announces member facts, and not records. A member fact is
 a message in which a node publishes its address."""
 
+NOBODY = b"\xfe" * NODE_ID_BYTES
+"""The value of the field `origin` in a message that announces the records of a node that seems to be dead. No
+node has a link to this id, so the receiver requests the records at once."""
+
 Text = Annotated[str, Meta(max_length=256)]
 NodeId = Annotated[bytes, Meta(min_length=NODE_ID_BYTES, max_length=NODE_ID_BYTES)]
 WallMs = Annotated[int, Meta(ge=0, le=2**63 - 1)]
@@ -126,6 +130,9 @@ class Push(msgspec.Struct, frozen=True, array_like=True):
 
     records: Records
     origin: Origin = b""  # the node that accepted new records from a client; empty if they were requested
+    # A checksum of the ids of the origin and of all its peers, if it sends these records to them all. A
+    # receiver that has the same checksum knows that none of its own peers is left out. 0 never matches.
+    mesh: Count = 0
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True):

@@ -10,7 +10,7 @@ from random import Random
 
 from cluster.broadcast.dissemination import announce
 from cluster.broadcast.pull import SHARE_MAX, Pull
-from cluster.protocol.engine_io import CloseLink, Effect, Now, RecordsReceived, Send
+from cluster.protocol.engine_io import CloseLink, Effect, Now, RecordsReceived, Send, earliest
 from cluster.protocol.items import Holdings, Items
 from cluster.protocol.messages import IHAVE_DIGESTS_MAX, Fetch, Reconcile, Reconciled
 from cluster.sync.negentropy import FINE, Negentropy, fingerprint
@@ -103,8 +103,7 @@ class Reconciliation:
     @property
     def deadline_s(self) -> float | None:
         """When to call `tick` next, to start or end a comparison of records (monotonic seconds), or None."""
-        times = (self._round_s, self._session.deadline_s if self._session else None)
-        return min((t for t in times if t is not None), default=None)
+        return earliest(self._round_s, self._session.deadline_s) if self._session else self._round_s
 
     def window_ages_ms(self, ahead_ms: int) -> tuple[int, int]:
         """Return the ages of the oldest and the newest record to compare with a peer, in milliseconds.

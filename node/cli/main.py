@@ -4,6 +4,7 @@ Import as little as possible here, because each import delays every command.
 """
 
 import errno
+import gc
 import os
 import re
 import sys
@@ -126,6 +127,7 @@ def up(
     if print_config:
         _print_config(gathered, config)
         return
+    gc.disable()  # imports make many objects and little garbage; the node turns it on again
     from node.logs import logging_to_stderr
 
     with logging_to_stderr(config.log_format, config.log_level):

@@ -219,9 +219,9 @@ async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event) -> tri
 def _calm_garbage_collector() -> None:
     # Let the garbage collector ignore all objects that exist now, because they stay until the end: modules,
     # classes, routes. Measured with a million records: a full run takes 13 ms instead of more than 40.
-    gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
+    gc.enable()
 
 
 async def _run_redis(

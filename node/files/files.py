@@ -15,7 +15,7 @@ import trio
 
 from cluster.exports import ClusterService
 from cluster.files.spread import COMPLETE, NO_ROOM, WAITING, Holding
-from eventbus import BusClosed, Event, EventBus, RecordStored, SubscriberLagged
+from eventbus import Event, EventBus, RecordStored
 from node.admission import is_reserved
 from node.files.copies import Content, Copies
 from node.files.views import CopyView, FilesView
@@ -98,6 +98,8 @@ class Files:
         self._left_out = False  # whether the store has files beyond `FILES_MAX`
         self._first_file = trio.Event()
         self._readers = 0
+        self._news: dict[str, None] = {}  # ids of new records that `_follow` has not looked at yet
+        self._bell = trio.Event()
 
     # --- questions --------------------------------------------------------------------------------------
 
@@ -312,15 +314,16 @@ class Files:
             await self._retry()
 
     async def _follow(self, bus: EventBus, task_status: trio.TaskStatus[None]) -> None:
-        with suppress(BusClosed):
-            while True:
-                with bus.subscribe(RecordStored, wants=self._about_files) as news, suppress(SubscriberLagged):
-                    await self._scan()
-                    task_status.started()
-                    task_status = trio.TASK_STATUS_IGNORED
-                    while True:
-                        for id in [e.record.id for e in await news.receive() if isinstance(e, RecordStored)]:
-                            self._learn(id)
+        bus.listen(self._hear)
+        await self._scan()
+        task_status.started()
+        while True:
+            await self._bell.wait()
+            news, self._news, self._bell = self._news, {}, trio.Event()
+            for number, id in enumerate(news, 1):
+                self._learn(id)
+                if number % 500 == 0:
+                    await trio.lowlevel.checkpoint()
 
     def _learn(self, id: str) -> None:
         self.get(id)
@@ -331,15 +334,14 @@ class Files:
         self._cluster.recount(content)
         self.on_whole()
 
-    def _about_files(self, events: Sequence[Event]) -> Sequence[Event]:
-        """Choose the new records that are files, replace one, or belong to a job."""
-        followed = self._followed
-        return [
-            event
-            for event in events
-            if type(event) is RecordStored
-            and (event.record.id in followed or (type(event.record) is not Record and _matters(event.record)))
-        ]
+    def _hear(self, events: Sequence[Event]) -> None:
+        """Note the new records that are files, replace one, or belong to a job."""
+        for event in events:
+            if type(event) is RecordStored:
+                record = event.record
+                if record.id in self._followed or (type(record) is not Record and _matters(record)):
+                    self._news[record.id] = None
+                    self._bell.set()
 
     async def _scan(self) -> None:
         """Look for files among all records."""

@@ -6,36 +6,43 @@ including IP headers. No client talks to them during the measurement.
 """
 
 import json
+import subprocess
+import sys
 import time
 from collections.abc import Sequence
+from contextlib import closing
 
 from cluster.discovery.beacon import BEACON_BYTES
 from scripts.benches.machine import cpu_s, loopback_traffic, rss_mb
-from scripts.benches.nodes import raw_of
+from scripts.benches.nodes import Client, listens, raw_of
 from scripts.benches.report import Figures, Step
-from tests.processes import NodeProcess, cluster, wait_until
+from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
 
 SETTLE_S = 6.0
 """Pause in seconds between the last new record and the measurement. Nodes treat a record as new for 2 s.
-After the pause that is over, and every connection between two nodes has carried three pings."""
+After the pause that is over, and every connection between two nodes has carried a ping."""
 
 LOAD_TIMEOUT_S = 120.0
 IP_UDP_HEADER_BYTES = 28
+ETHERNET_HEADER_BYTES = 14
 
 IDLE_REQUIRED = {"link_bytes_per_s": 150.0, "cpu_percent_max": 0.3}
 """The highest traffic and CPU time that Dayfly promises for nodes that have nothing to do, however many
 records they hold. There is also a limit for memory, but only for nodes that are almost empty."""
 
-RSS_EMPTY_MB_MAX = 60.0
+START_REQUIRED = {"listens_s": 0.35}
+
+RSS_EMPTY_MB_MAX = 45.0
 RSS_EMPTY_RECORDS = 1_000
 """The limit for memory applies only to nodes with at most this number of records, which take less than 1
 MB."""
 
 
-def idle_required(records: int) -> dict[str, float]:
+def idle_required(count: int, records: int) -> dict[str, float]:
     """Return the highest traffic, CPU time and memory that Dayfly promises for idle nodes that hold `records`
     records."""
-    return IDLE_REQUIRED | ({"rss_mb_max": RSS_EMPTY_MB_MAX} if records <= RSS_EMPTY_RECORDS else {})
+    required = IDLE_REQUIRED | ({"node_bytes_per_s": 300.0} if count <= 10 else {})
+    return required | ({"rss_mb_max": RSS_EMPTY_MB_MAX} if records <= RSS_EMPTY_RECORDS else {})
 
 
 def measure_idle(count: int, records: int, seconds: float, step: Step) -> Figures:
@@ -61,7 +68,9 @@ def measure_idle(count: int, records: int, seconds: float, step: Step) -> Figure
     beacons = after.datagrams - traffic.datagrams
     beacon_bytes = beacons * (BEACON_BYTES + IP_UDP_HEADER_BYTES)
     links = count * (count - 1) / 2
+    sent = after.bytes - traffic.bytes + ETHERNET_HEADER_BYTES * (after.packets - traffic.packets)
     return {
+        "node_bytes_per_s": sent / span_s / count,
         "link_bytes_per_s": (after.bytes - traffic.bytes - beacon_bytes) / span_s / links,
         "link_packets_per_s": (after.packets - traffic.packets - beacons) / span_s / links,
         "beacon_bytes_per_s": beacon_bytes / span_s,
@@ -71,6 +80,27 @@ def measure_idle(count: int, records: int, seconds: float, step: Step) -> Figure
         "rss_mb_max": max(memory),
         "window_s": span_s,
     }
+
+
+def measure_start(module: str, arguments: str, step: Step) -> Figures:
+    """Start a server, with a free port as its last argument. Return how soon it listens and answers."""
+    port, start_s = free_port(), time.monotonic()
+    with subprocess.Popen([sys.executable, "-m", module, *arguments.split(), str(port)], cwd=ROOT) as server:
+        try:
+            while not listens(port):
+                assert server.poll() is None, "the server has ended"
+                time.sleep(0.003)
+            listens_s = time.monotonic() - start_s
+            with closing(Client(port)) as client:
+                client.send("GET", "/healthz")
+                client.receive()
+            return {
+                "listens_s": listens_s,
+                "answers_s": time.monotonic() - start_s,
+                "rss_mb": rss_mb(server.pid),
+            }
+        finally:
+            server.terminate()
 
 
 def _fill(nodes: Sequence[NodeProcess], records: int, step: Step) -> None:

@@ -1,185 +1,166 @@
-"""Measure how long it takes until a record that is posted to one node has reached all nodes. The cluster has
-nothing else to do.
+"""Measure how long it takes until the subscribers of all nodes have a new record, and what that costs.
 
-Each node notes the time when it stores a record (see `stopwatch_node`). All processes of a machine share one
-clock, so these times can be compared, and no node has to be asked during the measurement.
-
-A short second phase checks these times over HTTP. While a record is on its way to a node, this program asks
-the node for the record. If the node answers with the record, it must have noted a time before the answer. If
-it does not have the record yet, it must have noted a time after the question.
+Dayfly runs beside a bare mesh (`bare_mesh.py`) and NATS. This one process posts to all three and reads their
+subscribers, so it needs only one clock. Dayfly gets `POST /postNewData` on an open connection, and is read
+from `/v1/ws`.
 """
 
 import json
+import select
+import socket
+import sys
 import time
-from collections.abc import Callable, Sequence
-from contextlib import closing
+from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
+from pathlib import Path
 from random import Random
 
-from scripts.benches.nodes import Client, StopwatchCluster, Totals, key_options, raw_of
+from scripts.benches.load import post_request
+from scripts.benches.machine import bytes_between, exact_cpu_s
+from scripts.benches.nodes import TIMEOUT_S, batch_of, bench_cluster, connect, key_options, listening
 from scripts.benches.report import Figures, Step, percentile
-from tests.processes import NodeProcess, wait_until
+from tests.processes import free_port
+
+LATENCY_COMPARED = ("last_p50_ms", "cpu_us")
+LATENCY_REQUIRED = {
+    3: {"last_p50_ms_ratio": 1.3},
+    10: {"last_p50_ms_ratio": 1.2, "cpu_us": 700.0, "bytes_above_idle": 270.0},
+}
+"""The limits for Dayfly, by number of nodes. CPU time and bytes are for one record and one node."""
 
 WARM_UP_POSTS = 20
-"""Number of records that are posted before the measurement begins. After them all connections are open, and
-all code has run once."""
 
-PROBES = 40
-PROBE_DELAY_S = 0.004
-"""In the second phase, this program posts a record to one node and then asks another node for it. It waits
-between the two for a random time of at most this many seconds, which is about twice the time that a record
-needs to get there."""
-
-LATENCY_REQUIRED = {
-    5: {"last_above_post_p50_ms": 2.0, "last_above_post_p99_ms": 8.0, "payloads_per_node": 1.0},
-    10: {"last_above_post_p50_ms": 3.0, "payloads_per_node": 1.0},
-}
-"""The limits that Dayfly promises, by number of nodes: how long a record needs after the client got its
-answer until all nodes hold it, and how many copies of it each node receives. They apply to a machine that
-does nothing else."""
-
-LATENCY_COMPARED = ("last_node_p50_ms", "cpu_us_per_record_per_node")
-LATENCY_KEY_REQUIRED = {f"{figure}_ratio": 1.3 for figure in LATENCY_COMPARED}
-"""The highest ratios that Dayfly promises between encrypted and unencrypted connections: with encryption a
-record may take 30 % more time."""
+_UPGRADE = (
+    b"GET /v1/ws HTTP/1.1\r\nhost: localhost\r\nconnection: upgrade\r\nupgrade: websocket\r\n"
+    b"sec-websocket-version: 13\r\nsec-websocket-key: MDEyMzQ1Njc4OWFiY2RlZg==\r\n\r\n"
+)
+_SUBSCRIBE = b'\x81\x92\0\0\0\0{"op":"subscribe"}'
 
 
 @dataclass(frozen=True, slots=True)
-class Post:
-    """One record that was posted during the measurement: its digest, and when the request was sent and
-    answered (nanoseconds on the monotonic clock)."""
+class Rig:
+    """Running nodes, each with a client and a subscriber. `request` encodes a record for posting."""
 
-    digest: bytes
-    sent_ns: int
-    answered_ns: int
+    pids: list[int]
+    clients: list[socket.socket]
+    subscribers: list[socket.socket]
+    request: Callable[[bytes], bytes]
 
 
-@dataclass(frozen=True, slots=True)
-class Probe:
-    """One request that asked a node for a record while the record was on its way: which node, which record,
-    when the request was sent and answered, and whether the node had the record."""
+def start_dayfly(stack: ExitStack, count: int, *, encrypted: bool = False) -> Rig:
+    """Start Dayfly nodes. They end when `stack` is closed."""
+    nodes = stack.enter_context(bench_cluster(*stack.enter_context(key_options(encrypted)))).start(count)
+    subscribers = [_greet(stack, node.port, _UPGRADE, b"\r\n\r\n") for node in nodes]
+    for subscriber in subscribers:
+        subscriber.sendall(_SUBSCRIBE)
+        _read_until(subscriber, b"subscribed")
+    return Rig([n.pid for n in nodes], [_greet(stack, n.port) for n in nodes], subscribers, post_request)
 
-    digest: bytes
-    node: int
-    found: bool
-    asked_ns: int
-    answered_ns: int
 
-    def agrees(self, stored_ns: int) -> bool:
-        """Check the time at which the node says that it stored the record. Return False if this time
-        contradicts the answer that the node gave."""
-        return stored_ns <= self.answered_ns if self.found else stored_ns >= self.asked_ns
+def start_mesh(stack: ExitStack, count: int) -> Rig:
+    """Start the nodes of a bare mesh."""
+    ports, program = [free_port() for _ in range(count)], Path(__file__).with_name("bare_mesh.py")
+    pids = [stack.enter_context(listening(p, sys.executable, program, p, *{*ports} - {p})) for p in ports]
+    subscribers = [_greet(stack, port, b"subscriber\n", b"subscribed") for port in ports]
+    return Rig(pids, [_greet(stack, port, b"client\n") for port in ports], subscribers, lambda line: line)
+
+
+def start_nats(stack: ExitStack, count: int) -> Rig:
+    """Start a cluster of NATS servers."""
+    routes = {free_port(): f"nats://127.0.0.1:{free_port()}" for _ in range(count)}
+    command = ["nats-server", "-a", "127.0.0.1", "-l", "/dev/null", "--cluster_name", "bench"]
+    command += ["--routes", ",".join(routes.values())]
+    pids = [stack.enter_context(listening(p, *command, "-p", p, "--cluster", r)) for p, r in routes.items()]
+    hello = b"CONNECT %b\r\n" % json.dumps({"verbose": False}).encode()
+    subscribers = [_greet(stack, port, hello + b"SUB r 1\r\nPING\r\n", b"PONG") for port in routes]
+    time.sleep(2)  # NATS does not tell a client when all servers know its subscription
+    clients = [_greet(stack, port, hello) for port in routes]
+    return Rig(pids, clients, subscribers, lambda line: b"PUB r %d\r\n%b\r\n" % (len(line), line))
 
 
 def measure_latency(
-    count: int, posts: int, interval_s: float, step: Step, *, encrypted: bool = False
+    start: Callable[[ExitStack, int], Rig],
+    count: int,
+    posts: int,
+    interval_s: float,
+    origins: int,
+    step: Step,
 ) -> Figures:
-    """Start `count` nodes, post one record at a time, and return how long the records needed to reach all
-    nodes.
+    """Start `count` nodes, post one record at a time, and then leave the nodes idle for up to ten seconds.
 
     Args:
         interval_s: average time between two posts. The real time varies at random by up to 30 %.
-        encrypted: whether the connections between the nodes are encrypted.
-
-    Raises:
-        AssertionError: a record did not reach every node, or an HTTP answer contradicts the noted times.
+        origins: how many of the nodes get posts, in turns.
     """
-    rng = Random()
-    with key_options(encrypted) as options, closing(StopwatchCluster(*options)) as cluster:
+    rng, taken_ms = Random(), list[float]()
+    with ExitStack() as stack:
         step("starting nodes", 0.0)
-        nodes = cluster.start(count)
-        clients = [Client(node.port) for node in nodes]
-        _post_each(clients, "warm", WARM_UP_POSTS, interval_s / 4, rng, lambda _: None)
-        _wait_everywhere(nodes, WARM_UP_POSTS)
-        before = Totals.read(nodes)
-        made = _post_each(clients, "post", posts, interval_s, rng, lambda part: step("posting", part))
-        _wait_everywhere(nodes, WARM_UP_POSTS + posts)
-        after = Totals.read(nodes)
-        probes = [_probe(clients, f"probe-{i:04d}", rng) for i in range(PROBES)]
-        _wait_everywhere(nodes, WARM_UP_POSTS + posts + PROBES)
-        for client in clients:
-            client.close()
-        stamps = cluster.stamps()
-    contradicted = [p for p in probes if not p.agrees(stamps[p.node][p.digest])]
-    if contradicted:
-        raise AssertionError(
-            f"{len(contradicted)} of {PROBES} HTTP answers contradict the times that the nodes noted"
-        )
+        rig = start(stack, count)
+        for number in range(WARM_UP_POSTS):
+            _post(rig, posts + number, origins)
+            time.sleep(interval_s)
+        sent, used_s, begin_s = bytes_between(rig.pids), sum(map(exact_cpu_s, rig.pids)), time.monotonic()
+        for number in range(posts):
+            step("posting", number / posts)
+            time.sleep(interval_s * rng.uniform(0.7, 1.3))
+            taken_ms.append(_post(rig, number, origins))
+        used_s, span_s = sum(map(exact_cpu_s, rig.pids)) - used_s, time.monotonic() - begin_s
+        sent = bytes_between(rig.pids) - sent
+        step("idle", 1.0)
+        idle = span_s * _idle_bytes_per_s(rig, min(span_s, 10.0)) if rig.request is post_request else 0.0
     return {
-        **times(made, stamps),
-        "payloads_per_node": (after.records_in - before.records_in) / (posts * (count - 1)),
-        "duplicates": after.duplicates - before.duplicates,
-        "asked": after.asked - before.asked,
-        "cpu_us_per_record_per_node": (after.cpu_s - before.cpu_s) * 1e6 / posts / count,
-        "http_probes_agreed": len(probes),
-        "http_probes_absent": sum(not p.found for p in probes),
+        "last_p50_ms": percentile(taken_ms, 50),
+        "last_p99_ms": percentile(taken_ms, 99),
+        "cpu_us": used_s * 1e6 / posts / count,
+        "bytes": sent / posts / count,
+        "bytes_above_idle": (sent - idle) / posts / count,
     }
 
 
-def times(posts: Sequence[Post], stamps: Sequence[dict[bytes, int]]) -> dict[str, float]:
-    """Return how long the records needed, in milliseconds, as percentiles. There are four durations: until
-    the client got its answer, until the last node had the record, from the answer to the last node, and from
-    the first node to the last."""
-    spans: dict[str, list[float]] = {"post": [], "last_node": [], "last_above_post": [], "first_to_last": []}
-    for post in posts:
-        stored_ns = [node[post.digest] for node in stamps]
-        spans["post"].append(post.answered_ns - post.sent_ns)
-        spans["last_node"].append(max(stored_ns) - post.sent_ns)
-        spans["last_above_post"].append(max(stored_ns) - post.answered_ns)
-        spans["first_to_last"].append(max(stored_ns) - min(stored_ns))
-    figures: dict[str, float] = {}
-    for name, values in spans.items():
-        for percent, shown in ((50, "p50"), (99, "p99"), (100, "max")):
-            figures[f"{name}_{shown}_ms"] = percentile(values, percent) / 1e6
-    return figures
+def _idle_bytes_per_s(rig: Rig, seconds: float) -> float:
+    time.sleep(1)  # the peers ping a node that has stopped sending; that is not idle traffic
+    before = bytes_between(rig.pids)
+    time.sleep(seconds)
+    return (bytes_between(rig.pids) - before) / seconds
 
 
-def _post_each(
-    clients: Sequence[Client],
-    name: str,
-    count: int,
-    interval_s: float,
-    rng: Random,
-    told: Callable[[float], None],
-) -> list[Post]:
-    """Post records one at a time, each to a random node. `told` is a function that is called with the
-    progress."""
-    made: list[Post] = []
-    for i in range(count):
-        body = _body(f"{name}-{i:04d}")
-        client = rng.choice(clients)
-        told(i / count)
-        time.sleep(interval_s * rng.uniform(0.7, 1.3))
-        sent_ns = time.monotonic_ns()
-        client.send("POST", "/v1/records", body)
-        answer = client.receive()
-        answered_ns = time.monotonic_ns()
-        made.append(Post(_digest(*answer), sent_ns, answered_ns))
-    return made
+def _post(rig: Rig, number: int, origins: int) -> float:
+    """Post one record. Return after how many milliseconds the last subscriber had it."""
+    client = rig.clients[number % origins % len(rig.clients)]
+    request, id = rig.request(batch_of("post", number, 1)), b"post-%07d" % number
+    waiting = dict.fromkeys(rig.subscribers, b"")
+    sent_s = time.perf_counter()
+    client.sendall(request)
+    while waiting:
+        ready = select.select(list(waiting), [], [], TIMEOUT_S)[0]
+        assert ready, f"{len(waiting)} subscribers did not get a record"
+        for subscriber in ready:
+            waiting[subscriber] += _read(subscriber)
+            if id in waiting[subscriber]:
+                del waiting[subscriber]
+    taken_s = time.perf_counter() - sent_s
+    if rig.request is post_request:
+        _read_until(client, b'"ok"')
+    return taken_s * 1000
 
 
-def _probe(clients: Sequence[Client], name: str, rng: Random) -> Probe:
-    """Post a record to one node. Before that node answers, ask another node whether it already has the
-    record."""
-    origin, other = rng.sample(range(len(clients)), 2)
-    clients[origin].send("POST", "/v1/records", _body(name))
-    time.sleep(rng.uniform(0, PROBE_DELAY_S))
-    asked_ns = time.monotonic_ns()
-    clients[other].send("GET", f"/v1/records/{name}")
-    status, _ = clients[other].receive()
-    answered_ns = time.monotonic_ns()
-    return Probe(_digest(*clients[origin].receive()), other, status == 200, asked_ns, answered_ns)
+def _greet(stack: ExitStack, port: int, hello: bytes = b"", answer: bytes = b"") -> socket.socket:
+    connection = stack.enter_context(connect(port))
+    connection.sendall(hello)
+    _read_until(connection, answer)
+    return connection
 
 
-def _body(name: str) -> bytes:
-    return json.dumps({"id": name, "raw": raw_of(name)}).encode()
+def _read_until(connection: socket.socket, mark: bytes) -> None:
+    data = b""
+    while mark not in data:
+        data += _read(connection)
 
 
-def _digest(status: int, body: bytes) -> bytes:
-    if status != 201:
-        raise AssertionError(f"a post failed with status {status}: {body[:200]!r}")
-    return bytes.fromhex(json.loads(body)["digest"])
-
-
-def _wait_everywhere(nodes: Sequence[NodeProcess], count: int) -> None:
-    wait_until(lambda: all(n.records == count for n in nodes), f"every node holds {count} records")
+def _read(connection: socket.socket) -> bytes:
+    data = connection.recv(65536)
+    assert data, "a node has closed the connection"
+    if b"\x89\0" in data:  # the ping of a WebSocket
+        connection.sendall(b"\x8a\x80\0\0\0\0")
+    return data

@@ -13,15 +13,13 @@ and the CPU time that process PID used for them.
 import json
 import re
 import select
-import socket
 import sys
 import time
 from collections.abc import Iterator
 
-from scripts.benches.machine import cpu_s
-from scripts.benches.nodes import raw_of
+from scripts.benches.machine import exact_cpu_s
+from scripts.benches.nodes import batch_of, connect
 from scripts.benches.report import percentile
-from validator import sign
 
 TIMEOUT_S = 20.0
 
@@ -32,9 +30,8 @@ class Connection:
     """One of the connections over which records are posted: its socket, the part of the answer that has
     arrived, and when the request was sent."""
 
-    def __init__(self, port: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), TIMEOUT_S)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    def __init__(self, port: int, source: str = "127.0.0.1") -> None:
+        self.socket = connect(port, source)
         self._data = b""
         self._sent_ns = 0
 
@@ -63,27 +60,38 @@ class Connection:
         return time.perf_counter_ns() - self._sent_ns
 
 
-def requests(port: int, count: int) -> Iterator[bytes]:
+def post_request(record: bytes) -> bytes:
+    """Return the HTTP request that posts a record, which is given as JSON."""
+    head = b"POST /postNewData HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/json\r\n"
+    return b"%bcontent-length: %d\r\n\r\n%b" % (head, len(record), record)
+
+
+def requests(name: str, count: int) -> Iterator[bytes]:
     """Return ready HTTP requests, each of which posts a different record of 150 bytes."""
-    for number in range(count):
-        raw = raw_of(name := f"load-{number:07d}")
-        body = json.dumps({"id": name, "raw": raw, "signature": sign(raw)}).encode()
-        head = f"POST /postNewData HTTP/1.1\r\nhost: 127.0.0.1:{port}\r\ncontent-type: application/json\r\n"
-        yield f"{head}content-length: {len(body)}\r\n\r\n".encode() + body
+    return map(post_request, batch_of(name, 0, count).splitlines())
 
 
 def run(port: int, connections: int, warm_up: int, count: int, pid: int) -> dict[str, float]:
     """Post `warm_up + count` records over all connections, and return the duration and the CPU time of the
     last `count` posts."""
-    waiting = list(requests(port, warm_up + count))
+    waiting = list(requests("load", warm_up + count))
     waiting.reverse()
     ready = select.epoll()
     opened: dict[int, Connection] = {}
-    for _ in range(connections):
-        connection = Connection(port)
+    connected_s: dict[int, float] = {}  # the connections that have had no answer yet
+    guests: set[int] = set()  # they connect while all others post, and post only one record
+    first_answer_s = 0.0  # the longest
+
+    def add(source: str) -> int:
+        began_s, connection = time.monotonic(), Connection(port, source)
+        connected_s[connection.socket.fileno()] = began_s
         opened[connection.socket.fileno()] = connection
         ready.register(connection.socket, select.EPOLLIN)
         connection.send(waiting.pop())
+        return connection.socket.fileno()
+
+    for _ in range(connections):
+        add("127.0.0.1")
     taken_ns: list[float] = []
     start_s = server_s = own_s = 0.0
     while len(taken_ns) < warm_up + count:
@@ -93,10 +101,20 @@ def run(port: int, connections: int, warm_up: int, count: int, pid: int) -> dict
                 continue
             taken_ns.append(taken)
             if len(taken_ns) == warm_up:
-                start_s, server_s, own_s = time.monotonic(), cpu_s(pid), time.process_time()
-            if waiting:
+                start_s, server_s, own_s = time.monotonic(), exact_cpu_s(pid), time.process_time()
+            if len(taken_ns) < warm_up and len(taken_ns) % (warm_up // 5) == 0:
+                guests.add(add("127.0.0.2"))
+            if number in connected_s:
+                first_answer_s = max(first_answer_s, time.monotonic() - connected_s.pop(number))
+            if number in guests:
+                ready.unregister(number)
+            elif waiting:
                 opened[number].send(waiting.pop())
-    span_s, server_s, own_s = time.monotonic() - start_s, cpu_s(pid) - server_s, time.process_time() - own_s
+    span_s, server_s, own_s = (
+        time.monotonic() - start_s,
+        exact_cpu_s(pid) - server_s,
+        time.process_time() - own_s,
+    )
     counted = taken_ns[warm_up:]
     p50_ms, p99_ms = percentile(counted, 50) / 1e6, percentile(counted, 99) / 1e6
     return {
@@ -105,6 +123,7 @@ def run(port: int, connections: int, warm_up: int, count: int, pid: int) -> dict
         "p50_ms": p50_ms,
         "p99_ms": p99_ms,
         "p99_to_p50": p99_ms / p50_ms,
+        "first_answer_ms": first_answer_s * 1000,
         "load_cpu_us_per_request": own_s * 1e6 / count,
     }
 

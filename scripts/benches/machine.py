@@ -2,6 +2,9 @@
 loopback interface."""
 
 import os
+import re
+import subprocess
+from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -77,6 +80,17 @@ def rss_mb(pid: int) -> float:
         if line.startswith("VmRSS:"):
             return int(line.split()[1]) * 1024 / 1e6
     raise ProcessLookupError(f"process {pid} has ended")
+
+
+def bytes_between(pids: Collection[int]) -> int:
+    """Return how many bytes these processes have sent each other over the TCP connections that are open now.
+    Each packet counts with the 66 bytes of headers that it would have on Ethernet."""
+    listed = subprocess.check_output(["ss", "-tinpHO"], text=True)  # noqa: S607 - part of iproute2
+    ours = [line for line in listed.splitlines() if any(f"pid={pid}," in line for pid in pids)]
+    ends = {(line.split()[3], line.split()[4]): line for line in ours}
+    between = " ".join(line for (here, there), line in ends.items() if (there, here) in ends)
+    sent, packets = (sum(map(int, re.findall(rf" {n}:(\d+)", between))) for n in ("bytes_sent", "segs_out"))
+    return sent + 66 * packets
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,9 +15,8 @@ from pathlib import Path
 from typing import Self
 
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
-from scripts.benches import stopwatch_node
 from scripts.benches.machine import cpu_s
-from tests.processes import ROOT, Cluster, NodeProcess, free_port
+from tests.processes import ROOT, Cluster, NodeProcess, free_port, wait_until
 from validator import sign
 
 RECORD_BYTES = 150
@@ -37,7 +36,7 @@ class WatchedNode(NodeProcess):
     """A node that measures something about itself while it runs, such as its CPU time. Instead of `dayfly` it
     runs `program`, which starts Dayfly and writes the measurements to a file."""
 
-    program = Path(stopwatch_node.__file__)
+    program: Path
 
     @property
     def notes_file(self) -> Path:
@@ -79,11 +78,6 @@ class ProfiledNode(WatchedNode):
         super().kill()
 
 
-class StopwatchNode(WatchedNode):
-    """A node that notes the time at which it stores each record, so that a measurement knows when the record
-    arrived."""
-
-
 class BenchCluster(Cluster):
     """The nodes of one measurement, which are all connected to each other. All of them run the same
     program."""
@@ -98,29 +92,6 @@ class BenchCluster(Cluster):
         node = self.kind(arguments, port).start()
         self.nodes.append(node)
         return node
-
-
-class StopwatchCluster(BenchCluster):
-    """The nodes of a measurement that needs to know when each record reached each node. Every node notes
-    these times."""
-
-    kind = StopwatchNode
-
-    def stamps(self) -> list[dict[bytes, int]]:
-        """Stop all nodes, and return the times that they have noted. There is one dict for each node. Its
-        keys are the digests of the records, and its values are the times at which the node stored them
-        (nanoseconds on the monotonic clock)."""
-        stopwatches = [node for node in self.nodes if isinstance(node, StopwatchNode)]
-        for node in stopwatches:
-            node.stop()
-        return [stopwatch_node.read_stamps(node.notes_file) for node in stopwatches]
-
-    def close(self) -> None:
-        """End the processes of all nodes, and remove the files that they have written."""
-        super().close()
-        for node in self.nodes:
-            if isinstance(node, StopwatchNode):
-                node.notes_file.unlink(missing_ok=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,13 +148,37 @@ def key_options(encrypted: bool) -> Generator[tuple[str, ...], None, None]:
         yield ("--key-file", file.name)
 
 
+@contextlib.contextmanager
+def listening(port: int, *command: object) -> Generator[int, None, None]:
+    """Run a server for the length of a `with` block. Wait until it listens on `port`, and provide its process
+    id."""
+    with subprocess.Popen(list(map(str, command)), cwd=ROOT) as server:
+        try:
+            wait_until(lambda: listens(port), f"the server listens on port {port}")
+            yield server.pid
+        finally:
+            server.kill()
+
+
+def listens(port: int) -> bool:
+    """Return whether a server accepts connections on this port."""
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def connect(port: int, source: str = "127.0.0.1") -> socket.socket:
+    """Connect to a server on this machine, from the address `source`."""
+    connection = socket.create_connection(("127.0.0.1", port), TIMEOUT_S, (source, 0))
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return connection
+
+
 class Client:
     """A client that sends HTTP requests to a node, all over one connection. A request costs this process only
     about 30 µs, so that the client does not disturb the measurement."""
 
     def __init__(self, port: int) -> None:
-        self._socket = socket.create_connection(("127.0.0.1", port), TIMEOUT_S)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._socket = connect(port)
         self._host = f"127.0.0.1:{port}"
 
     def close(self) -> None:

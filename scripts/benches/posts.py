@@ -1,5 +1,5 @@
-"""Measure how much CPU time a server needs for one posted record while 64 connections are busy. The server is
-a node, or a standard web framework for comparison.
+"""Measure how much CPU time a server needs for one posted record, with 64 connections and with one. The
+server is a node or, for comparison, a bare server on trio or a standard web framework.
 
 The server and the program that posts are separate processes. The result is the CPU time of the server's
 process, as the kernel counts it. A node does all its work in that time: it checks the records, stores them
@@ -11,12 +11,13 @@ import json
 import subprocess
 import sys
 import tempfile
-from contextlib import suppress
-from http.client import HTTPException
+import time
 
-from scripts.benches.nodes import bench_cluster
+from scripts.benches.load import Connection, requests
+from scripts.benches.machine import exact_cpu_s
+from scripts.benches.nodes import bench_cluster, listening
 from scripts.benches.report import Figures, Step
-from tests.processes import ROOT, NodeProcess, free_port, wait_until
+from tests.processes import ROOT, free_port, wait_until
 
 WARM_UP_POSTS = 1_000
 """Number of records that are posted before the measurement begins. After them each connection has been used
@@ -24,28 +25,22 @@ about 15 times, and all code has run."""
 
 LOAD_TIMEOUT_S = 300.0
 
-POSTS_REQUIRED = {"cpu_us_per_request_ratio": 0.6, "p99_to_p50": 3.0}
-SAVED_POSTS_REQUIRED = {"cpu_us_per_request_ratio": 0.75, "p99_to_p50": 3.0}
-"""The limits that Dayfly promises for a node with two peers that saves its records on the disk. Each answer
-then waits for the disk. `POSTS_REQUIRED` has the limits for a node without a data directory. The first figure
-is a ratio: the CPU time of the node, divided by the CPU time of a web framework that only answers."""
+POSTS_COMPARED = ("cpu_us_per_request", "hot_cpu_us", "cold_cpu_us")
+POSTS_REQUIRED = {"cpu_us_per_request_ratio": 3.8, "p99_to_p50": 3.0, "first_answer_ms": 60.0}
+SAVED_POSTS_REQUIRED = {"cpu_us_per_request_ratio": 1.25 * 3.8, "p99_to_p50": 3.0}
+LONE_POSTS_REQUIRED = POSTS_REQUIRED | {"hot_cpu_us_ratio": 2.0, "cold_cpu_us_ratio": 1.6}
+"""The limits for a node without peers. A ratio is its CPU time divided by that of the bare server."""
 
 
 def measure_stock(kind: str, connections: int, posts: int, step: Step) -> Figures:
-    """Start a standard web framework without Dayfly, post records to it, and return the CPU time for each.
-    `kind` is `quart` or `asgi`."""
+    """Start a server without Dayfly, post records to it, and return the CPU time for each. `kind` is `bare`,
+    `quart` or `asgi`."""
     step("starting", 0.0)
     port = free_port()
-    command = [sys.executable, "-m", "scripts.benches.stock_server", kind, str(port)]
-    server = subprocess.Popen(command, cwd=ROOT)
-    try:
-        node = NodeProcess([], port, process=server)
-        wait_until(lambda: _answers(node), f"the {kind} server answers")
+    module = ["scripts.benches.bare_server"] if kind == "bare" else ["scripts.benches.stock_server", kind]
+    with listening(port, sys.executable, "-m", *module, port) as pid:
         step("posting", 0.3)
-        return load_posts(port, connections, posts, server.pid)
-    finally:
-        server.kill()
-        server.wait()
+        return {**load_posts(port, connections, posts, pid), **_single_posts(port, posts, pid)}
 
 
 def measure_node(count: int, connections: int, posts: int, step: Step, *, data_dir: bool = False) -> Figures:
@@ -63,7 +58,7 @@ def measure_node(count: int, connections: int, posts: int, step: Step, *, data_d
         figures = load_posts(nodes[0].port, connections, posts, nodes[0].pid)
         held = WARM_UP_POSTS + posts
         wait_until(lambda: all(n.records == held for n in nodes), f"every node holds {held} records")
-        return figures
+        return {**figures, **_single_posts(nodes[0].port, posts, nodes[0].pid)}
 
 
 def load_posts(port: int, connections: int, posts: int, pid: int) -> Figures:
@@ -87,7 +82,19 @@ def load_posts(port: int, connections: int, posts: int, pid: int) -> Figures:
     return figures
 
 
-def _answers(server: NodeProcess) -> bool:
-    with suppress(OSError, HTTPException):
-        return server.ask("GET", "/").status > 0
-    return False
+def _single_posts(port: int, posts: int, pid: int) -> Figures:
+    """Post over one connection: first without a pause (hot), and then ten times a second. Such a post finds
+    the caches of the processor cold."""
+    figures: dict[str, float] = {}
+    connection = Connection(port, "127.0.0.3")
+    with connection.socket:
+        for name, count, pause_s in (("hot", posts // 2, 0.0), ("cold", max(posts // 200, 1), 0.1)):
+            used_s = exact_cpu_s(pid)
+            for request in requests(name, count):
+                connection.send(request)
+                while connection.receive() is None:
+                    pass
+                if pause_s:
+                    time.sleep(pause_s)
+            figures[f"{name}_cpu_us"] = (exact_cpu_s(pid) - used_s) * 1e6 / count
+    return figures

@@ -22,11 +22,11 @@ WARM_UP_BATCHES = 3
 TIMEOUT_S = 120.0
 
 THROUGHPUT_REQUIRED = {
-    3: {"wall_us_per_record": 25.0, "payloads_per_node": 1.0},
+    3: {"wall_us_per_record": 1e6 / 55_000, "cpu_us_per_record_all": 30.0, "payloads_per_node": 1.0},
     10: {"wall_us_per_record": 100.0, "payloads_per_node": 1.0},
 }
 """The limits that Dayfly promises on a machine with two cores, by number of nodes: the time for each record
-(it corresponds to 40,000 and 10,000 records a second), and how many copies of a record each node receives."""
+(it corresponds to 55,000 and 10,000 records a second), and how many copies of a record each node receives."""
 
 THROUGHPUT_COMPARED = ("cpu_us_per_record_all", "wall_us_per_record")
 THROUGHPUT_KEY_REQUIRED = {f"{figure}_ratio": 1 / 0.7 for figure in THROUGHPUT_COMPARED}

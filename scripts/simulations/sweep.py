@@ -14,6 +14,7 @@ from rich.console import Console
 from rich.table import Table
 
 from scripts.simulations.show import progress_bar, show_line
+from tests.sim.glomers import GlomersReport, glomers
 from tests.sim.scale import Cluster, Setup
 from tests.sim.scale_kills import origin_dies
 from tests.sim.scale_report import KillReport, Report
@@ -24,11 +25,13 @@ from tests.sim.world import Violation
 @dataclass(frozen=True, slots=True)
 class Scenario:
     """One of the situations that can be simulated, such as the crash of many nodes. `run` simulates it.
-    `records` and `seconds` are used if the command line does not set them."""
+    The other values are used if the command line does not set them."""
 
-    run: Callable[[Cluster], Report | KillReport]
+    run: Callable[[Cluster], Report | KillReport | GlomersReport]
     records: int
     seconds: float
+    nodes: int = 100
+    link_ms: float = 1.0
 
 
 SCENARIOS = {
@@ -37,6 +40,7 @@ SCENARIOS = {
     "origin-dies": Scenario(origin_dies, 100, 0.0),
     "partition": Scenario(partition, 50, 30.0),
     "churn": Scenario(churn, 100, 20.0),
+    "glomers": Scenario(glomers, 2_000, 0.0, 25, 100.0),
 }
 
 _ROWS = {
@@ -61,6 +65,9 @@ _ROWS = {
     "first_redundancy": "  an origin's first record",
     "later_announcements_per_copy": "announcements per copy",
     "later_bytes_per_copy": "bytes per copy",
+    "messages_per_record": "messages for each record",
+    "pings_per_record": "  and pings with their answers",
+    "healed_s": "end of the cut until all complete, s",
     "late_s": "last post until all complete, s",
     "lost_with_origin": "records that only the killed node had",
     "links_min": "links per node, minimum",

@@ -43,10 +43,12 @@ class ArrivalLog:
                 self._firsts.append(seq)
             segment[seq] = record
 
-    def __getitem__(self, seq: int) -> Record:
-        return self._segments[bisect_right(self._firsts, seq) - 1][seq]
+    def get(self, seq: int) -> Record | None:
+        """Return the record with this number, or None if there is none."""
+        return self._segments[bisect_right(self._firsts, seq) - 1].get(seq) if self._segments else None
 
-    def __delitem__(self, seq: int) -> None:
+    def remove(self, seq: int) -> None:
+        """Remove the record with this number. Raises KeyError if there is none."""
         i = bisect_right(self._firsts, seq) - 1
         segment = self._segments[i]
         del segment[seq]

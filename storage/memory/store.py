@@ -2,7 +2,7 @@
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from storage.base import IdTaken, Inserted, StoreFull, StoreLimits, StoreStatistics
 from storage.index import Index, IndexWindow
@@ -60,7 +60,13 @@ class MemoryStore:
         self, records: Sequence[Record], wall_ms: int, first_stays: bool = False
     ) -> list[Inserted | IdTaken | StoreFull]:
         """Insert several new records; see `Store.add_many`."""
-        self._check_alive(records, wall_ms)
+        oldest = self._living_from(wall_ms)
+        for record in records:
+            if record.key < oldest:
+                end_ms = record.ends_at(self._ttl_ms)
+                raise ValueError(
+                    f"cannot insert an expired record: it ended at {end_ms}, and now is {wall_ms} (Unix ms)"
+                )
         answers: list[Inserted | IdTaken | StoreFull] = []
         # Insert records with new ids together. With 100 records this takes 1.5 µs for each, instead of 2.3 µs
         # (measured).
@@ -130,6 +136,9 @@ class MemoryStore:
             return found
         # To compare keys takes half as long as to call `_is_over` for each record (measured).
         oldest = self._living_from(wall_ms)
+        if seq >= self._seq - 1 and not backwards:  # most readers lack only the newest record
+            newest = self._log.get(seq + 1)
+            return [(seq + 1, newest)] if newest is not None and newest.key >= oldest else found
         for entry in self._log.before(seq) if backwards else self._log.after(seq):
             if entry[1].key >= oldest:
                 found.append(entry)
@@ -178,16 +187,7 @@ class MemoryStore:
 
     def _holder(self, id: str) -> Record | None:
         seq = self._ids(id).get(id)
-        return None if seq is None else self._log[seq]
-
-    def _check_alive(self, records: Iterable[Record], wall_ms: int) -> None:
-        """Raise ValueError if one of the records has expired already."""
-        oldest = min([record.key for record in records], default=None)
-        if oldest is not None and oldest < self._living_from(wall_ms):
-            end_ms = int.from_bytes(oldest[:TIME_BYTES], "big") + self._ttl_ms
-            raise ValueError(
-                f"cannot insert an expired record: it ended at {end_ms}, and now is {wall_ms} (Unix ms)"
-            )
+        return None if seq is None else self._log.get(seq)
 
     def _clear_the_way(self, record: Record, wall_ms: int, first_stays: bool) -> IdTaken | Record | None:
         """Make space for a new record, and remove the old record that has the same id. Return the removed
@@ -242,17 +242,20 @@ class MemoryStore:
         if not run:
             return
         self._by_digest.add(*run.values())
-        self._index.extend([record.key for record in run.values()])
+        keys: list[bytes] = []
+        for record in run.values():
+            keys.append(record.key)
+            if type(record) is SpecialRecord:
+                self._special += 1
+                self._withdrawals += record.withdrawn
+        self._index.extend(keys)
         self._log.extend(run)
         self._bytes += run_bytes
         self._seq += len(run)
-        if {*map(type, run.values())} != {Record}:
-            self._special += sum(isinstance(record, SpecialRecord) for record in run.values())
-            self._withdrawals += sum(record.withdrawn for record in run.values())
 
     def _remove(self, record: Record) -> None:
         self._by_digest.remove(record)
-        del self._log[self._ids(record.id).pop(record.id)]
+        self._log.remove(self._ids(record.id).pop(record.id))
         self._index.discard(record.key)
         self._bytes -= record.size_bytes
         if isinstance(record, SpecialRecord):

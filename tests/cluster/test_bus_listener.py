@@ -9,10 +9,9 @@ from contextlib import asynccontextmanager
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from cluster.bus_listener import BURST_EVENTS, GATHER_S, follow
-from cluster.protocol.engine_io import Input, PostsMissed, RecordsPosted
+from cluster.bus_listener import BURST_RECORDS, GATHER_S, GATHERED_MAX, OwnPosts
+from cluster.protocol.engine_io import Input, RecordsPosted
 from eventbus import EventBus, RecordRetracted, RecordStored
-from eventbus.bus import BUFFER_EVENTS
 from validator import Record, sign
 
 
@@ -34,36 +33,39 @@ class Door:
 
 @asynccontextmanager
 async def followed() -> AsyncGenerator[Door]:
-    """Run the listener during the `with` block. Closing the bus ends it."""
+    """Run the listener during the `with` block."""
     door = Door()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(follow, door.bus, door.heard.append)
+        posts = OwnPosts(door.heard.append, ["a link"])
+        door.bus.listen(posts.hear)
+        nursery.start_soon(posts.pacer.run)
         await wait_all_tasks_blocked()
         yield door
-        door.bus.close()
+        nursery.cancel_scope.cancel()
 
 
 async def test_parts_of_a_batch_are_reported_together(mock_clock: MockClock) -> None:
     """Otherwise each part of the batch would cause a message to every peer."""
     async with followed() as door:
-        digests = door.post(BURST_EVENTS)
+        door.post(BURST_RECORDS)
+        door.heard.clear()  # the first part goes at once
+        digests = door.post(BURST_RECORDS)
         await wait_all_tasks_blocked()
-        digests += door.post(BURST_EVENTS)
+        digests += door.post(BURST_RECORDS)
         await wait_all_tasks_blocked()
         digests += door.post(1)
         await wait_all_tasks_blocked()
         assert door.heard == []
         mock_clock.jump(GATHER_S)
         await wait_all_tasks_blocked()
-        assert door.heard == [RecordsPosted(digests, [], [])]
+        assert door.heard == [RecordsPosted(digests, [])]
 
 
 async def test_a_few_records_are_reported_at_once(mock_clock: MockClock) -> None:
     """A single post must not wait, so the clock does not move in this test."""
     async with followed() as door:
-        digests = door.post(BURST_EVENTS - 1)
-        await wait_all_tasks_blocked()
-        assert door.heard == [RecordsPosted(digests, [], [])]
+        digests = door.post(BURST_RECORDS - 1)
+        assert door.heard == [RecordsPosted(digests, [])]
 
 
 async def test_records_from_peers_are_not_reported(mock_clock: MockClock) -> None:
@@ -72,17 +74,14 @@ async def test_records_from_peers_are_not_reported(mock_clock: MockClock) -> Non
         door.post(1, source="ab" * 16)
         digests = door.post(1)
         await wait_all_tasks_blocked()
-        assert door.heard == [RecordsPosted(digests, [], [])]
+        assert door.heard == [RecordsPosted(digests, [])]
 
 
-async def test_a_listener_that_missed_events_reports_it_and_goes_on(mock_clock: MockClock) -> None:
-    """The engine finds the missed records by comparing with a peer. Later ones arrive as usual."""
+async def test_only_so_many_records_wait(mock_clock: MockClock) -> None:
+    """However many clients post in one pass of the event loop."""
     async with followed() as door:
-        door.post(BUFFER_EVENTS + 1)
-        await wait_all_tasks_blocked()
-        digests = door.post(1)
-        await wait_all_tasks_blocked()
-        assert door.heard == [PostsMissed(), RecordsPosted(digests, [], [])]
+        first, many = door.post(1), door.post(GATHERED_MAX)
+        assert door.heard == [RecordsPosted(first, []), RecordsPosted(many, [])]
 
 
 async def test_a_text_that_was_taken_back_here_is_reported_as_lost(mock_clock: MockClock) -> None:
@@ -94,4 +93,4 @@ async def test_a_text_that_was_taken_back_here_is_reported_as_lost(mock_clock: M
                 RecordRetracted(gone, source.encode() or b"x" * 32, source), RecordStored(1, gone, source)
             )
         await wait_all_tasks_blocked()
-        assert door.heard == [RecordsPosted([gone.digest], [], [b"x" * 32])]
+        assert door.heard == [RecordsPosted((), (), (b"x" * 32,)), RecordsPosted([gone.digest], [])]

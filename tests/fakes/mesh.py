@@ -110,6 +110,13 @@ class MeshNode:
 
     # --- engine -----------------------------------------------------------------------------------------
 
+    def compare(self) -> None:
+        """Begin to compare all records with each peer, as after a new link."""
+        for peer in self.links:
+            for effect in self.engine._reconciliation.join(peer, 0, self.now()):  # pyright: ignore[reportPrivateUsage]
+                self._carry_out(effect)
+        self.feed(io.Tick())
+
     def feed(self, event: io.Input) -> None:
         """Pass an input to the engine and carry out its effects."""
         if not self.alive:
@@ -135,7 +142,7 @@ class MeshNode:
             case io.PushRecords():
                 for batch in batches(self.desk.lookup(effect.digests)):
                     for peer in effect.peers:
-                        self.mesh.transmit(self, peer, encode_push(batch, effect.origin))
+                        self.mesh.transmit(self, peer, encode_push(batch, effect.origin, effect.mesh))
             case io.SendRecords():
                 for batch in batches(self.desk.lookup(effect.digests)):
                     self.mesh.transmit(self, effect.peer, encode_push(batch))
@@ -178,6 +185,7 @@ class MeshNode:
                     last=message.last if isinstance(message, Page) else None,
                     more=isinstance(message, Page) and message.more,
                     origin=message.origin if isinstance(message, Push) else b"",
+                    mesh=message.mesh if isinstance(message, Push) else 0,
                 )
             )
         else:

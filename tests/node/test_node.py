@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from cluster.exports import Desk, Now
-from eventbus import BusClosed, RecordExpired, RecordStored
+from eventbus import Event, RecordExpired
 from node.exports import Node, PostResult
 from node.new_name import new_name
 from node.node import SWEEP_RECORDS, SWEEP_S_MAX
@@ -187,16 +187,14 @@ async def test_expired_records_are_deleted_and_reported_in_order(
     over = post(node, SWEEP_RECORDS + 5)
     clock.wall_ms = T0 + HOUR_MS // 2
     node.submit("living", "x", None)
-    with node.bus.subscribe(RecordExpired) as subscription:
-        async with running(node):
-            clock.wall_ms = T0 + HOUR_MS + 2000
-            told: list[Record] = []
-            with trio.fail_after(2 * SWEEP_S_MAX):
-                while len(told) < len(over):
-                    told += [e.record for e in await subscription.receive() if isinstance(e, RecordExpired)]
-            assert told == sorted(over, key=lambda r: r.key)
-            assert len(node) == 1
-            assert node.store_statistics().bytes == len("living") + 1 + 32
+    told: list[Event] = []
+    node.bus.listen(told.extend)
+    async with running(node):
+        clock.wall_ms = T0 + HOUR_MS + 2000
+        await trio.sleep(2 * SWEEP_S_MAX)
+        assert told == [RecordExpired(record) for record in sorted(over, key=lambda r: r.key)]
+        assert len(node) == 1
+        assert node.store_statistics().bytes == len("living") + 1 + 32
 
 
 @pytest.mark.heavy
@@ -232,10 +230,11 @@ async def test_the_sweep_wakes_for_the_end_of_the_oldest_record(
     clock.goes = True
     start_s = trio.current_time()
     node.submit("a", "x", None)
-    with node.bus.subscribe(RecordExpired) as subscription:
-        async with running(node):
-            await subscription.receive()
-            late_s = trio.current_time() - start_s - 3600
+    expired = trio.Event()
+    node.bus.listen(lambda _: expired.set())
+    async with running(node):
+        await expired.wait()
+        late_s = trio.current_time() - start_s - 3600
     assert 0 <= late_s < 0.05
 
 
@@ -252,18 +251,13 @@ async def test_a_clock_set_forward_is_noticed(
         assert len(node) == 0
 
 
-async def test_close_ends_the_node_and_its_feeds(node: Node) -> None:
-    """When a node is closed, its subscribers first receive all published events."""
+async def test_close_ends_the_node_and_its_bus(node: Node) -> None:
     node.serving(["http://127.0.0.1:1"])
-    with trio.fail_after(5):
-        with node.bus.subscribe(RecordStored) as subscription:
-            async with running(node):
-                assert node.peer_address.startswith("127.0.0.1:")
-                assert not node.peer_address.endswith(":0")
-                (record,) = post(node, 1)
-            assert await subscription.receive() == [RecordStored(1, record, "")]
-            with pytest.raises(BusClosed):
-                await subscription.receive()
+    async with running(node):
+        assert node.peer_address.startswith("127.0.0.1:")
+        assert not node.peer_address.endswith(":0")
+        assert not node.bus.closed.is_set()
+    assert node.bus.closed.is_set()
 
 
 async def test_a_node_alone_is_ready_after_its_grace_and_only_if_it_serves(

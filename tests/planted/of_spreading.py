@@ -4,10 +4,11 @@
 # A planted bug must change private parts of the code.
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 import pytest
+from msgspec.structs import replace
 
+from cluster.broadcast import origin_watch
 from cluster.broadcast.dissemination import Dissemination
 from cluster.broadcast.pull import Pull
 from cluster.engine.engine import Engine
@@ -24,6 +25,7 @@ from tests.cluster.engine import test_mesh as mesh
 from tests.cluster.links import test_fan_out as fan_out
 from tests.cluster.links import test_outbox as outbox_tests
 from tests.planted.bug import Bug, case
+from tests.sim import test_repair as sim_repair
 from validator import Record
 
 
@@ -100,14 +102,18 @@ def full_outbox_loses(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Engine, "handle", shrug)
 
 
-def missed_is_missed(patch: pytest.MonkeyPatch) -> None:
-    """Do nothing when the driver says that the engine missed records."""
-    handle = Engine.handle
+def silence_is_trusted(patch: pytest.MonkeyPatch) -> None:
+    """Announce the last records of a peer only when its link ends."""
+    patch.setattr(origin_watch, "ORIGIN_ANSWER_S", 1e9)
 
-    def shrug(self: Engine, event: Input, now: Now) -> list[Effect]:
-        return [] if isinstance(event, io.PostsMissed) else handle(self, event, now)
 
-    patch.setattr(Engine, "handle", shrug)
+def every_mesh_is_full(patch: pytest.MonkeyPatch) -> None:
+    """Assume that an origin has links to all our peers."""
+
+    def sum_mesh(self: Dissemination) -> None:
+        self._mesh = 1
+
+    patch.setattr(Dissemination, "_sum_mesh", sum_mesh)
 
 
 def bulk_first(patch: pytest.MonkeyPatch) -> None:
@@ -157,7 +163,7 @@ BUGS = (
         "no request for an announced record",
         "a node waits forever for an announced record instead of requesting it",
         graft_timer_never_rings,
-        case(mesh.test_a_lost_push_is_repaired_by_announcements_within_the_graft_timer),
+        case(repair.test_an_announced_record_is_requested_if_its_push_does_not_come),
     ),
     Bug(
         "no second request after a lost link",
@@ -172,10 +178,16 @@ BUGS = (
         case(mesh.test_a_peer_whose_outbox_was_full_gets_the_records_by_announcement),
     ),
     Bug(
-        "the engine ignores missed records",
-        "if the engine missed some new records, it does not send them later",
-        missed_is_missed,
-        case(repair.test_posts_that_the_engine_missed_reach_all_nodes_at_once),
+        "a silent origin is trusted",
+        "the last records of a node that has lost power are not announced",
+        silence_is_trusted,
+        case(sim_repair.test_the_last_records_of_a_dead_origin_reach_all, False, 1.0),
+    ),
+    Bug(
+        "a missing link is overlooked",
+        "records are not announced although their origin lacks a link",
+        every_mesh_is_full,
+        case(sim_repair.test_records_go_around_a_one_way_cut),
     ),
     Bug(
         "old records first",

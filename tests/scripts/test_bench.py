@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from scripts.benches.latency import Post, Probe, times
 from scripts.benches.nodes import RECORD_BYTES, raw_of
 from scripts.benches.posts import WARM_UP_POSTS, load_posts, measure_stock
 from scripts.benches.report import Case, Figures, Step, percentile, run_cases
@@ -45,16 +44,21 @@ def summary(ended: "subprocess.CompletedProcess[str]", lines: int) -> dict[str, 
 
 
 @pytest.mark.heavy
-def test_latency_tells_when_the_last_node_has_a_record() -> None:
-    """With two real nodes, each record is sent once, the measured times fit together, and answers over HTTP
-    agree with them."""
-    told = summary(bench("latency", "--nodes", "2", "--posts", "5", "--interval", "20ms", "--json"), 2)
+@pytest.mark.skipif(shutil.which("ss") is None, reason="iproute2 is not installed")
+def test_latency_tells_when_the_last_subscriber_has_a_record() -> None:
+    """Two real nodes beside a bare mesh. Each record crosses their link, so it costs at least its bytes."""
+    told = summary(bench("latency", "--nodes", "2", "--posts", "5", "--interval", "20ms", "--json"), 4)
     figures = told["median"]
-    assert (told["bench"], told["case"], told["rounds"]) == ("latency", "2 nodes", 1)
-    assert figures["payloads_per_node"] == 1.0
-    assert figures["http_probes_agreed"] == 40
-    assert 0 < figures["post_p50_ms"] <= figures["post_p99_ms"] <= figures["post_max_ms"]
-    assert 0 < figures["first_to_last_max_ms"] < figures["last_node_max_ms"]
+    assert (told["bench"], told["case"], told["rounds"]) == ("latency, 2 nodes", "dayfly", 1)
+    assert 0 < figures["last_p50_ms"] <= figures["last_p99_ms"]
+    assert figures["last_p50_ms_ratio"] > 0
+    assert figures["bytes"] > RECORD_BYTES / 2
+
+
+@pytest.mark.heavy
+def test_start_tells_when_a_node_listens() -> None:
+    figures = summary(bench("start", "--json"), 4)["median"]
+    assert 0 < figures["listens_s"] < figures["answers_s"]
 
 
 @pytest.mark.heavy
@@ -101,21 +105,21 @@ def test_idle_tells_what_a_link_costs() -> None:
     assert 20 < figures["link_bytes_per_s"] < 1000
     assert 0.2 < figures["link_packets_per_s"] < 10
     assert 10 < figures["rss_mb_median"] <= figures["rss_mb_max"] < 200
-    assert told["required"]["rss_mb_max"] == 60.0
+    assert told["required"]["rss_mb_max"] == 45.0
 
 
 @pytest.mark.heavy
 def test_http_tells_what_a_post_costs_a_server() -> None:
-    """A web framework and a node are measured in the same way. If a record is not new, the measurement
+    """A bare server and a node are measured in the same way. If a record is not new, the measurement
     fails."""
-    stock = measure_stock("asgi", 4, 100, lambda what, part: None)
+    stock = measure_stock("bare", 4, 100, lambda what, part: None)
     with cluster() as made:
         node = made.start(1)[0]
         ours = load_posts(node.port, 4, 100, node.pid)
         assert node.records == WARM_UP_POSTS + 100
         with pytest.raises(AssertionError):
             load_posts(node.port, 4, 100, node.pid)  # the same records again
-    assert stock.keys() == ours.keys()
+    assert stock.keys() > ours.keys()
     for figures in (stock, ours):
         assert 0 < figures["p50_ms"] <= figures["p99_ms"]
         assert figures["requests_per_s"] > 1
@@ -225,26 +229,6 @@ def test_help_names_every_measurement() -> None:
 
 
 # --- the parts that decide ------------------------------------------------------------------------------
-
-
-def test_spans_are_taken_from_the_right_instants() -> None:
-    """A post is sent at 1 ms and answered at 3 ms. Three nodes store it at 2, 9 and 5 ms. So the last node
-    has it 8 ms after the start, and 6 ms after the answer."""
-    post = Post(b"d", 1_000_000, 3_000_000)
-    figures = times([post], [{b"d": 2_000_000}, {b"d": 9_000_000}, {b"d": 5_000_000}])
-    spans = {name: figures[f"{name}_max_ms"] for name in ("post", "last_node", "last_above_post")}
-    assert spans == {"post": 2.0, "last_node": 8.0, "last_above_post": 6.0}
-    assert figures["first_to_last_max_ms"] == 7.0
-
-
-@pytest.mark.parametrize(
-    ("found", "stored_ns", "agrees"),
-    [(True, 20, True), (True, 21, False), (False, 10, True), (False, 9, False)],
-)
-def test_a_probe_contradicts_a_stopwatch_that_is_wrong(found: bool, stored_ns: int, agrees: bool) -> None:
-    """A question is sent at 10 and answered at 20. A record in the answer must have been stored before 20, a
-    missing one after 10."""
-    assert Probe(b"d", 0, found, asked_ns=10, answered_ns=20).agrees(stored_ns) is agrees
 
 
 def test_percentiles_are_values_that_occurred() -> None:

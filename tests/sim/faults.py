@@ -160,8 +160,7 @@ class Chaos:
             link.host.submit(f"burst {number}", f"{number:07} ".ljust(OVERFLOW_RAW_BYTES, "x"))
 
     def miss(self) -> None:
-        """Store posted records without passing them to the engine. The engine learns only that it has missed
-        something."""
+        """Store posted records without passing them to the engine. Only pings can find them."""
         host = self._any_host()
         if host is None or host.paused:
             return
@@ -170,7 +169,6 @@ class Chaos:
             submission = host.admission.submit(f"missed {number}", f"raw {number}", None, host.now().wall_ms)
             if submission.result is PostResult.STORED and submission.record is not None:
                 self._world.posted[submission.record.digest] = (submission.record, self._world.now_s)
-        host.feed(io.PostsMissed())
 
     def leave(self) -> None:
         """Let a node say goodbye and stop."""

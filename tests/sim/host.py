@@ -241,9 +241,9 @@ class Host:
         """Pass a message from a peer to the engine."""
         self.world.note(f"{self.name} < {endpoint.peer_name} {type(message).__name__}")
         probe = self.world.probe
+        if probe is not None:
+            probe.heard(message)
         if not isinstance(message, Push | Page):
-            if probe is not None:
-                probe.heard(message)
             self.feed(io.MessageReceived(endpoint.peer, message))
             return
         admitted = self.desk.admit(message.records, endpoint.peer.hex())
@@ -258,6 +258,7 @@ class Host:
                 of_page=page is not None,
                 last=None if page is None else page.last,
                 more=page is not None and page.more,
+                mesh=message.mesh if isinstance(message, Push) else 0,
             )
         )
 
@@ -345,7 +346,7 @@ class Host:
 
     def _push(self, effect: io.PushRecords) -> None:
         for batch in batches(self.desk.lookup(effect.digests)):
-            frame = encode_push(batch, effect.origin)
+            frame = encode_push(batch, effect.origin, effect.mesh)
             for peer in effect.peers:
                 if not self._link(peer, "a push").outbox.push(frame):
                     self.world.totals["degraded"] += len(batch)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from cluster.membership.candidates import BACKOFF_S_MAX
-from cluster.membership.peers import BAN_S, CLOSE_AFTER_S
+from cluster.membership.peers import BAN_S, CLOSE_AFTER_S, PING_AFTER_S
 from node.admission import PostResult
 from tests.sim import checks
 from tests.sim.faults import Chaos
@@ -23,7 +23,7 @@ from validator import key_bound
 CHECK_S = 1.0
 """How often the checks run that must hold at any time. They also run at every fault."""
 
-LINK_S = BAN_S + 2 * CLOSE_AFTER_S + 2 * BACKOFF_S_MAX
+LINK_S = BAN_S + 2 * (PING_AFTER_S + CLOSE_AFTER_S) + 2 * BACKOFF_S_MAX
 """Within this time after the faults all nodes must be linked again. It allows for the end of a ban, the time
 to notice silence, and two complete pauses between attempts to connect."""
 

@@ -76,7 +76,7 @@ class Probe:
         return track
 
     def heard(self, message: Message) -> None:
-        """Count a message without records that a node received."""
+        """Count a message that a node received."""
         self.messages[type(message).__name__] += 1
         if not isinstance(message, IHave | Want):
             return

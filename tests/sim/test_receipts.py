@@ -4,7 +4,7 @@ A count reaches the origin only after some time, because messages take time on e
 it with the nodes that held the record at some moment within that time. A node that lost the record or died
 before must not be counted.
 
-The origin learns about a broken connection only after 6 s of silence. In a large cluster the same is true for
+The origin learns about a broken connection after 6 to 9 s of silence. In a large cluster the same is true for
 nodes behind a stopped node. So in these cases the test lets no node die or lose a record.
 """
 

@@ -179,13 +179,11 @@ async def test_no_data_is_prepared_while_nobody_reads() -> None:
     """While no client reads a feed, the node prepares no data for it."""
     node = make_node()
     feeds = Feeds(node)
+    notices = feeds._chunks.notices  # pyright: ignore[reportPrivateUsage]
     with closing(feeds.open("sse", "127.0.0.1")):
-        post(node, "x")
-        post(node, "y")
-        assert len(feeds._subscription.receive_nowait()) == 1  # pyright: ignore[reportPrivateUsage]
-    post(node, "z")
+        node.bus.publish(PeerUp("", ""))
     node.bus.publish(PeerUp("", ""))
-    assert feeds._subscription.receive_nowait() == []  # pyright: ignore[reportPrivateUsage]
+    assert notices.newest == 1
 
 
 async def test_recent_records_name_their_source() -> None:

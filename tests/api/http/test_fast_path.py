@@ -4,17 +4,20 @@ These tests check which requests take it, and that all limits hold there too.
 """
 
 import json
-from contextlib import suppress
+import socket
+from contextlib import ExitStack, suppress
+from itertools import product
 
 import h11
 import pytest
 import structlog.testing
 import trio
 
-from api.http.fast_path import FAST_BYTES_MAX, fast_body_bytes
+from api.http.fast_path import FAST_BYTES_MAX, parse_post
 from api.http.guard import Guard
 from api.http.limits import HttpLimits
 from api.http.reply import Reply, media_type
+from api.http.server import accept_clients, listen_for_clients
 from tests.api.apps import PlainApp, QuartApp
 from tests.api.nodes import lone_node
 from tests.api.rawhttp import GET, PATIENCE_S, RawClient, eventually, post, running
@@ -77,14 +80,43 @@ class Fast:
 )
 def test_only_a_small_plain_post_to_its_routes_may_be_fast(request_bytes: bytes, size: int | None) -> None:
     """Only small, simple posts to certain routes may take the fast path."""
-    connection = h11.Connection(h11.SERVER)
-    connection.receive_data(request_bytes.partition(b"\r\n\r\n")[0] + b"\r\n\r\n")
-    request = connection.next_event()
-    assert isinstance(request, h11.Request)
-    guard = Guard(HttpLimits(), fast_routes=Fast().routes)
-    assert fast_body_bytes(guard, request, list(request.headers)) == size
-    small = Guard(HttpLimits(body_bytes_max=4), fast_routes=Fast().routes)
-    assert fast_body_bytes(small, request, list(request.headers)) in (0, None)
+    parsed = parse_post(Guard(HttpLimits(), fast_routes=Fast().routes), request_bytes)
+    assert (parsed and parsed.end - parsed.start) == size
+    parsed = parse_post(Guard(HttpLimits(body_bytes_max=4), fast_routes=Fast().routes), request_bytes)
+    assert parsed is None or size == 0
+
+
+def test_both_parsers_agree_on_every_request_that_takes_the_fast_path() -> None:
+    """Otherwise a request could pass the checks on one path and mean something else on the other."""
+    guard, taken = Guard(HttpLimits(), fast_routes=Fast().routes), 0
+    valid = post(b"hello", "/echo", b"Connection: close", b"Origin: a b")
+    for at, replaces, byte in product(range(len(valid)), (0, 1), b"\0\t\n\x0b\r +,-0:A_\x7f\xff"):
+        data = valid[:at] + bytes([byte]) + valid[at + replaces :]
+        if (parsed := parse_post(guard, data)) is not None:
+            other = h11.Connection(h11.SERVER)
+            other.receive_data(data)
+            request = other.next_event()
+            assert isinstance(request, h11.Request), data
+            assert (list(request.headers), other.trailing_data[0]) == (parsed.headers, data[parsed.start :])
+            taken += 1
+    assert taken > 100
+
+
+async def test_all_waiting_connections_are_accepted_together(nursery: trio.Nursery) -> None:
+    """On a busy node, each pass of the event loop is long. So no client may wait for a pass of its own."""
+    passes, served = 0, list[int]()
+
+    async def serve_one(stream: trio.SocketStream) -> None:
+        served.append(passes)
+
+    with listen_for_clients("127.0.0.1:0", HttpLimits()) as listener, ExitStack() as clients:
+        for _ in range(40):
+            clients.enter_context(socket.create_connection(listener.getsockname()))
+        nursery.start_soon(accept_clients, listener, serve_one, nursery)
+        while len(served) < 40:
+            passes += 1
+            await trio.lowlevel.checkpoint()
+    assert len(set(served)) < 10
 
 
 async def test_only_bodies_that_arrive_at_once_take_the_fast_path() -> None:
@@ -156,7 +188,7 @@ async def test_requests_in_one_packet_are_answered_in_their_order() -> None:
         bodies = [(await client.answer()).body for _ in range(304)]
         assert bodies == [b"first", b"hello", *[b"third"] * 300, b"hello", b"last"]
         assert await client.rest() == b""
-        assert app.calls == 2
+        assert fast.bodies[0] == b"first"
 
 
 async def test_a_bug_in_a_handler_is_a_500_and_nothing_more() -> None:

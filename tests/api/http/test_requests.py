@@ -249,7 +249,7 @@ async def test_head_and_body_leave_in_one_write() -> None:
         for path, count in ((b"/", 1), (b"/piece", 1), (b"/more", 2)):
             writes.clear()
             guard, here = Guard(HttpLimits()), ("127.0.0.1", 80)
-            tasks = ConnectionTasks(guard, lambda: False, trio.lowlevel.checkpoint)
+            tasks = ConnectionTasks(guard, lambda: False, trio.lowlevel.checkpoint, lambda _: True)
             async with tasks:
                 http = GuardedH11(guard, ASGIWrapper(sized_answers), tasks, False, here, here, send)
                 await http.handle(RawData(GET.replace(b" / ", b" %s " % path)))

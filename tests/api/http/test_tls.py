@@ -1,14 +1,19 @@
 """HTTPS: the same server with a certificate. Slow handshakes do not delay other clients."""
 
+import json
 import ssl
+from contextlib import closing
+from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
 import trio
+from websockets.sync.client import connect
 
 from api.http.limits import HttpLimits
 from api.http.tls import server_context
 from tests.api.apps import PlainApp
+from tests.api.nodes import lone_node
 from tests.api.rawhttp import (
     GET,
     HANDSHAKE,
@@ -212,3 +217,21 @@ def test_files_that_cannot_be_used_are_refused_with_the_fix(files: tuple[Path, P
             server_context(*given)
         assert names in str(caught.value)
         assert fix in str(caught.value)
+
+
+def test_a_feed_works_over_an_encrypted_websocket(files: tuple[Path, Path]) -> None:
+    """The task that stores a record cannot write to this connection, so it must wake the reader's task."""
+    context = ssl.create_default_context(cafile=files[0])
+    with (
+        lone_node("--http-cert", str(files[0]), "--http-key", str(files[1]), tls=True) as node,
+        connect(
+            f"wss://127.0.0.1:{node.port}/v1/ws", ssl=context, proxy=None, open_timeout=PATIENCE_S
+        ) as socket,
+        closing(HTTPSConnection("127.0.0.1", node.port, context=context)) as client,
+    ):
+        socket.send('{"op":"subscribe"}')
+        socket.recv(PATIENCE_S)
+        for text in "abc":
+            client.request("POST", "/v1/records", text)
+            client.getresponse().read()
+            assert json.loads(socket.recv(PATIENCE_S))["raw"] == text

@@ -1,13 +1,10 @@
 """Large batches are stored in slices, and other requests run in between."""
 
-from collections.abc import Sequence
-
 import msgspec
 import pytest
 
 from api.openapi.declare import NDJSON
 from api.routes.posting import SLICE_BYTES, SLICE_LINES, answer_post
-from eventbus import Event
 from tests.cluster.peer import config, running
 
 
@@ -27,16 +24,11 @@ async def test_a_slice_is_so_many_lines_or_bytes(lines: int, line_bytes: int, sl
     """
     heard: list[int] = []
 
-    def note(events: Sequence[Event]) -> Sequence[Event]:
-        if events:  # ignore empty events from the sweep, which deletes expired records
-            heard.append(len(events))
-        return ()
-
     # The line end counts as part of a line. The last line has none.
     made = [msgspec.json.encode({"id": f"{n:06}", "raw": ""}) for n in range(lines)]
     padded = [m.replace(b'""', b'"' + b"x" * (line_bytes - len(m) - 1) + b'"') for m in made]
     async with running(config()) as node:
-        with node.bus.subscribe(wants=note):
-            answer = await answer_post(node, b"\n".join(padded), NDJSON)
+        node.bus.listen(lambda events: heard.append(len(events)))
+        answer = await answer_post(node, b"\n".join(padded), NDJSON)
     assert answer.body.count(b'"status":201') == lines
     assert heard == slices

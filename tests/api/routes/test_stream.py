@@ -8,8 +8,8 @@ import trio
 from api import FeedLimits, HttpLimits
 from api.errors import Problem
 from api.feeds.cursor import make_cursor
+from api.feeds.feed import NOTICES_MAX
 from eventbus import PeerDown, PeerUp, RecordExpired, RecordSuperseded
-from eventbus.bus import BUFFER_EVENTS
 from tests.api.live import WebSocket, live, post
 from tests.api.rawhttp import eventually
 
@@ -105,9 +105,9 @@ async def test_too_many_notices_never_cost_a_record() -> None:
     """
     async with live() as it:
         lines = await it.stream()
-        it.node.bus.publish(*[PeerUp("00", "amber")] * (BUFFER_EVENTS + 1))
+        it.node.bus.publish(*[PeerUp("00", "amber")] * (NOTICES_MAX + 1))
         post(it.node, "x", "a")
-        assert [e["event"] for e in await lines.events(2)] == ["record", "skipped"]
+        assert [e["event"] for e in await lines.events(2 + NOTICES_MAX)][:3] == ["record", "skipped", "peer"]
         post(it.node, "y", "b")
         assert (await lines.event())["id"] == "b"
 

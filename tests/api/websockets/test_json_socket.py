@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import trio
 import trio.testing
+from trio.testing import wait_all_tasks_blocked
 
 from api import Access, Credentials, FeedLimits, Feeds, HttpLimits
 from api.feeds.cursor import make_cursor
@@ -20,6 +21,7 @@ from api.websockets.json_socket import (
     serve_json,
 )
 from api.websockets.socket import Socket
+from node.exports import PostedRecord
 from tests.api.live import live, make_node, post
 from tests.api.rawhttp import eventually, frame
 
@@ -292,3 +294,40 @@ async def test_the_number_of_unanswered_messages_is_limited(count: int, each_byt
         put.send_nowait({"type": "websocket.disconnect", "code": 1000})
     refs = re.findall(rb'"ref":(\d+)', b"".join(answers))
     assert list(map(int, refs)) == list(range(count + 2))
+
+
+async def test_a_record_is_sent_by_the_task_that_stores_it() -> None:
+    """It is counted as sent before any other task has run."""
+    async with live() as it:
+        socket = await it.websocket("/v1/ws")
+        await socket.ask(op="subscribe")
+        await wait_all_tasks_blocked()
+        post(it.node, "x", "a")
+        assert it.feeds.statistics.records["ws"] == 1
+        assert (await socket.json())["id"] == "a"
+
+
+async def test_a_record_that_the_socket_takes_in_part_arrives_whole() -> None:
+    """Neither the next record nor an answer gets into the middle of it."""
+    async with live() as it:
+        socket = await it.websocket("/v1/ws", receive_buffer=4096)
+        await socket.ask(op="subscribe")
+        await wait_all_tasks_blocked()
+        post(it.node, "\x01" * 1_000_000, "large")
+        post(it.node, "x", "small")
+        await socket.say(op="ping")
+        assert (await socket.json())["raw"] == "\x01" * 1_000_000
+        assert {(await socket.json())["event"] for _ in range(2)} == {"record", "pong"}
+
+
+async def test_readers_cannot_keep_the_task_of_a_post_busy() -> None:
+    """Clients with several feeds, and all readers of a batch, are served by their own tasks."""
+    for names, records in (("ab", 1), ("a", 200)):
+        async with live() as it:
+            socket = await it.websocket("/v1/ws")
+            for name in names:
+                await socket.ask(op="subscribe", feed=name)
+            await wait_all_tasks_blocked()
+            it.node.submit_many([PostedRecord("x")] * records)
+            assert it.feeds.statistics.records["ws"] == 0
+            assert (await socket.json())["raw"] == "x"

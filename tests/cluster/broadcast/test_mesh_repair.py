@@ -6,10 +6,8 @@ import pytest
 
 from cluster.broadcast.dissemination import ANNOUNCE_PAUSE_S
 from cluster.protocol.codec import FrameReader, wire_record
-from cluster.protocol.engine_io import PostsMissed
 from cluster.protocol.messages import IHave, Push, Reconcile, WireRecord
 from cluster.sync.session import PEER_ANSWER_S_MAX, SESSION_TIMEOUT_S
-from node.admission import PostResult
 from tests.cluster.engine.test_mesh import is_push, make
 from tests.fakes.mesh import Mesh, MeshNode
 from validator import sign
@@ -21,6 +19,14 @@ SOON_S = 0.5
 def asks(frame: bytes) -> bool:
     """Return whether a frame belongs to a comparison of all records."""
     return any(isinstance(m, Reconcile) for m in FrameReader().feed(frame))
+
+
+def lacking_a_link(count: int) -> Mesh:
+    """Return a mesh whose first node has no link to the last, so that its records are announced."""
+    mesh = make(count)
+    mesh.cut = {frozenset((mesh.nodes[0].node_id, mesh.nodes[-1].node_id))}
+    mesh.run(12)
+    return mesh
 
 
 def all_hold(mesh: Mesh, count: int) -> bool:
@@ -62,11 +68,21 @@ def test_records_pushed_without_an_origin_reach_all_nodes_at_once(count: int) ->
     assert sum(n.payloads_in for n in mesh.nodes) <= count
 
 
+def test_an_announced_record_is_requested_if_its_push_does_not_come() -> None:
+    """One node misses the record. It learns of it from its neighbours' announcements and asks for it."""
+    mesh = lacking_a_link(5)
+    origin, unlucky = mesh.nodes[0], mesh.nodes[3]
+    mesh.lose = lambda sender, peer, frame: sender is origin and peer == unlucky.node_id and is_push(frame)
+    origin.post("hello", "id")
+
+    assert mesh.run_until(mesh.equal, 1) < 0.3
+
+
 def test_many_records_are_announced_together() -> None:
     """With one record per millisecond, a node sends announcements only every 50 ms. The first ones come after
     10 ms.
     """
-    mesh = make(10)
+    mesh = lacking_a_link(10)
     announced: list[float] = []
 
     def note(sender: MeshNode, peer: bytes, frame: bytes) -> bool:
@@ -112,7 +128,7 @@ def test_a_new_node_gets_no_record_twice_while_it_copies() -> None:
         mesh.nodes[0].post("hello", f"r{number}")
     joiner = mesh.add(9)
     mesh.run_until(lambda: 500 <= len(joiner) < 2000, 5)
-    mesh.nodes[0].feed(PostsMissed())
+    mesh.nodes[0].compare()
     mesh.run_until(lambda: len(joiner) == 2000, 5)
     mesh.run(1)
 
@@ -142,7 +158,7 @@ def test_a_node_does_not_wait_for_ever_for_an_answer() -> None:
     mesh = make(2)
     asking, busy = mesh.nodes
     mesh.lose = lambda sender, peer, frame: asks(frame)
-    asking.feed(PostsMissed())
+    asking.compare()
     assert asking.engine.session_peer == busy.node_id
     seconds = 0
     while asking.engine.session_peer is not None and seconds < 100:
@@ -164,19 +180,6 @@ def test_a_peer_that_never_answers_is_asked_less_and_less() -> None:
 
     tries = sum(n.engine.totals()["sync_rounds_total"] for n in mesh.nodes) - before
     assert 2 <= tries <= 15
-
-
-def test_posts_that_the_engine_missed_reach_all_nodes_at_once() -> None:
-    """After `PostsMissed`, the engine knows only that clients have posted some records, not which ones."""
-    mesh = make(5)
-    node = mesh.nodes[2]
-    mesh.run(3)
-    for number in range(10):
-        submission = node.admission.submit(f"{number}", "raw", None, node.now().wall_ms)
-        assert submission.result is PostResult.STORED
-    node.feed(PostsMissed())
-
-    mesh.run_until(lambda: all_hold(mesh, 10), SOON_S)
 
 
 def test_a_large_record_that_follows_a_small_one_is_asked_for_at_once() -> None:

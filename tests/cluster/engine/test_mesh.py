@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.protocol.codec import FrameReader
-from cluster.protocol.engine_io import OutboxFull, Tick
+from cluster.protocol.engine_io import Now, OutboxFull, Tick
 from cluster.protocol.messages import Push, Want, WireRecord
 from storage import StoreLimits
 from tests.fakes.mesh import HOUR_MS, Mesh, MeshNode
@@ -68,9 +68,7 @@ def test_a_node_that_joins_itself_dials_itself_once() -> None:
 
 
 def test_every_node_gets_a_record_once_and_directly() -> None:
-    """The first node sends the record to all others. They only announce it to each other, so nobody gets it
-    twice.
-    """
+    """The first node sends the record to all others. They do not pass it on, so nobody gets it twice."""
     mesh = make(10)
     before = [n.payloads_in for n in mesh.nodes]
     mesh.nodes[4].post("hello", "id")
@@ -144,22 +142,10 @@ def test_a_record_spreads_even_if_its_first_node_dies(reached: int, seed: int) -
     assert mesh.run_until(lambda: all(len(n.listing()) == 1 for n in survivors), 1) < 0.1
 
 
-def test_a_lost_push_is_repaired_by_announcements_within_the_graft_timer() -> None:
-    """One node misses the record. It learns of it from its neighbours' announcements and asks for it."""
-    mesh = make(5)
-    origin, unlucky = mesh.nodes[0], mesh.nodes[3]
-    mesh.lose = lambda sender, peer, frame: sender is origin and peer == unlucky.node_id and is_push(frame)
-    origin.post("hello", "id")
-
-    assert mesh.run_until(mesh.equal, 1) < 0.3
-
-
 def test_a_record_that_was_lost_everywhere_is_found_by_the_next_ping() -> None:
-    """The announcements are lost too. Nodes then notice the difference by the fingerprints in their pings,
-    within seconds.
-    """
+    """Nodes notice the difference by the fingerprints in their pings, within seconds."""
     mesh = make(3)
-    mesh.lose = lambda sender, peer, frame: is_push(frame) or b"\x07" in frame[4:5]
+    mesh.lose = lambda sender, peer, frame: is_push(frame)
     mesh.nodes[0].post("hello", "id")
     mesh.run(0.5)
     assert not mesh.equal()
@@ -256,7 +242,7 @@ def test_a_node_that_was_paused_keeps_its_peers() -> None:
     mesh = make(3)
     node = mesh.nodes[0]
     now = node.now()
-    late = now._replace(s=now.s + 10, wall_ms=now.wall_ms + 10_000)
+    late = Now(s=now.s + 10, wall_ms=now.wall_ms + 10_000)
     node.engine.handle(Tick(late_s=10.0), late)
 
     assert len(node.engine.membership.peers) == 2

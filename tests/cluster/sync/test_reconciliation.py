@@ -10,7 +10,7 @@ import pytest
 
 from cluster.broadcast.pull import FOUND_MAX, MISSING_MAX, SHARE_MAX
 from cluster.protocol.codec import FrameReader, encode, encode_push, wire_record
-from cluster.protocol.engine_io import MessageReceived, PostsMissed
+from cluster.protocol.engine_io import MessageReceived
 from cluster.protocol.messages import (
     IHAVE_DIGESTS_MAX,
     Fetch,
@@ -307,7 +307,7 @@ def test_a_sync_message_that_is_too_long_ends_the_link(kind: type[Reconcile | Re
         return bool(asked)
 
     mesh.lose = note
-    node.feed(PostsMissed())
+    node.compare()
     assert node.engine.session_peer == peer.node_id
     node.feed(MessageReceived(peer.node_id, kind(*windows[0], ranges(SYNC_FRAME_BYTES_MAX + more))))
 

@@ -42,25 +42,25 @@ def test_the_log_answers_like_a_dict_and_stays_half_full(
             log.extend({seq: model[seq]})
         elif model:
             gone = list(model)[int(step * len(model))]
-            del log[gone], model[gone]
+            log.remove(gone)
+            del model[gone]
         assert len(log._segments) <= 2 * len(model) / (segment + 1) + 1
     for number, record in model.items():
-        assert log[number] is record
+        assert log.get(number) is record
     for after in range(-1, seq + 2):
         assert list(log.after(after)) == [(n, r) for n, r in model.items() if n > after]
 
 
 @pytest.mark.parametrize("number", [0, 4, 6, 99])
-def test_a_number_the_log_does_not_hold_is_a_key_error(number: int) -> None:
+def test_a_number_the_log_does_not_hold_is_not_found(number: int) -> None:
     """The number may be too small, too large, never used or already removed."""
     log = ArrivalLog(segment_records_max=2)
     for seq in (3, 5, 6, 8):
         log.extend({seq: make_record(seq)})
-    del log[6]
+    log.remove(6)
+    assert log.get(number) is None
     with pytest.raises(KeyError):
-        log[number]
-    with pytest.raises(KeyError):
-        del log[number]
+        log.remove(number)
 
 
 @pytest.mark.heavy

@@ -1,0 +1,81 @@
+"""A full mesh announces nothing while all goes well, and still repairs what an origin could not send."""
+
+import pytest
+
+from tests.sim.glomers import glomers
+from tests.sim.host import Host
+from tests.sim.scale import Cluster, Setup
+
+
+def settled(nodes: int) -> tuple[Cluster, list[Host]]:
+    cluster = Cluster(Setup(nodes))
+    cluster.join()
+    cluster.probe.reset()
+    return cluster, cluster.world.living()
+
+
+def test_a_record_costs_one_message_for_each_peer() -> None:
+    """That holds in a stream of records and after its end."""
+    cluster, hosts = settled(8)
+    cluster.post_by_turns(hosts[:2], 20, 2)
+    cluster.world.run(5)
+    assert cluster.probe.messages["Push"] == 20 * 7
+    assert cluster.probe.messages.keys() <= {"Push", "Ping", "Pong"}
+
+
+@pytest.mark.parametrize(("power", "within_s"), [(True, 0.1), (False, 1.0)], ids=["killed", "power lost"])
+def test_the_last_records_of_a_dead_origin_reach_all(power: bool, within_s: float) -> None:
+    """Only one peer got them. Without power, the machine of the origin does not even end its links."""
+    cluster, (origin, lucky, *others) = settled(12)
+    digests = [cluster.post(origin) for _ in range(3)]
+    for host in others:
+        origin.links[host.node_id].unwrite()
+    assert cluster.world.run_until(lambda: len(lucky) == 3, 1)
+    cluster.kill(origin, power=power)
+    assert cluster.world.run_until(lambda: all(h.has(d) for h in others for d in digests), within_s)
+
+
+def test_records_go_around_a_one_way_cut() -> None:
+    """First pings find them. When the link has ended, the other nodes announce them again."""
+    cluster, (origin, deaf, *_) = settled(5)
+    world = cluster.world
+    world.cut.add((origin.address, deaf.address))
+    origin.submit("usual", "raw")
+    assert world.run_until(lambda: len(deaf) == 1, 5)
+    world.run(10)
+    assert deaf.node_id not in origin.links
+    origin.submit("later", "raw")
+    assert world.run_until(lambda: len(deaf) == 2, 0.02)
+
+
+def test_short_lived_records_and_withdrawals_go_around_a_cut_at_once() -> None:
+    """Pings would never find the first, and the second must not wait for them."""
+    cluster, (origin, _, *deaf) = settled(5)
+    cluster.world.cut |= {(origin.address, host.address) for host in deaf}
+    origin.submit("short", "raw", 30)
+    origin.retract("other")
+    assert cluster.world.run_until(lambda: all(len(host) == 2 for host in deaf), 1)
+
+
+def test_an_origin_may_die_after_it_has_answered_a_ping() -> None:
+    """Its answer does not prove that its other links have delivered."""
+    cluster, (origin, deaf, *_) = settled(5)
+    cluster.world.cut.add((origin.address, deaf.address))
+    cluster.post(origin)
+    cluster.world.run(0.5)
+    cluster.kill(origin)
+    assert cluster.world.run_until(lambda: len(deaf) == 1, 0.1)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("cut_s", [0, 3])
+def test_the_broadcast_task_of_gossip_glomers(cut_s: int) -> None:
+    cluster = Cluster(Setup(25, records=450, seconds=cut_s, link_ms=100))
+    cluster.join()
+    report = glomers(cluster)
+    assert report.complete
+    assert report.messages_per_record <= (30 if cut_s else 24)
+    if cut_s:
+        assert 0 < report.healed_s <= 1
+    else:
+        assert report.later_last_p50_ms <= 105
