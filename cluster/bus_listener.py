@@ -1,4 +1,4 @@
-"""Tell the engine what clients posted to this node and what they took back, so that it tells the peers."""
+"""Report the records that clients post or take back on this node to the engine, which tells peers."""
 
 from collections.abc import Callable, Sequence, Sized
 
@@ -17,10 +17,10 @@ GATHERED_MAX = 1_024
 
 
 class OwnPosts:
-    """Pass the records that clients post to this node to the engine. Run `pacer.run` in a task.
+    """Pass locally posted records to the cluster protocol engine in batches. Run `pacer.run` in a task.
 
     Args:
-        links: the links to all peers, at any time.
+        links: a live view of the connections to all peers.
     """
 
     def __init__(self, feed: Callable[[Input], None], links: Sized) -> None:
@@ -30,7 +30,10 @@ class OwnPosts:
         self.pacer = Pacer(self.send)
 
     def hear(self, events: Sequence[Event]) -> None:
-        """Listen to the event bus. Leave out records from peers, because the engine knows them already."""
+        """Pass the posts and deletions of local clients from the event bus to the cluster protocol engine.
+
+        Skip records from peers, because the engine already knows them.
+        """
         for event in events:
             if type(event) is RecordStored:
                 if not event.source and self._links:
@@ -43,7 +46,7 @@ class OwnPosts:
             self.pacer.ring()
 
     def send(self) -> float:
-        """Pass all waiting records to the engine. Return how many seconds to collect the next ones."""
+        """Pass all queued records to the cluster protocol. Return the seconds to wait for the next batch."""
         records, self._records = self._records, []
         if records:
             digests, large = [record.key[8:] for record in records], large_among(records)

@@ -12,7 +12,7 @@ import trio
 from eventbus.events import Event
 
 Listener = Callable[[Sequence[Event]], None]
-"""A function that gets events. It must not publish new records, and leaves long work to a task of its own."""
+"""A callback that receives events. It must not publish new records, and must do slow work in its own task."""
 
 _log = structlog.get_logger("dayfly.eventbus")
 

@@ -30,11 +30,11 @@ class RecordSuperseded(msgspec.Struct, frozen=True, gc=False):
 
 
 class RecordRetracted(msgspec.Struct, frozen=True, gc=False):
-    """This event means that a client has taken back the text with this id. Whoever keeps a copy of the text
-    must now forget it.
+    """This event means that a client has retracted (deleted) a record. Every listener that keeps a copy of
+    the record's text must delete that copy.
 
     Attributes:
-        withdrawal: the record without text that the node now has in place of the text.
+        withdrawal: the record without text that the node now has instead of the original.
         loser: the digest of the text that this node had; empty if it had none.
         source: the id of the node that sent the withdrawal; empty if the client asked this node.
     """

@@ -1,4 +1,4 @@
-"""Send a single record at once, but many records together. Peers and readers both get theirs this way."""
+"""Decide when to send records to peers and clients: immediately when idle, in batches when busy."""
 
 import math
 from collections.abc import Callable
@@ -6,11 +6,11 @@ from collections.abc import Callable
 import trio
 
 CROWDED_S = 0.001
-"""If work arrives less than this many seconds after the last work, more is probably about to follow."""
+"""Work that arrives within this many seconds of the previous work is batched, as more is likely to come."""
 
 
 class Pacer:
-    """Do some work at once if there was none lately. Otherwise, first let the other tasks add theirs.
+    """Call `work` immediately when idle. When busy, delay the call so that it handles a whole batch.
 
     Args:
         work: does all work that is waiting. It returns how many seconds must pass before its next call.
@@ -23,7 +23,7 @@ class Pacer:
         self._bell = trio.Event()
 
     def ring(self) -> None:
-        """Say that there is new work."""
+        """Signal new work. The `work` callback runs immediately, or later if it has run very recently."""
         if self._bell.is_set():
             return
         if self._clock() < self._next_s + CROWDED_S:

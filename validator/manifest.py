@@ -15,7 +15,7 @@ from msgspec import Meta
 from validator.record import Record
 
 FILE_TYPE: Final = "application/vnd.dayfly.file+json"
-"""A record stands for a file if its attribute `type` has this value."""
+"""A record describes a file if its attribute `type` has this value."""
 
 # Smaller chunks need more requests. With larger ones, a node waits longer before it can pass anything on.
 CHUNK_BYTES: Final = 1024 * 1024
@@ -56,7 +56,7 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     # by `sha256` alone, that manifest would block the real file.
     @property
     def content(self) -> bytes:
-        """The hash by which nodes know the bytes of this file. Files with the same bytes share it."""
+        """The hash that identifies this file's content between nodes. Files with the same bytes share it."""
         return hashlib.sha256(" ".join(("file", str(self.size), self.sha256, *self.pages)).encode()).digest()
 
     def text(self) -> str:

@@ -1,4 +1,4 @@
 """The routes for files: uploads, resumable uploads, downloads and lists.
 
-This wing speaks HTTP. It does not touch the disk or decide what fits; `node/files` does that.
+This package only handles HTTP. `node/files` accesses the disk and decides whether there is space for a file.
 """

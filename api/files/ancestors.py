@@ -1,6 +1,6 @@
-"""The routes of two of Dayfly's predecessors: a broadcaster of uploads, and a site that streams videos.
+"""Compatibility routes for two older projects that Dayfly replaces: a file broadcaster and a video site.
 
-Their answers keep the old formats, but the HTTP status tells the truth.
+Response bodies keep the old formats, but the HTTP status code reports the real success or failure.
 """
 
 from contextlib import suppress
@@ -49,7 +49,8 @@ _video = operation(*DOWNLOAD_ANSWERS, problems=DOWNLOAD_PROBLEMS, parameters=(ID
 
 
 def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
-    """Make the routes for clients of the two predecessors."""
+    """Make the compatibility routes for clients of the file broadcaster and video site that Dayfly
+    replaces."""
     routes = Blueprint("ancestors", __name__)
     broadcasts = Slots("broadcasts", BROADCASTS_MAX, BROADCASTS_PER_ADDRESS_MAX)
 

@@ -34,7 +34,10 @@ class StreamedBody:
         self._owed, self._left_s = UPLOAD_BYTES_MIN, self._timeout_s
 
     async def read(self) -> bytes:
-        """Return up to about 1 MiB, or no bytes at the end. Raises Problem if the client stops before."""
+        """Return the next part of the body (up to about 1 MiB), or no bytes at its end.
+
+        Raises Problem if the client disconnects early or sends too slowly.
+        """
         await self._exchange.invite_body()
         pieces, size, began_s = list[bytes](), 0, trio.current_time()
         with trio.move_on_after(max(self._left_s, 0)) as waiting:
@@ -59,7 +62,7 @@ class StreamedBody:
 
 
 class FormFile(NamedTuple):
-    """What a form says about a file in it."""
+    """The name and media type of a file in a multipart form."""
 
     name: str
     type: str

@@ -24,7 +24,7 @@ from node.exports import File, FileError, Node
 from validator.manifest import Manifest
 
 _SHOWN = re.compile(r"image/(png|apng|jpeg|gif|webp|avif|bmp)|(audio|video)/[a-z0-9.-]+|text/plain")
-"""The types that a browser may show. It can only save all others."""
+"""The media types that a browser may display inline. All other types are sent as attachments."""
 
 # With `sandbox`, the browser's own player does not play.
 _SHOWN_POLICY = "default-src 'none'; img-src 'self'; media-src 'self'; style-src 'unsafe-inline'"
@@ -55,7 +55,7 @@ def visible_file(node: Node, id: str) -> File:
 
 
 class Downloads:
-    """All downloads from one node."""
+    """Serves file downloads, and limits how many run at the same time."""
 
     def __init__(self, node: Node, limits: HttpLimits) -> None:
         self._files = node.files
@@ -98,7 +98,10 @@ class Downloads:
 
     # Once the headers are sent, the only way to report an error is to cut the connection.
     async def wait_for_byte(self, file: File, start: int) -> Response | None:
-        """Wait until the first byte is here. If this node cannot keep the file, return a redirection."""
+        """Wait until this node has the file's byte at offset `start`, then return None.
+
+        If this node cannot store the file, return a redirect to another node.
+        """
         try:
             async with aclosing(
                 self._files.pieces(file, start, min(start + 1, file.manifest.size))

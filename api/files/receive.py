@@ -1,6 +1,6 @@
-"""Receive the files in a request, and tell the client what became of them.
+"""Receive the files that a client uploads, and report the result to the client.
 
-Whatever can be refused before the first byte is refused then, so that nobody sends gigabytes in vain.
+Where possible, checks run before the body is read, so that a client does not send gigabytes for nothing.
 """
 
 import re
@@ -41,11 +41,11 @@ FILE_TIMEOUT_DEFAULT: Final = "60s"
 UPLOAD_PROBLEMS: Final = (*LABELLED_RECORD, "bad-digest", "coded", "no-room", "files-off")
 
 _NO_TYPES = (OCTETS, "application/x-www-form-urlencoded")
-"""Clients send these types if they know no better one."""
+"""Generic media types, which clients send when they do not know the real type of a file."""
 
 
 class ReceivedFile(NamedTuple):
-    """A file that a client has uploaded. It is not new if the node had the same bytes under this id."""
+    """An uploaded file. `is_new` is False if the node already had the same bytes under the same id."""
 
     file: File
     is_new: bool
@@ -86,7 +86,8 @@ class Receiver:
 
     @contextmanager
     def body(self) -> Generator[Read]:
-        """Hold a slot for an upload, and provide the function that reads the body of the current request."""
+        """Yield a function that reads the request body. The block counts against the limit on concurrent
+        uploads."""
         if request.headers.get("content-encoding", "identity").lower() != "identity":
             raise Problem("coded", "a node does not unpack uploads; send the file without Content-Encoding")
         if "content-range" in request.headers:  # RFC 9110 section 14.5
@@ -115,7 +116,7 @@ class Receiver:
         return ReceivedFile(file, is_new)
 
     async def wait_for_nodes(self, file: File, wait: Wait) -> tuple[Reach, bool]:
-        """Wait until other nodes hold all bytes of a file. Return how many do, and if that is enough."""
+        """Wait until other nodes have the whole file. Return how many do, and whether that meets `wait`."""
         node, content = self.node, file.manifest.content
         node.files.ask_everywhere(file)
         able = node.cluster.status().size - sum(not peer.keeps_files for peer in node.cluster.linked())
@@ -168,13 +169,15 @@ def file_path(id: str) -> str:
 
 
 def _goes_to_targets() -> bool:
-    """Return whether to pass the current upload on. A node that is a target does not, or files could go in a
-    circle for ever."""
+    """Return whether to forward the current upload to the configured external servers (targets).
+
+    An upload that was itself forwarded is not forwarded again, because files could loop forever.
+    """
     return request.path != "/upload" and not request.user_agent.string.startswith("dayfly-target/")
 
 
 def told_digest(*names: str) -> str:
-    """Return the SHA-256 that the client has told in these headers (RFC 9530), or an empty text."""
+    """Return the SHA-256 from the named request headers (RFC 9530) in hex, or "" if there is none."""
     headers = ",".join(value for name in names for value in request.headers.getlist(name))
     told = set(re.findall(r"sha-256=([^,; ]*)", headers))
     if not told:

@@ -9,10 +9,10 @@ from node.exports import counted_address
 
 
 class Slots:
-    """A number of slots, of which one client address can take only a part.
+    """Limits concurrent transfers, in total and per client address. Each transfer takes one slot.
 
     Args:
-        what: what takes a slot, in the plural.
+        what: a plural noun for error messages, such as "uploads".
         setting: the setting that changes `total_max`, if there is one.
     """
 

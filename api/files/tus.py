@@ -1,6 +1,6 @@
-"""`/v1/uploads`: uploads that go on after a break, by the protocol tus 1.0 (https://tus.io).
+"""`/v1/uploads`: resumable uploads with the tus 1.0 protocol (https://tus.io).
 
-A new request for an upload ends the one that is still open. So a dead connection never locks an upload.
+A new request cancels any open request for the same upload, so a dead connection never locks an upload.
 """
 
 import re
@@ -124,7 +124,7 @@ class _Tus:
 
     @asynccontextmanager
     async def alone(self, token: str) -> AsyncGenerator[Upload]:
-        """End the request that works on an upload, and provide the upload to the current request."""
+        """Give the current request exclusive use of an upload. Cancel any other request that uses it."""
         uploads = self._receiver.node.uploads
         await uploads.opened.wait()
         while token in self._requests:

@@ -32,7 +32,7 @@ web framework read them."""
 
 
 class FastPost:
-    """The first line and the headers of a small post.
+    """The parsed path and headers of a small POST request.
 
     Attributes:
         start, end: where the body begins and ends in the bytes of the request.
@@ -52,7 +52,11 @@ class FastPost:
 
 
 def parse_post(guard: Guard, data: bytes) -> FastPost | None:
-    """Return the post with which `data` begins. Return None if that request must go to hypercorn."""
+    """Parse the headers of the POST request at the start of `data`.
+
+    Return None if the request is large, unusual or malformed. The full HTTP server (hypercorn) then handles
+    it.
+    """
     limits = guard.limits
     # hypercorn counts the size of headers differently, so it gets all that come near the limit.
     start = data.find(b"\r\n\r\n", 0, limits.header_bytes_max // 2) + 4
@@ -109,7 +113,10 @@ async def answer_small(guard: Guard, post: FastPost, body: bytes, address: str) 
 
 @lru_cache(16)
 def _first_lines(status: int, config: Config, second: int) -> bytes:
-    """Return the status line and the date of an answer. `second` makes the cache renew the date."""
+    """Return the status line and the Date header of a response.
+
+    `second` is only part of the cache key, so that the cached date is renewed every second.
+    """
     date = b"".join(b"%b: %b\r\n" % pair for pair in config.response_headers("h11"))
     return b"HTTP/1.1 %d %b\r\n%b" % (status, HTTPStatus(status).phrase.encode(), date)
 

@@ -1,4 +1,4 @@
-"""The routes for videos: their jobs, their manifests and qualities, and a page that plays them.
+"""The routes for videos: encoding jobs, streaming manifests, encoded files, and a player page.
 
-Videos are uploaded and taken back like all other files, through `api/files`.
+Videos are uploaded and deleted like all other files, through `api/files`.
 """

@@ -107,7 +107,7 @@ def make_blueprint(node: Node) -> Blueprint:
 
 
 async def _describe(node: Node, state: str | None, count_max: int) -> list[VideoView]:
-    """Describe the newest videos in one state, or in any. Other tasks can run meanwhile."""
+    """Describe the newest videos whose job is in `state` (None: any state). Other tasks can run meanwhile."""
     views: list[VideoView] = []
     for key in node.videos.newest_keys():
         if (job := node.videos.job(key)) and state in (None, node.videos.state(job)):
@@ -126,7 +126,7 @@ def _job(node: Node, key: str) -> Job:
 
 
 def _named_file(node: Node, path: str) -> File:
-    """Return the file with this id, or else the newest one with this name. Raises Problem."""
+    """Return the file whose id is `path`, or else the newest file named `path`. Raises Problem if none."""
     if node.get(path) and (file := node.files.get(path)):
         return file
     if _OUTSIDE.search(path):

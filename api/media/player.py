@@ -1,4 +1,4 @@
-"""`/play/{id}`: a page that plays a video. If its node fails, it goes on with another one."""
+"""`/play/{id}`: a page that plays a video. If the serving node fails, the player switches to another node."""
 
 import re
 from functools import cache

@@ -1,4 +1,4 @@
-"""`/v1/videos`: show how far a video is, and send its manifests and qualities to players."""
+"""`/v1/videos`: show the encoding progress of a video, and serve its manifests and encoded files."""
 
 from contextlib import aclosing, closing
 from typing import Final
@@ -22,7 +22,7 @@ from node.media.videos import ReadyVideo
 from node.media.views import VideoView, video_path
 
 SPARE_NODES: Final = 2
-"""How many other nodes a manifest names. A player tries them in turn, and waits 3 s for a silent one."""
+"""How many fallback nodes a streaming manifest lists. A player tries each in turn, with a timeout of 3 s."""
 
 VIDEO_HEADERS: Final = {"content-type": JSON, "cache-control": "no-store"}
 
@@ -30,7 +30,8 @@ _DASH, _HLS = "application/dash+xml", "application/vnd.apple.mpegurl"
 
 
 class VideoPartConverter(BaseConverter):
-    """Matches the name of a part of a video, so that the id before it can contain slashes."""
+    """Matches a file name such as `manifest.mpd` in a video URL, so that the id before it can have
+    slashes."""
 
     regex = r"(?:manifest\.mpd|master\.m3u8|poster\.jpg|[av][0-9]\.(?:mp4|m3u8))"
 
@@ -165,7 +166,7 @@ def _file(node: Node, video: ReadyVideo, name: str) -> File:
 
 
 def _bases(node: Node, id: str, video: ReadyVideo) -> list[str]:
-    """Return where a player gets the files: from this node, and else from those that hold most of them."""
+    """Return the base URLs for a video's files: this node first, then the peers that have the most chunks."""
     file = node.files.get(video.prefix + video.encoded.names[0])
     chunks = {copy.http: copy.chunks for copy in node.files.spread(file)} if file else {}
     others = sorted(other_nodes(node), key=lambda url: -chunks.get(url, 0))

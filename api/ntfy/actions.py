@@ -76,8 +76,10 @@ def read_actions(text: str) -> Sequence[Action]:
 
 
 def _check(action: Action) -> None:
-    """Write the kind and the method of an action as clients expect them. Raise ValueError if a field is
-    missing."""
+    """Validate a notification button, and normalise the case of its `action` and `method` in place.
+
+    Raises ValueError if a field is missing or invalid.
+    """
     action.action, action.method = action.action.lower(), action.method and action.method.upper()
     needed = _REQUIRED.get(action.action)
     if needed is None:

@@ -25,7 +25,7 @@ milliseconds of the record's time stamp."""
 
 
 def make_id(time_ms: int, chance: int) -> str:
-    """Make an id from a time in Unix milliseconds and at least 29 other bits. Later ids are greater."""
+    """Make an ntfy message id from Unix milliseconds and the low 29 bits of `chance`. Ids sort by time."""
     number = (time_ms & _TIME_MASK) << CHANCE_BITS | chance & ((1 << CHANCE_BITS) - 1)
     digits = ""
     for _ in range(12):

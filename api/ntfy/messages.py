@@ -1,6 +1,6 @@
-"""Turn the records of a node into the events that clients of ntfy receive, in the four forms of ntfy.
+"""Convert records to events for ntfy clients, as JSON lines, server-sent events, text or WebSocket frames.
 
-Clients fail on kinds of events that they do not know, so there are no others than those of ntfy.
+Only ntfy's own event types are sent, because clients fail on unknown types.
 """
 
 from collections.abc import Iterable
@@ -138,11 +138,11 @@ class MessageEncoding:
 
     @property
     def prefixes(self) -> tuple[str, ...]:
-        """What the ids of all records in these topics begin with."""
+        """The record id prefix (`<topic>/`) of each subscribed topic."""
         return tuple(f"{topic}/" for topic in self.topics)
 
     def encode(self, events: Iterable[FeedEvent]) -> bytes:
-        """Encode new records and withdrawals, and leave out all other events."""
+        """Encode the events for new and deleted records as ntfy messages. Skip all other events."""
         messages = [
             _withdrawn(event) if isinstance(event, RetractedEvent) else message_of(event)
             for event in events

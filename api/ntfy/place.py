@@ -1,7 +1,7 @@
-"""Find the place from which a client continues after the last message that it has seen.
+"""Find the position from which an ntfy client resumes reading, given the last message that it has seen.
 
-The client may have seen that message on another node. Nodes receive records in different orders, so this one
-repeats what was posted in the last seconds before the message. Clients recognise messages by their ids.
+The client may have seen that message on another node, and nodes receive records in different orders. So this
+node also resends the few seconds before that message. Clients recognise duplicates by their ids.
 """
 
 from bisect import bisect_left
@@ -42,8 +42,8 @@ class Places:
         """Return the position from which to continue after a message.
 
         Args:
-            exact: repeat nothing if this node has the message. Then a message is missed if it reached this
-                node earlier, but the client's last node later.
+            exact: if this node has the message, resume directly after it and resend nothing. The client
+                can then miss messages that its previous node received in a different order.
         """
         time_ms = time_of(message_id)
         if time_ms > self._node.wall_ms() + FUTURE_MS_MAX:  # no node has made this id

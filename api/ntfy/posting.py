@@ -104,7 +104,7 @@ class JsonMessage(msgspec.Struct, frozen=True):
 
 
 class Sent:
-    """The values that a client has sent with a message. Each of them may have several names.
+    """Looks up the fields of an ntfy request, such as the title. A field can have several aliases.
 
     Args:
         headers: the headers of the request, as the web framework has decoded them.
@@ -253,7 +253,7 @@ def _icon(url: str) -> str:
 
 
 def _without_empty(attributes: Mapping[str, str]) -> dict[str, str] | None:
-    """Leave out empty attributes, and replace control characters by spaces, because a label has none."""
+    """Drop empty attributes, and replace control characters with spaces, because attributes forbid them."""
     cleaned = {name: re.sub(r"[\x00-\x1f\x7f-\x9f]+", " ", text).strip() for name, text in attributes.items()}
     return {name: text for name, text in cleaned.items() if text} or None
 

@@ -39,8 +39,8 @@ _TYPES: Final = {
 
 
 class WantedMessages(NamedTuple):
-    """The messages that a client asks for. With `polls`, it gets the stored ones and does not wait for
-    more."""
+    """The subscription of an ntfy client. If `polls` is True, the client gets only the stored messages and
+    does not wait for new ones."""
 
     feed: Feed
     encoding: MessageEncoding

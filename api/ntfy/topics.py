@@ -8,7 +8,7 @@ from typing import Final
 from urllib.parse import parse_qs
 
 NAME: Final = r"[-_A-Za-z0-9]{1,64}"
-"""The form of the name of a topic or a sequence, as a regular expression."""
+"""The regular expression for a valid ntfy topic name or sequence id (the name of a notification)."""
 
 _NAME: Final = re.compile(NAME)
 
@@ -16,8 +16,10 @@ FILE_ROUTES: Final = frozenset({"broadcast", "upload", "videos", "testpage", "pl
 """Names that are kept for the routes of files and videos. They are never topics."""
 
 WITHOUT_V1: Final = frozenset({"records", "node", "peers", "stream", "ws"})
-"""Names that are no topics, because people may forget the `/v1` of a route. `DELETE /records/door` would
-otherwise answer 200, and the text would stay."""
+"""Route names that cannot be topics, because users may forget the `/v1` prefix of a route.
+
+Otherwise `DELETE /records/door` would count as an ntfy request, and return 200 without deleting the record.
+"""
 
 NTFY_PATHS: Final = frozenset({"/", "/v1/account", "/v1/config", "/v1/health", "/v1/stats", "/v1/version"})
 """The URL paths of the ntfy API that are not topics. Errors at these paths have ntfy's format, even if Dayfly
@@ -45,7 +47,7 @@ class TopicPaths:
 
 
 def is_name(text: str) -> bool:
-    """Return whether a topic or a sequence can have this name."""
+    """Return whether `text` is valid as an ntfy topic name or sequence id (the name of a notification)."""
     return _NAME.fullmatch(text) is not None
 
 

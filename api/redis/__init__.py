@@ -1,4 +1,4 @@
-"""The Redis door: let clients of Redis publish records and subscribe to them, on a port of its own.
+"""Let Redis clients publish records and subscribe to them (Redis Pub/Sub), on a separate port.
 
 Pure, except `session` and `server`. There are no keys, lists or streams here.
 """

@@ -16,7 +16,7 @@ CHANNELS_MAX: Final = 1024
 
 # Each new record is compared with each pattern.
 PATTERNS_MAX, NODE_PATTERNS_MAX = 32, 256
-"""To how many patterns one client can subscribe, and to how many different ones all clients together."""
+"""The maximum number of subscribed patterns per client, and of distinct patterns on the whole node."""
 
 
 class Audience:
@@ -32,7 +32,10 @@ class Audience:
 
 
 class Listening:
-    """The subscriptions of one client. Each has the number of the last record that is too old for it."""
+    """The channel and pattern subscriptions of one Redis client.
+
+    Each subscription stores a record sequence number, and receives only the records after that number.
+    """
 
     def __init__(self, audience: Audience) -> None:
         self._audience = audience
@@ -47,7 +50,7 @@ class Listening:
         return list(self._tables(is_pattern)[0])
 
     def check(self, names: list[bytes], is_pattern: bool) -> None:
-        """Raise Problem if the client cannot subscribe to all of these."""
+        """Raise Problem if subscribing to the channels or patterns in `names` would exceed a limit."""
         own, everybody = self._tables(is_pattern)
         if max(map(len, names)) > ID_BYTES_MAX:
             raise Problem("too-large", f"the name of a channel can have at most {ID_BYTES_MAX} bytes")
@@ -59,7 +62,7 @@ class Listening:
             raise Problem("busy", f"all clients of a node can have {NODE_PATTERNS_MAX} different patterns")
 
     def add(self, name: bytes, is_pattern: bool, after_seq: int) -> None:
-        """Subscribe to the records that arrive after the one with this number."""
+        """Subscribe to a channel or pattern, for records with a sequence number above `after_seq`."""
         own, everybody = self._tables(is_pattern)
         if name not in own:
             own[name] = after_seq
@@ -80,7 +83,7 @@ class Listening:
                 self.remove(name, is_pattern)
 
     def heads(self, seq: int, id: str) -> Iterator[tuple[bytes, ...]]:
-        """For each subscription that gets a record, yield the words that come before its text."""
+        """For each subscription that matches a record, yield the Redis message fields before the payload."""
         channel = id.rpartition("/")[0].encode()
         if "/" in id and self._channels.get(channel, seq) < seq:
             yield b"message", channel

@@ -7,10 +7,13 @@ from typing import Final
 from validator import RAW_BYTES_MAX
 
 COMMAND_BYTES_MAX: Final = RAW_BYTES_MAX + 4096
-"""The largest length of all words of one command. This is enough for the largest record."""
+"""The maximum bytes of a command's name and arguments together. This is enough for the largest record."""
 
 COMMAND_WORDS_MAX: Final = 1 + 1024
-"""After a reconnection, clients name all their channels in one command."""
+"""The maximum number of words (name and arguments) in one command.
+
+The limit is high because a client that reconnects subscribes to all its channels in one command.
+"""
 
 RESP_LINE_BYTES_MAX: Final = 4096
 
@@ -27,7 +30,8 @@ class RespError(Exception):
 
 
 class CommandReader:
-    """Finds the commands in the bytes of one client. It checks each length before it waits for the bytes."""
+    """Parses Redis commands from a client's byte stream. Checks each declared length before it waits for the
+    data."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -96,7 +100,7 @@ def _length(line: bytes, mark: bytes, most: int) -> int:
 
 
 def _typed(line: bytes) -> Words:
-    """Split a command that a person or a health check has typed."""
+    """Split an inline Redis command (a plain line, as sent by a person or a health check) into words."""
     # Any web page can make a browser send a request to this port, with commands in its body.
     if b" HTTP/" in line:
         raise RespError("this port speaks the protocol of Redis, not HTTP")
@@ -104,7 +108,7 @@ def _typed(line: bytes) -> Words:
 
 
 def value(item: Value) -> bytes:
-    """Encode a text or a number. Clients of both versions understand this form of None."""
+    """Encode a string, an integer or None as a Redis reply. The null form works in both RESP2 and RESP3."""
     if item is None:
         return b"$-1\r\n"
     if isinstance(item, int):
@@ -114,7 +118,7 @@ def value(item: Value) -> bytes:
 
 
 def array(items: Sequence[Value], mark: bytes = b"*") -> bytes:
-    """Encode a list. In version 3, the mark `>` says that it is not the answer to a command."""
+    """Encode a list as a Redis array. With `mark` set to `>`, encode a RESP3 push message instead."""
     return b"%b%d\r\n%b" % (mark, len(items), b"".join(map(value, items)))
 
 

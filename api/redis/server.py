@@ -20,7 +20,10 @@ from api.redis.session import RedisSession
 from api.routes.posting import SLICE_LINES
 
 LOGIN_S: Final = 60.0
-"""How many seconds a client has to log in, if it can do nothing without. Others may be idle for ever."""
+"""How many seconds a client has to log in, if both reading and posting need credentials.
+
+A client that has logged in, or does not need to, can stay idle forever.
+"""
 
 _GONE = (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, OSError)
 
@@ -126,7 +129,10 @@ class _Connection:
             await self._flush()
 
     async def _refuse(self, why: str) -> None:
-        """Send a last error. Then read on for a moment, or the kernel would throw the error away."""
+        """Send a final error, then discard the client's input for up to a second.
+
+        Closing a socket with unread input resets the connection, and the client could lose the error.
+        """
         async with self._turn:
             await self._write(error(why))
             await self._flush()

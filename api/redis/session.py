@@ -18,23 +18,23 @@ from node.exports import VERSION, PostedRecord
 from node.new_id import new_ids
 
 REDIS_VERSION: Final = "6.2.0"
-"""Clients choose their commands by this number."""
+"""The Redis version that this node reports. Clients use it to decide which commands they can send."""
 
 READER_BYTES_MAX: Final = 32 * 1024
-"""The largest command of a client that may not post. All such clients together cannot use up the memory."""
+"""The maximum command size for clients without write access, so that they cannot use up the node's memory."""
 
 REDIS_TURN_S: Final = 0.002
-"""How many seconds to compare records with patterns before other tasks run. Odd patterns are slow."""
+"""How many seconds to match records against channel patterns before other tasks run. Matching can be slow."""
 
 _INFO = f"redis_version:{REDIS_VERSION}\r\ndayfly_version:{VERSION}\r\nloading:0\r\nrole:master\r\n"
 _NO_AUTH = error("Authentication required; send AUTH with a token or password of this node", "NOAUTH")
 
 
 class RedisSession:
-    """What the node knows about one client.
+    """The state of one Redis connection: its permissions, subscriptions and queued commands.
 
     Attributes:
-        reader: counts the client as an open feed, from its first subscription on.
+        reader: registers the client as one of the node's streaming readers. None until it first subscribes.
         ended: whether the client has said QUIT.
     """
 
@@ -56,17 +56,20 @@ class RedisSession:
 
     @property
     def is_known(self) -> bool:
-        """Whether the client may do anything here."""
+        """Whether the client has permission to read or to post."""
         return self._may_read or self._may_post
 
     def held_bytes(self, unparsed: int) -> int:
-        """Return how much memory the unfinished commands take. Raises RespError if the client may not."""
+        """Return how many bytes the unparsed input and the commands queued by MULTI take.
+
+        Raises RespError if a client without write access exceeds `READER_BYTES_MAX`.
+        """
         if unparsed > READER_BYTES_MAX and not self._may_post:
             raise RespError(f"too-large a command of over {READER_BYTES_MAX} bytes needs the write token")
         return unparsed + (0 if self._queued is None else self._queued_bytes)
 
     def close(self, *, cut: bool) -> None:
-        """End all subscriptions. `cut` says whether the client did not read."""
+        """End all subscriptions. `cut` is True if the client was disconnected for reading too slowly."""
         self._listening.clear()
         if self.reader is not None:
             self.reader.close(cut_at="" if cut else None)

@@ -1,8 +1,8 @@
-"""Notice that a node has died before all its peers had its last records.
+"""Detect that a node has died before it could send its latest records to all its peers.
 
-The *origin* of a record is the node to which a client posted it. As long as the origin answers, its peers say
-nothing to each other. They only remember its last records, and announce them if its link ends or if it falls
-silent (docs/decisions/0017).
+The *origin* of a record is the node to which a client posted it. While the origin responds, its peers only
+remember its latest records. They announce these records to each other if the origin disconnects or stops
+responding (docs/decisions/0017).
 """
 
 from collections import deque
@@ -17,11 +17,11 @@ ORIGIN_QUIET_S = 0.37
 """If a peer sends no further record for this many seconds, we ping it to see whether it is still alive."""
 
 ORIGIN_ANSWER_S = 0.3
-"""How many seconds that peer may take to answer. After that, we announce its last records to other nodes."""
+"""How many seconds a peer has to answer a ping before we announce its latest records to other nodes."""
 
 
 class OriginWatch:
-    """Remember the last records of each peer, and find out whether it is still alive after them."""
+    """Remember the latest records from each peer, and check that a peer is alive when it stops sending."""
 
     def __init__(self) -> None:
         self._digests: dict[bytes, deque[bytes]] = {}

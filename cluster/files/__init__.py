@@ -1,4 +1,4 @@
-"""Move the chunks of files between nodes. `swarm` decides whom to ask for what, and `lines` carries it out.
+"""Move the chunks of files between nodes. `swarm` plans the requests, and `lines` does the network I/O.
 
-Pure, except `lines`. This wing does not decide which files a node fetches. `node/files` does that.
+Pure, except `lines`. This package does not decide which files a node fetches. `node/files` does that.
 """

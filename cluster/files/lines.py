@@ -1,9 +1,9 @@
-"""Carry chunks between nodes, as the swarm decides.
+"""Transfer file chunks between nodes. The `Swarm` class decides which chunks to request.
 
 A *line* is a second connection to a linked peer, with the same handshake and encryption. One side asks for
 chunks, and the other side answers. So a record never waits behind a chunk.
 
-The node that has dialled the link also dials the lines, because its own port may not be reachable.
+The node that opened the main connection also opens the lines, because its own port may not be reachable.
 """
 
 import math
@@ -29,23 +29,23 @@ FILES_FEATURE: Final = "files"
 """A node that keeps files names this feature when it introduces itself."""
 
 ASKS, ANSWERS = "asks", "answers"
-"""What the node that dials a line does on it."""
+"""The two roles of the node that opens a file transfer connection: it requests chunks, or it sends them."""
 
 LINE_SILENCE_S: Final = 10.0
-"""After how many seconds without a byte a request has failed. A line without requests ends after this time,
-too."""
+"""A chunk request fails after this many seconds without data. An idle file transfer connection is closed
+after the same time."""
 
 PACE_S: Final = 0.02
-"""With a limited rate, a line sends at once what is allowed for this many seconds."""
+"""When the send rate is limited, each write contains the bytes that the rate allows in this many seconds."""
 
 _Kind = TypeVar("_Kind", AskChunk, ChunkAnswer)
 
 
 class ChunkDesk(Protocol):
-    """The functions with which lines reach the files of their node."""
+    """The interface through which the file transfer code reads and writes this node's stored chunks."""
 
     def heard(self, content: bytes) -> None:
-        """React to news about what peers hold of a file."""
+        """Handle a peer's report of which chunks it has. `content` is the hash that identifies the file."""
         ...
 
     async def read_chunk(self, content: bytes, number: int) -> bytes | None:
@@ -58,7 +58,7 @@ class ChunkDesk(Protocol):
 
 
 class _Partner:
-    """A linked peer that keeps files, and the two lines to it."""
+    """A connected peer that stores files, and the two file transfer connections to it (one per direction)."""
 
     def __init__(self, link: Link) -> None:
         self.link = link
@@ -71,10 +71,10 @@ class _Partner:
 
 
 class Lines:
-    """All lines of this node.
+    """Manages this node's *lines*: the extra connections to peers that carry only file chunks.
 
     Args:
-        send: sends a message over the link to a peer.
+        send: sends a message over the main connection to a peer.
         dial: opens a line to an address, and passes it to `run_line`. It gets `ASKS` or `ANSWERS`.
         rate: how many bytes a second all lines together may send.
     """
@@ -100,7 +100,10 @@ class Lines:
     async def run(
         self, desk: ChunkDesk, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Do what the swarm decides, until this task is cancelled. Start it before the first link."""
+        """Send the chunk requests and reports that `Swarm` chooses, until this task is cancelled.
+
+        Start this task before the first peer connects.
+        """
         self._desk = desk
         async with trio.open_nursery() as self._nursery:
             task_status.started()
@@ -117,7 +120,7 @@ class Lines:
             self.swarm.link_up(link.peer)
 
     def link_down(self, peer: bytes) -> None:
-        """End the lines to a peer, because its link has ended."""
+        """Close the file transfer connections to a peer, because the main connection to it has ended."""
         if partner := self._partners.pop(peer, None):
             self.swarm.link_down(peer)
             partner.asks.clear()
@@ -134,11 +137,11 @@ class Lines:
             self._open(partner, ANSWERS)
 
     def refusal(self, peer: bytes) -> tuple[str, str] | None:
-        """Return None to accept a line to this peer, or (code, reason) to refuse it."""
+        """Return None to accept a file transfer connection with `peer`, or (code, reason) to refuse it."""
         return None if peer in self._partners else ("failed", "only linked nodes exchange files")
 
     async def run_line(self, line: Link) -> None:
-        """Use a line until it ends."""
+        """Request or serve chunks on a file transfer connection until it closes."""
         partner = self._partners.get(line.peer)
         if partner is None:
             return
@@ -192,7 +195,7 @@ class Lines:
             self._nursery.start_soon(dial)
 
     async def _ask(self, partner: _Partner, connection: FrameStream) -> None:
-        """Receive the chunks for which the swarm asks, until it has needed none for a while."""
+        """Request chunks from a peer and receive them, until the connection is idle for `LINE_SILENCE_S`."""
         partner.asking = connection
         for ask in partner.asks:
             _send_ask(connection, ask)
@@ -206,7 +209,7 @@ class Lines:
             self._give_up(partner)
 
     async def _receive_chunk(self, partner: _Partner, connection: FrameStream) -> bool:
-        """Store the answer to the oldest request. Return False if the line must end."""
+        """Receive and store the chunk for the oldest open request. Return False to close the connection."""
         ask, answer = partner.asks[0], await _receive(connection, ChunkAnswer, LINE_SILENCE_S)
         number = answer.number if ask.number == NEXT_CHUNK else ask.number
         self.totals["bytes_in"] += len(answer.data or b"")
@@ -221,14 +224,14 @@ class Lines:
         return True
 
     def _give_up(self, partner: _Partner, *, lied: bool = False) -> None:
-        """Tell the swarm that the open requests to a peer will not be answered."""
+        """Drop the open chunk requests to a peer, and report them as failed. `lied`: it sent a bad chunk."""
         if partner.asks:
             partner.asks.clear()
             self.totals["wrong_chunks" if lied else "failed_requests"] += 1
             self.swarm.failed(partner.link.peer, trio.current_time(), lied=lied)
 
     async def _answer(self, connection: FrameStream) -> None:
-        """Send the chunks for which the peer asks, until it closes the line."""
+        """Send the chunks that the peer requests, until it closes the connection."""
         while True:
             ask = await _receive(connection, AskChunk, 6 * LINE_SILENCE_S)
             await self._write(connection, await self._answer_to(ask))
@@ -240,7 +243,7 @@ class Lines:
         return encode(ChunkAnswer(number or 0, data))
 
     async def _write(self, connection: FrameStream, frame: bytes) -> None:
-        """Send a frame in parts, so that all lines together keep to the rate."""
+        """Send a frame in parts, so that all file transfers together stay within the rate limit."""
         # Each write costs CPU time, so parts are as large as the rate allows.
         view, size = memoryview(frame), int(min(max(self._rate * PACE_S, PEER_WRITE_BYTES), len(frame)))
         for start in range(0, len(frame), size):
@@ -258,7 +261,7 @@ def _send_ask(connection: FrameStream, ask: AskPeer) -> None:
 
 
 async def _receive(connection: FrameStream, kind: type[_Kind], silence_s: float) -> _Kind:
-    """Wait for the next message on a line. Raises LinkError or FrameError if the line must end."""
+    """Wait for a message of type `kind`. Raises LinkError or FrameError if the connection must close."""
     message = await connection.receive_bulk(silence_s)
     if not isinstance(message, kind):
         raise FrameError(f"the peer sent {type(message).__name__}, not {kind.__name__}")

@@ -12,21 +12,21 @@ from cluster.protocol.messages import NEXT_CHUNK
 from validator.manifest import CHUNK_BYTES, PAGE_CHUNKS
 
 WAITING, ON_DEMAND, NO_ROOM, FETCHING, COMPLETE = "waiting", "on-demand", "no-room", "fetching", "complete"
-"""What a node does with a file."""
+"""The possible download states of a file on a node."""
 
 # A manifest can promise any size, so nothing may take memory by the size of a file before it has room.
 EVERY_CHUNK: Final = -1
 """The set of all chunks of a file. In Python, all bits of this number are set."""
 
 AHEAD_CHUNKS: Final = 4
-"""How many chunks to fetch first, from the one that a client reads."""
+"""How many chunks to fetch with priority, starting at the chunk that a client is reading."""
 
 RARE_COPIES_MAX: Final = 4
-"""With more copies than this, all chunks count as equally common."""
+"""The rarest chunks are fetched first. Chunks with more than this many copies count as equally common."""
 
 
 class Holding(NamedTuple):
-    """What one node holds of a file. The message `Have` explains the fields."""
+    """Which chunks of a file one node has, and its download state. The `Have` message explains the fields."""
 
     state: str
     bits: int = 0
@@ -37,7 +37,7 @@ class Holding(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Spread:
-    """What this node and its peers hold of one file. Only the swarm changes it."""
+    """Which chunks of one file this node and its peers have. Only the `Swarm` class modifies this object."""
 
     content: bytes
     chunks: int
@@ -54,12 +54,16 @@ class Spread:
 
     @property
     def missing(self) -> int:
-        """The chunks and pages that this node lacks. Use this only for a file that has room."""
+        """The bit mask of the chunks and pages (lists of chunk hashes) that this node lacks.
+
+        Use it only after disk space is reserved for the file, because the mask grows with the claimed file
+        size.
+        """
         return ((1 << self.chunks + self.pages) - 1) & ~self.bits
 
     @property
     def offered(self) -> int:
-        """The chunks and pages that at least one peer holds."""
+        """The bit mask of the chunks and pages (lists of chunk hashes) that at least one peer has."""
         bits = 0
         for holding in self.peers.values():
             bits |= holding.bits
@@ -67,7 +71,11 @@ class Spread:
 
     @property
     def wanted(self) -> int:
-        """What this node can use now. It needs the pages first, to check the chunks."""
+        """The bit mask of the file parts to fetch next.
+
+        Missing pages (lists of chunk hashes) come before all chunks, because they are needed to verify
+        chunks.
+        """
         missing = self.missing
         return missing >> self.chunks << self.chunks or missing
 
@@ -86,16 +94,16 @@ class Spread:
 
     @property
     def left_s(self) -> float:
-        """How many more seconds this node needs at its present rate. 0 if it has no rate yet."""
+        """The estimated seconds until this node has the whole file. 0 if the download rate is unknown."""
         return (self.chunks - self.count(self.bits)) * CHUNK_BYTES / self.rate if self.rate else 0.0
 
     def holds(self, number: int) -> bool:
-        """Return whether this node holds a chunk, and the page with which it can check the chunk."""
+        """Return whether this node has a chunk, and also the list of hashes needed to verify the chunk."""
         page = self.chunks + number // PAGE_CHUNKS if self.pages and number < self.chunks else number
         return bool(self.bits >> number & self.bits >> page & 1)
 
     def count(self, bits: int) -> int:
-        """Return how many chunks are in a set. Pages do not count."""
+        """Count the chunks in the bit mask `bits`. Ignore the bits for pages (lists of chunk hashes)."""
         if bits < 0:
             return self.chunks - self.count(~bits)
         return bits.bit_count() - (bits >> self.chunks).bit_count()
@@ -104,8 +112,8 @@ class Spread:
         """Choose which of the `unasked` chunks to ask a peer for. Return None if it holds none of them.
 
         1. A chunk for which a client waits comes first.
-        2. The origin gives out each chunk once before it gives any twice. It chooses the chunk itself, so
-           that no two nodes get the same.
+        2. The node that accepted the upload sends each chunk once before it sends any twice. That node
+           chooses the chunk itself (`NEXT_CHUNK`), so that no two nodes get the same one.
         3. Otherwise, choose a chunk that the fewest peers hold.
         """
         useful = holding.bits & unasked
@@ -128,5 +136,5 @@ class Spread:
 
 
 def lowest(bits: int) -> int:
-    """Return the number of the first chunk in a set."""
+    """Return the lowest chunk number in a bit mask, which is the index of its lowest set bit."""
     return (bits & -bits).bit_length() - 1

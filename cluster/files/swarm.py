@@ -19,20 +19,21 @@ from validator.manifest import CHUNK_BYTES
 
 # In a simulation of 50 nodes, more requests only made the queues longer.
 ASKED_PEERS_MAX: Final = 8
-"""How many peers this node asks at the same time."""
+"""The maximum number of peers from which this node requests chunks at the same time."""
 
 # With one, the origin's uplink is idle while a chunk is written and the next request travels.
 PEER_REQUESTS_MAX: Final = 2
-"""How many requests can be open at an origin that still has unsent chunks. At other peers, it is one."""
+"""The maximum number of open chunk requests to the node that accepted a file's upload, while that node has
+chunks that it has not sent to anyone. For all other peers, the limit is one."""
 
 FETCHED_FILES_MAX: Final = 4
 """How many files this node fetches at the same time, besides those that clients read. Small ones go first."""
 
 HAVE_PAUSE_S: Final = 0.01
-"""How many seconds to collect news before peers are told again."""
+"""The minimum pause, in seconds, between two rounds of reports to peers about which chunks this node has."""
 
 HAVES_MAX: Final = 256
-"""How many `Have` messages to send before a pause. A new peer needs one for each file."""
+"""How many `Have` messages (lists of our chunks) to send before a pause. A new peer needs one per file."""
 
 HAVE_BYTES_PER_S: Final = 200_000
 """How many bytes a second the lists of chunks may take on all links, so that they do not delay records."""
@@ -42,7 +43,7 @@ PROGRESS_S: Final = 0.5
 
 # Each report wakes every peer. Early in a transfer, peers have enough to ask for anyway.
 PROGRESS_SHARE: Final = 0.04
-"""New chunks are reported after this share of the time that their file still needs."""
+"""The pause between reports of new chunks to peers, as a fraction of the remaining download time."""
 
 LATE_S_MIN: Final = 0.1
 """How many seconds a request is open at least before a second peer is asked for the same chunk."""
@@ -85,7 +86,7 @@ class _News:
 
 
 class Swarm:
-    """This node's part in bringing files to all nodes.
+    """Decides which file chunks to request from which peers, and when to report our own chunks to them.
 
     Args:
         wake: is called when `decide` may have something new to return.
@@ -109,26 +110,26 @@ class Swarm:
     # --- what the node does -----------------------------------------------------------------------------
 
     def add(self, content: bytes, chunks: int, pages: int, state: str) -> Spread:
-        """Begin to follow a file. This node holds nothing of it."""
+        """Start tracking a file of which this node has no chunks yet."""
         spread = self.spreads[content] = Spread(content, chunks, pages, state)
         self._changed(spread, self._peers)
         return spread
 
     def remove(self, spread: Spread) -> None:
-        """Forget a file, because its last record has ended."""
+        """Stop tracking a file, because the last record that refers to it has expired or was deleted."""
         del self.spreads[spread.content]
         self._read.pop(spread, None)
         self._requeue(spread)
 
     def hold(self, spread: Spread, state: str, bits: int, *, keeps: bool) -> None:
-        """Say what this node now holds of a file, and what it does with it."""
+        """Set this node's download state for a file, and the bit mask of the chunks that it has."""
         spread.state, spread.bits, spread.keeps = state, bits, keeps
         spread.unsent &= bits
         spread.began, spread.rate = None, 0
         self._changed(spread, self._peers)
 
     def uploaded(self, spread: Spread) -> None:
-        """Say that a client has brought the whole file to this node."""
+        """Record that a client has uploaded the whole file to this node."""
         spread.unsent = ((1 << spread.chunks) - 1) & ~spread.offered
         self.hold(spread, COMPLETE, EVERY_CHUNK, keeps=True)
 
@@ -151,7 +152,7 @@ class Swarm:
             self._changed(spread, self._peers)
 
     def reads(self, spread: Spread, reader: object, number: int | None) -> None:
-        """Say which chunk a client reads now. None says that it has stopped."""
+        """Record which chunk a client is reading. `number` is None if the client has stopped reading."""
         if number is None:
             spread.readers.pop(reader, None)
         else:
@@ -165,7 +166,7 @@ class Swarm:
     # --- what peers do ----------------------------------------------------------------------------------
 
     def link_up(self, peer: bytes) -> None:
-        """Say that a peer that keeps files is now linked."""
+        """Register a newly connected peer that stores files."""
         self._peers[peer] = _Peer(self._rng.random())
         if self.spreads:
             self._news.untold[peer] = dict.fromkeys(self.spreads.values())
@@ -282,7 +283,7 @@ class Swarm:
     def _late(
         self, spread: Spread, peer: bytes, requests: list[_Request], unasked: int, now_s: float
     ) -> int | None:
-        """If all missing chunks are on their way, choose one that another peer should have sent by now."""
+        """If all missing chunks are already requested, choose an overdue one to request from `peer` too."""
         if unasked.bit_count() > sum(request.number == NEXT_CHUNK for request in requests):
             return None
         useful = spread.peers[peer].bits & spread.wanted
@@ -331,7 +332,7 @@ class Swarm:
         self._wake()
 
     def _requeue(self, spread: Spread) -> bool:
-        """Keep a file in the queue if a peer has something that this node wants. Return whether it has."""
+        """Queue a file for download only if a peer has a part that we need. Return whether it is queued."""
         key = spread.chunks, spread.content
         place = bisect_left(self._queue, key)
         if self._queue[place : place + 1] == [key]:

@@ -1,4 +1,4 @@
-"""Post what another system has sent. If no node can take it now, wait, so that nothing is lost."""
+"""Post records that come from another system. Retry until a node accepts them, so that none is lost."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -32,7 +32,7 @@ def post_patiently(
     """Post records until a node has stored each of them or refused it for good. Return the receipts.
 
     Args:
-        batch: returns the records, each under a number. Each attempt calls it, because lives get shorter.
+        batch: returns the records, each under a number. Each attempt calls it to get current TTLs.
 
     Raises:
         NodeRefused: the request itself is wrong, for example its credentials.

@@ -1,4 +1,4 @@
-"""Post each line that a program prints as a record. A program that prints too fast waits in its pipe."""
+"""Post each line that a program prints as a record. If the program prints too fast, its pipe blocks."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -49,8 +49,8 @@ def post_lines(
     """Post lines until the input ends. Return how many were posted, and how many were refused.
 
     Args:
-        read: returns the bytes that are there, or no bytes at the end.
-        complete: adds the id and the rest to what a line contains. It raises ValueError if the line is wrong.
+        read: returns the input that is available, or no bytes when the input ends.
+        complete: adds the id and other fields to a parsed line. It raises ValueError if the line is wrong.
     """
     posted = refused = number = 0
     for lines in _batches(read):

@@ -36,7 +36,7 @@ _QUOTA_EXCEEDED = 0x97
 
 
 class Broker(NamedTuple):
-    """Where a broker is, and how to log in. The broker keeps messages for `client_id` while it is away."""
+    """A broker's address and login. The broker keeps messages for `client_id` while the bridge is offline."""
 
     host: str
     port: int
@@ -85,7 +85,7 @@ class MqttBridge:
         self._mqtt = mqtt
 
     def connect(self, *, receives: bool) -> None:
-        """Connect for the first time. Raises BridgeError. Later, the bridge tries again for ever."""
+        """Connect to the broker, or raise BridgeError. If the connection breaks later, reconnect for ever."""
         broker, start, self._receives = self._broker, self._start, receives
         assert start is not None
         if broker.user:
@@ -106,7 +106,7 @@ class MqttBridge:
         self._start = None
 
     def carry_in(self, client: Client) -> None:
-        """Post the messages of the broker, for ever. Raises NodeRefused if the node never will take any."""
+        """Post the broker's messages to a node, for ever. Raises NodeRefused if a retry cannot help."""
         while True:
             arrived = [self._arrived.get()]
             while not self._arrived.empty() and sum(len(a.message.payload) for a in arrived) < 64 * 1024:

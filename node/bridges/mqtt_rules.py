@@ -1,6 +1,6 @@
 """Decide which records go to an MQTT broker, and which record a message of the broker becomes.
 
-The topic is the id up to its last slash. The id and the end of the life travel with each message. So a record
+The topic is the id up to its last slash. The id and the expiry time travel with each message. So a record
 that comes back is one that the cluster holds already, and nothing can go in circles.
 """
 
@@ -17,24 +17,24 @@ from validator import LABEL_NAMES, LIFE_S_MIN, RAW_BYTES_MAX
 from validator.manifest import FILE_TYPE
 
 CAME_IN_MAX = 100_000
-"""How many ids to remember of records that came from the broker and have not appeared in the cluster yet."""
+"""How many record ids from the broker to remember until they appear in the cluster, to prevent loops."""
 
 _ID, _END = "dayfly-id", "dayfly-expires-at"
 _ATTRIBUTES = {f"dayfly-{name}": name for name in LABEL_NAMES if name != "ttl"}
 
 
 class Incoming(NamedTuple):
-    """A record that came from the broker, and when it must end, in Unix milliseconds."""
+    """A record that came from the broker, and when it expires, in Unix milliseconds."""
 
     record: NewRecord
     ends_ms: float
 
 
 class MqttRules:
-    """The rules of one bridge.
+    """Turns MQTT messages into records, and decides which records a bridge sends to its broker.
 
     Args:
-        name: the ids that the bridge makes begin their last part with this name.
+        name: marks the ids that the bridge generates, which look like `TOPIC/NAME-…`.
         ttl_ms: how long records live in the cluster.
     """
 
@@ -67,7 +67,7 @@ class MqttRules:
         return Incoming({"id": id, "raw": raw, "attributes": attributes}, ends_ms)
 
     def living(self, batch: list[Incoming], wall_ms: int) -> dict[int, NewRecord]:
-        """Return the records that have not ended, by their place, with the rest of their life."""
+        """Return the unexpired records by their index in `batch`. Cut each TTL to the time that is left."""
         records: dict[int, NewRecord] = {}
         for place, (record, ends_ms) in enumerate(batch):
             if ends_ms > wall_ms:
@@ -76,7 +76,7 @@ class MqttRules:
         return records
 
     def goes_out(self, record: ReceivedRecord) -> bool:
-        """Return whether to send a record. Files stay here, and nothing goes back to where it came from."""
+        """Return whether to send a record to the broker. Files and records from that broker are not sent."""
         came_in = self._came_in.pop(record.id, False) or self._own.fullmatch(record.id)
         return not came_in and record.attributes.get("type") != FILE_TYPE
 

@@ -14,7 +14,7 @@ OUTLET_RETRY_S = (1.0, 60.0)
 
 # A command then gets SIGTERM, and 5 s later SIGKILL.
 OUTLET_STOP_S = 5.0
-"""How many seconds records that are on their way may still take after Ctrl-C."""
+"""How many seconds to wait after Ctrl-C for records that are still being sent."""
 
 
 class BridgeError(Exception):
@@ -37,11 +37,11 @@ class Failure(NamedTuple):
 
 
 class Outlet(NamedTuple):
-    """Where records go.
+    """A destination for records outside the cluster, such as a command, a webhook or an MQTT broker.
 
     Attributes:
         send: passes one record on. It may raise BridgeError.
-        parallel: how many records may be on their way. With 1, they keep their order.
+        parallel: how many records may be sent at the same time. With 1, they keep their order.
         retries: how often to try again before a record is skipped.
     """
 
@@ -118,7 +118,7 @@ class OutletRunner:
 
 
 async def run_command(command: Sequence[str], record: ReceivedRecord) -> Failure | None:
-    """Run a program for one record. It gets the text on standard input, and the rest in its environment."""
+    """Run a program with a record's text on standard input, and its other fields in the environment."""
     fields = {
         "DAYFLY_ID": record.id,
         "DAYFLY_TIME": str(record.time_stamp),

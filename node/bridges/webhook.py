@@ -23,11 +23,11 @@ _AWAY = (408, 429, 502, 503, 504)
 """With these statuses, the receiver or its proxy says that it cannot take anything now."""
 
 _CLOSED = (401, 404, 405, 410)
-"""After these statuses, every further record would be refused, too. So would it after a redirection."""
+"""HTTP statuses that stop the bridge, like a redirect, because every later record would be refused too."""
 
 
 class Webhook:
-    """One receiver. Errors name only its host, because the rest of a URL is often a secret.
+    """Posts records to one URL. Errors name only the host, because the rest of a URL is often a secret.
 
     Args:
         secret: `whsec_…` or `file:PATH`; empty to send no signature.

@@ -27,7 +27,7 @@ _STATES = {
 
 @contextmanager
 def drawing(name: str) -> Generator[OnFileProgress]:
-    """Show the bars of one file on standard error. Yield the function that moves them."""
+    """Show the progress bars of one file on standard error. Yield the callback that updates them."""
     bars = _Bars(name, Live(console=Console(stderr=True), auto_refresh=False, redirect_stdout=False))
     try:
         yield bars.move

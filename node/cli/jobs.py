@@ -52,7 +52,10 @@ def jobs(action: str | None, id: str | None, state: str | None, client: Client, 
 
 
 def wait_for_video(client: Client, id: str, timeout_s: float | None, as_json: bool) -> str:
-    """Show the job of a video until it has ended or the time is up. If it is not ready then, return why."""
+    """Show a video's encoding progress until the job ends or the timeout passes.
+
+    Return why the video is not ready, or an empty string if it is ready.
+    """
     end_s, told = time.monotonic() + (math.inf if timeout_s is None else timeout_s), ""
     video, shows = client.video(id), sys.stderr.isatty()
     while not video.is_settled and time.monotonic() < end_s:
@@ -77,7 +80,7 @@ def _print_job(video: VideoView, as_json: bool) -> None:
 
 
 def _job_line(video: VideoView) -> str:
-    """Say in one line how far a video is."""
+    """Return one line with the state and the progress of a video's encoding job."""
     node = f" on {video.node}" if video.state == "encoding" else ""
     return plain(f"{video.id}  {video.state}{node}, {_progress(video)}".removesuffix(", "))
 

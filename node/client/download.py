@@ -15,7 +15,7 @@ from node.files.views import FileView
 
 
 def safe_name(name: str) -> str:
-    """Turn a name that a stranger chose into the name of a visible file in the current folder."""
+    """Turn an untrusted name into a safe file name: no folders, and no leading dot or dash."""
     last = name.replace("\\", "/").rpartition("/")[2]
     visible = "".join(c for c in last if c.isprintable()).lstrip(".- ")  # programs take `-x` for an option
     return visible.encode()[:255].decode(errors="ignore") or "file"
@@ -27,7 +27,7 @@ def destination(to: str | Path, name: str) -> Path:
 
 
 def save_file(transfer: FileTransfer, file: FileView, path: Path, force: bool) -> None:
-    """Download a file to a path. It gets this name only when it is complete and correct."""
+    """Download a file to a `.part` file, and rename that to `path` once it is complete and verified."""
     if path.is_char_device() or path.is_fifo():  # never replace /dev/null
         with path.open("wb") as device:
             return write_file(transfer, file, device)
@@ -68,7 +68,7 @@ def _check_free(path: Path, force: bool) -> None:
 
 
 def _complete(transfer: FileTransfer, file: FileView, part: IO[bytes]) -> None:
-    """Download what the part of a file lacks. If the part was damaged, download everything."""
+    """Finish the partial download in `part`. If its earlier bytes prove damaged, download everything."""
     while True:
         download = _Download(transfer, file, part)
         while block := part.read(BLOCK_BYTES):

@@ -1,4 +1,4 @@
-"""What uploads and downloads share: they report their progress, and they continue after a break."""
+"""Code shared by uploads and downloads: report progress, and resume after an interruption."""
 
 import time
 from collections import Counter
@@ -68,7 +68,7 @@ class FileTransfer:
         self._furthest = Counter[str]()  # by node; bytes that are sent again are no progress
 
     def report(self, progress: FileProgress) -> None:
-        """Note how far the transfer has come, and tell the caller of the client."""
+        """Record the progress of the transfer, and pass it to the `on_progress` callback."""
         self._reported_s = time.monotonic()
         if progress.step != "read":
             self._furthest[self.address.node] = max(self._furthest[self.address.node], progress.done)
@@ -131,5 +131,5 @@ def _may_pass(error: Exception) -> bool:
 
 
 def _concerns_one_node(error: Exception) -> bool:
-    """Return whether another node can do better, because it has the file or more room."""
+    """Return whether the request may succeed on another node, which may have the file or more space."""
     return isinstance(error, NodeRefused) and error.status in (404, 413, 503, 507)

@@ -111,7 +111,7 @@ class FileLabel:
 
 
 class UploadNotes:
-    """Remembers where unfinished uploads are. With a folder, a later process can continue them.
+    """Remembers the URL paths of unfinished uploads. Saves them in `folder`, if given, for a later process.
 
     If the folder cannot be used, uploads work all the same.
     """
@@ -121,7 +121,7 @@ class UploadNotes:
         self._locations: dict[str, str] = {}
 
     def get(self, key: str) -> str:
-        """Return the path of an upload on its node, or an empty text."""
+        """Return the saved URL path of an unfinished upload, or an empty string if there is none."""
         if key not in self._locations and self._folder is not None:
             with suppress(OSError, ValueError):
                 self._locations[key] = quote((self._folder / key).read_text())
@@ -182,7 +182,10 @@ class FileSender:
         return self.wait not in (None, 1)
 
     def _is_there(self) -> bool:
-        """Return whether the upload is needless. Raise NodeRefused if the node would refuse it at its end."""
+        """Return whether the upload can be skipped, because the node already has the file.
+
+        Raises NodeRefused if the node would refuse the finished upload, because another file has its id.
+        """
         try:
             file = self.transfer.spread(self.label.id)
         except NodeRefused as refused:

@@ -1,6 +1,6 @@
-"""Decide which files this node keeps a copy of, and move their chunks between the swarm and the disk.
+"""Decide which files this node keeps a copy of, and move their chunks between peers and the disk.
 
-A file gets room only when a peer really has some of it. So a manifest without bytes takes no room.
+Disk space is reserved only when a peer really has some of the file. So a manifest alone takes no space.
 """
 
 import errno
@@ -32,7 +32,7 @@ _Arguments = TypeVarTuple("_Arguments")
 
 @dataclass(slots=True, eq=False)
 class Content:
-    """The bytes for which one or more records stand, and what this node holds of them."""
+    """The content of a file, and how much of it this node holds. Records with the same bytes share it."""
 
     manifest: Manifest
     spread: Spread
@@ -54,7 +54,7 @@ class Copies:
         on_whole: is called with the hash of a content that has become complete, or is no longer complete.
 
     Attributes:
-        recovering: whether the node still looks at what an earlier run has left. It fetches nothing then.
+        recovering: whether the node still checks the files of an earlier run. It fetches nothing then.
     """
 
     def __init__(
@@ -78,7 +78,7 @@ class Copies:
     # --- files come and go ------------------------------------------------------------------------------
 
     def add(self, id: str, manifest: Manifest) -> Content:
-        """Note that the record with this id stands for a file."""
+        """Register a file under the id of its record. Return its `Content`, which identical files share."""
         key = manifest.content
         if key not in self.contents:
             state = WAITING if self._keep_all else ON_DEMAND
@@ -88,7 +88,7 @@ class Copies:
         return self.contents[key]
 
     def remove(self, id: str, content: Content) -> None:
-        """Note that a record has ended. The bytes go with the last record that stands for them."""
+        """Unregister a file whose record is gone. Delete the bytes if no other record refers to them."""
         content.ids.remove(id)
         content.changed.unpark_all()
         if not content.ids:
@@ -131,12 +131,12 @@ class Copies:
         await self._finish(content)
 
     def delete(self, remove: Callable[[], None]) -> None:
-        """Let the sweeper call a function that deletes something from the disk."""
+        """Queue a function that deletes something from the disk. The background task `sweep` calls it."""
         self._trash.append(remove)
         self._trash_bell.unpark()
 
     def delete_folder(self, folder: Path) -> None:
-        """Let the sweeper delete a folder."""
+        """Queue a folder for deletion by the background task `sweep`."""
         self.delete(partial(shutil.rmtree, folder, ignore_errors=True))
 
     async def sweep(self) -> None:
@@ -163,7 +163,10 @@ class Copies:
             self._hold(content, FETCHING, spread.bits)
 
     def grant(self, room: Room, size: int) -> None:
-        """Let `room` hold `size` bytes. If needed, drop copies that were fetched on demand. Raises NoRoom."""
+        """Set the disk reservation `room` to `size` bytes. Raises NoRoom.
+
+        If space is short, first delete copies that were fetched on demand.
+        """
         lack = self.shelf.bytes + size - room.size - self.shelf.bytes_max
         if lack > 0 and not self._keep_all:
             spare = [c for c in self.contents.values() if c.room is not room and _can_go(c)]
@@ -177,7 +180,7 @@ class Copies:
         self.shelf.grant(room, size)
 
     async def retry(self) -> None:
-        """Go on with the files that had no room, because there may be some now."""
+        """Try again to fetch the files that did not fit, because disk space may be free now."""
         for content in [c for c in self.contents.values() if c.spread.state == NO_ROOM]:
             if self._keep_all or content.copy is not None:
                 self.fetch(content)

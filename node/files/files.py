@@ -1,6 +1,6 @@
-"""Follow the records that stand for files, and let the rest of the node read these files.
+"""Track the records that describe files, and let the rest of the node read these files.
 
-The store is the truth: a file exists exactly as long as its record does.
+A file exists exactly as long as its record does.
 """
 
 import math
@@ -26,7 +26,7 @@ from validator import Record, key_bound
 from validator.manifest import CHUNK_BYTES, FILE_TYPE, Manifest, manifest_of
 
 FILES_MAX = 10_000
-"""How many files a node follows. Each takes about 3 KB of memory."""
+"""The maximum number of files that a node tracks. Each takes about 3 KB of memory."""
 
 TOO_MANY_FILES = f"this node has {FILES_MAX} files, which is the maximum; try again when some have expired"
 
@@ -38,7 +38,7 @@ STALLED_S = 30.0
 
 # Each slow client keeps one piece in memory. Large pieces need half the CPU time of small ones (measured).
 PIECES_BYTES, PIECE_BYTES_MIN = 4 * CHUNK_BYTES, 64 * 1024
-"""How many bytes all readers together get at a time, and how many each gets at least."""
+"""The read buffer size that all readers of files share, and the minimum for each reader, in bytes."""
 
 ROOM_RETRY_S = 5.0
 """How often, in seconds, the node tries again to find room for files."""
@@ -134,12 +134,12 @@ class Files:
         self.copies.remove(id, self._followed.pop(id)[1])
 
     def living(self) -> list[File]:
-        """Return all files that this node follows, also those with reserved ids."""
+        """Return all unexpired files that this node tracks, including internal ones with reserved ids."""
         wall_ms = self._wall_ms()
         return [file for file, _ in self._followed.values() if file.record.ends_at(self._ttl_ms) > wall_ms]
 
     def make_space(self) -> bool:
-        """Return whether the node can follow one more file. If needed, forget one whose bytes nobody has."""
+        """Return whether the node can track one more file. If needed, forget one whose bytes nobody has."""
         self._left_out |= len(self._followed) >= FILES_MAX
         while len(self._followed) >= FILES_MAX and self._unproven:
             id, _ = self._unproven.popitem(last=False)
@@ -153,7 +153,7 @@ class Files:
         return content in self._swarm.spreads and self._swarm.spreads[content].state == COMPLETE
 
     def content(self, file: File) -> Content:
-        """Return what this node holds of a file. Raises FileError if it does not follow the file."""
+        """Return what this node holds of a file. Raises FileError if it does not track the file."""
         self.check_on()
         now = self.get(file.record.id)
         if now is None or (now is not file and now.manifest != file.manifest):
@@ -220,14 +220,14 @@ class Files:
             self._swarm.ask_everywhere(self.content(file).spread)
 
     def work_folder(self) -> Path:
-        """Make an empty folder on the disk of the files. The next start deletes it. Raises OSError."""
+        """Create a temporary folder beside the stored files. A restart deletes it. Raises OSError."""
         folder = self.copies.shelf.new_folder("work")
         folder.mkdir(0o700, parents=True)
         return folder
 
     @contextmanager
     def using(self, file: File) -> Generator[Content]:
-        """Keep the copy of a file during the block, even if other files need room. Raises FileError."""
+        """Protect the local copy of a file from eviction during the `with` block. Raises FileError."""
         content = self.content(file)
         content.users += 1
         self._readers += 1
@@ -289,10 +289,11 @@ class Files:
     async def run(
         self, bus: EventBus, found: Sequence[tuple[str, Path]], task_status: trio.TaskStatus[None]
     ) -> None:
-        """Follow the records of the node until this task is cancelled.
+        """Keep the files on the disk in step with the node's records, until this task is cancelled.
 
         Args:
-            found: the folders that an earlier run has left, each with its kind.
+            found: the folders that an earlier run has left, each with the content hash or other prefix of
+                its name.
         """
         self._found = {kind: False for kind, _ in found}
         async with trio.open_nursery() as nursery:

@@ -94,13 +94,13 @@ class Upload:
         return self._spool.size
 
     def expect(self, length: int) -> None:
-        """Get room for the whole file. Raises FileError."""
+        """Reserve disk space for a file of `length` bytes. Raises FileError."""
         with _disk_errors():
             self._copies.grant(self.room, length)
         self.length = length
 
     def pause(self) -> None:
-        """Give back the room for the bytes that have not come. The client may never return."""
+        """Release the disk space reserved for bytes that have not arrived. The client may never resume."""
         self.is_open = False
         size = min(self.room.size, self.offset)
         self._copies.shelf.count(self.room, size, size)
@@ -208,14 +208,14 @@ class Uploads:
         return upload
 
     def check(self, posted: PostedFile, length: int | None) -> Submission | None:
-        """Return a refusal if the record of a client's file would be refused, whatever its bytes are."""
+        """Check a file's record without looking at the file's bytes. Return the refusal, if there is one."""
         held = None if posted.id is None else self.files.get(posted.id)
         if held is not None and not is_reserved(held.record) and length in (None, held.manifest.size):
             return None  # the client may repeat an upload
         return self._admission.foresee(posted.record("{}"), self.wall_ms())
 
     def check_room(self, length: int) -> None:
-        """Raise FileError if files of this size together do not fit."""
+        """Raise FileError if this node cannot store `length` more bytes of files."""
         self.files.check_on()
         with _disk_errors():
             self.files.copies.grant(room := Room(), length)

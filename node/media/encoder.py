@@ -19,7 +19,7 @@ from node.media.plan import EncodeError, PlannedFile, ProbedFile
 from node.media.programs import Programs
 
 STALL_LOOKS: Final = 60
-"""The node looks at a program once a second, and kills it after this many looks without any progress."""
+"""Kill ffmpeg or ffprobe after this many checks in a row without progress. There is one check a second."""
 
 ENCODER_FREE_BYTES_MIN: Final = 512 * 1024 * 1024
 """The node kills the encoder if the disk has less free space, so that records can still be saved."""
@@ -37,7 +37,7 @@ class Encoder:
         duration_s_max: the longest video that is allowed.
         file_bytes_max: the largest file that ffmpeg may write.
         on_progress: is called about once a second with the share of the work that is done, from 0 to 1.
-        look_s: the time between two looks at a running program.
+        look_s: the time between two progress checks of a running program.
     """
 
     programs: Programs
@@ -51,7 +51,7 @@ class Encoder:
     _duration_s = 0.0
 
     async def run(self) -> Encoded:
-        """Make all files, and describe them. Raises EncodeError or OSError if that fails."""
+        """Encode the video, and return a description of the output files. Raises EncodeError or OSError."""
         probe = await self._probe()
         self._duration_s = probe.duration_s
         is_hdr = probe.picture is not None and probe.picture.is_hdr
@@ -99,7 +99,10 @@ class Encoder:
         return indexes, is_damaged
 
     async def _poster(self, steps: Sequence[PlannedFile], duration_s: float) -> str:
-        """Take a picture from the smallest quality, which is already upright. Return its name, if any."""
+        """Save a preview image from the smallest quality, which is already rotated upright.
+
+        Return the name of the image file, or an empty string if there is none.
+        """
         names = [step.name for step in steps if step.width]
         if not names:
             return ""

@@ -1,6 +1,6 @@
 """The rule by which nodes share the work on videos, without a queue and without a leader.
 
-*A node that holds the whole film, has a free place and finds no claim, claims the job.* A claim is a record.
+*A node that holds the whole video, has a free slot and finds no claim, claims the job.* A claim is a record.
 If two nodes claim at once, the same record wins everywhere, and the other node stops. A claim is valid while
 its node is a member of the cluster.
 """
@@ -14,10 +14,13 @@ from node.media.ledger import Again, Cancel, Claim, Encoded, GaveUp, Job, JobFac
 from validator import LIFE_S_MIN
 
 JOB_TRIES_MAX: Final = 3
-"""After this many tries, a job is dead. A try counts from its claim, because the film may crash its node."""
+"""An encoding job fails for good after this many tries.
+
+A try counts as soon as it begins, because the video may crash the node.
+"""
 
 CLAIM_GRACE_S: Final = 30.0
-"""How long a claim stays valid after its node has gone. A broken link is usually back sooner."""
+"""How long a job stays reserved for a node that left the cluster. A broken link is usually back sooner."""
 
 RETRY_PAUSE_S: Final = 30.0
 """How long a job waits after its first failed try. It waits twice as long after the second."""
@@ -27,15 +30,17 @@ OTHERS_FIRST_S: Final = 5.0
 
 SICK_FILMS: Final = 3
 SICK_S: Final = 600.0
-"""A node that fails at three films in a row is sick for ten minutes. It leaves the work to other nodes, or it
-would ruin all jobs."""
+"""A node that fails to encode three videos in a row leaves the work to other nodes for ten minutes.
+
+Otherwise, one broken node would use up the tries of all jobs.
+"""
 
 # If such a node took nothing at all, three odd files could stop all encoding.
 LAST_RESORT_S: Final = 60.0
-"""How long a node that is sick or short of room waits before it takes a job that no other node takes."""
+"""How long a node that keeps failing or is short of space waits before it takes a job that no other takes."""
 
 FETCH_NEXT_S, FETCH_AGAIN_S = 15.0, 60.0
-"""How long a node waits for a film before it asks for another one, and before it asks for the same again."""
+"""How long a node waits for a video's download before it requests another video, or the same one again."""
 
 _NODE_LOST: Final = GaveUp("node-lost", "the node left the cluster while it was encoding")
 _RESULT_LOST: Final = GaveUp("encoder-failed", "the result was lost")
@@ -43,7 +48,10 @@ _STOPPED: Final = GaveUp("stopped", "the node or the job was stopped")
 
 
 class Workplace(Protocol):
-    """What the rule asks of its node. No method waits. The ledger learns of each new record at once."""
+    """The operations that `JobRule` needs from its node.
+
+    No method blocks. Each new record must be added to the `Ledger` at once.
+    """
 
     def post(self, record: OwnRecord) -> bool:
         """Store a record and send it to all nodes. Return whether it was stored."""
@@ -53,11 +61,11 @@ class Workplace(Protocol):
         """Take back the record with this id on all nodes. If it is a file, they delete its bytes."""
 
     def can_encode(self, job: Job) -> bool:
-        """Return whether the node has ffmpeg, and enough free disk space for this film."""
+        """Return whether the node has ffmpeg, and enough free disk space for the job's video."""
         ...
 
     def is_tight(self, job: Job) -> bool:
-        """Return whether the qualities of this film may not fit beside it on this node."""
+        """Return whether this node may lack the space for both the original video and its encoded files."""
         ...
 
     def holds(self, id: str) -> bool:
@@ -80,14 +88,17 @@ class Workplace(Protocol):
 
 
 class Try(NamedTuple):
-    """One try of a job. `end` is None while it runs, and if it has succeeded."""
+    """One try to encode a video. `end` says why it failed. It is None for a running or successful try."""
 
     claim: Claim
     end: GaveUp | None
 
 
 class Standing(NamedTuple):
-    """How far a job is. `tries` are those of the current round. `winner` is the try whose result counts."""
+    """The state of an encoding job.
+
+    `tries` are the tries since a user last asked for a retry. `winner` names the try whose result is used.
+    """
 
     state: Literal["waiting", "encoding", "ready", "dead", "cancelled"]
     tries: list[Try]
@@ -95,7 +106,7 @@ class Standing(NamedTuple):
 
 
 class _Timers:
-    """Measures how long something has been the case at every look at one job."""
+    """Measures how long conditions of one job have been true. A condition that a check omits is reset."""
 
     def __init__(self, job: Job, now_s: float) -> None:
         self.are_running = False
@@ -103,7 +114,7 @@ class _Timers:
         self._earlier_s, job.since_s = job.since_s, {}
 
     def lasts(self, what: str, seconds: float) -> bool:
-        """Note that something is the case. Return whether it has been so for this long."""
+        """Record that the condition `what` is true now. Return whether it has been true for `seconds`."""
         since_s = self._job.since_s[what] = self._earlier_s.get(what, self._now_s)
         is_over = self._now_s - since_s >= seconds
         self.are_running |= not is_over
@@ -111,11 +122,11 @@ class _Timers:
 
 
 class JobRule:
-    """Decides what one node does about all jobs.
+    """Decides which video encoding jobs this node starts, stops and cleans up.
 
     Args:
         node, name: the id and the name of this node.
-        places: how many films it may encode at once.
+        places: how many videos it may encode at once.
         patience_s: how long it waits before it removes records that nobody needs. Give each node another
             value, so that usually only one of them does it.
 
@@ -139,7 +150,7 @@ class JobRule:
     # --- what the records mean --------------------------------------------------------------------------
 
     def standing(self, job: Job) -> Standing:
-        """Return how far a job is. Nodes that hold the same records and see the same members agree."""
+        """Return the state of a job. Nodes that hold the same records and see the same members agree."""
         again, winner = _round(job), winner_of(job)
         claims = sorted((c for c in job.all(Claim) if c.number > again.after), key=lambda c: c.number)
         tries = [Try(claim, None if claim.attempt == winner else self._end(job, claim)) for claim in claims]
@@ -160,7 +171,9 @@ class JobRule:
     # --- what the node does -----------------------------------------------------------------------------
 
     def look(self, members: Container[str], now: Now) -> None:
-        """Do what is due. Call this after each change and every second, once the node has caught up.
+        """Start, stop and clean up encoding jobs as needed.
+
+        Call this after each change and every second, once the node has caught up with the cluster.
 
         Args:
             members: the ids of the other nodes of the cluster.
@@ -195,20 +208,20 @@ class JobRule:
         self._post(job, f"{'done' if isinstance(outcome, Encoded) else 'end'}/{claim.attempt}", outcome, now)
 
     def leave(self, now: Now) -> None:
-        """Give back all jobs, because the node stops. Others take them at once, and no try is used up."""
+        """Release this node's jobs at shutdown. Other nodes take them at once, and no try is used up."""
         self._places = 0
         for job in list(self.running):
             self._place.stop(job)
             self.ended(job, None, now)
 
     def retry(self, job: Job, now: Now) -> bool:
-        """Begin a new round of tries, because a person asks for it. Return whether this could be stored."""
+        """Give a job new tries at a user's request. Return whether the request was stored."""
         self.sick_until_s = 0.0
         again = Again(_round(job).round + 1, _last_number(job))
         return self._post(job, f"again/{again.round}", again, now)
 
     def cancel(self, job: Job, now: Now) -> bool:
-        """Stop a job on all nodes, because a person asks for it. Return whether this could be stored."""
+        """Stop a job on all nodes at a user's request. Return whether the request was stored."""
         return _is_cancelled(job) or self._post(job, f"stop/{_round(job).round}", Cancel(), now)
 
     def _is_wanted(self, job: Job, claim: Claim) -> bool:
@@ -238,7 +251,7 @@ class JobRule:
         return is_work and job not in self.running
 
     def _take_work(self, work: list[Job], now: Now) -> None:
-        """Claim the first films that this node holds. If a place stays free, fetch another film."""
+        """Start the first waiting jobs whose videos this node holds. If it could run more, fetch a video."""
         if now.s < self.sick_until_s and any(job.state == "encoding" for job in work):
             return
         missing: list[Job] = []
@@ -277,7 +290,7 @@ class JobRule:
         return len(self.running) < self._places
 
     def _is_due(self, job: Job, tries: list[Try], now: Now) -> bool:
-        """Return whether the pause after the last failure is over, and the film lives long enough."""
+        """Return whether the pause after the last failure is over, and the video is not about to expire."""
         if self._ledger.left_s(job, now.wall_ms) < LIFE_S_MIN:
             return False
         if any(claim.node == self._node and end and end.code == "no-room" for claim, end in tries):
@@ -351,12 +364,15 @@ def winner_of(job: Job) -> str:
 
 
 def _nodes(job: Job) -> set[str]:
-    """Return the nodes that have begun a try. A claim that has lost is gone, but it may have left files."""
+    """Return the nodes that have begun to encode this video.
+
+    This includes a node whose claim was replaced by that of another node, if it has left output files.
+    """
     attempts = {claim.attempt for claim in job.all(Claim)}
     attempts |= {name.split("/")[1] for name in job.records if name.startswith("out/")}
     return {attempt.partition("-")[2] for attempt in attempts}
 
 
 def _size(job: Job) -> int:
-    """Return the size of a film for guesses about time. Starting ffmpeg takes as long as a megabyte."""
+    """Return the video's size for estimating its encoding time, plus 1 MB for the start of ffmpeg."""
     return 1_000_000 + (job.manifest.size if job.manifest else 0)

@@ -1,4 +1,4 @@
-"""Run a program that reads the files of strangers, within limits, so that it cannot harm the node."""
+"""Run a program that reads untrusted files, with resource limits, so that it cannot harm the node."""
 
 import os
 import signal
@@ -86,6 +86,6 @@ async def _read(
 
 
 async def _wait(process: subprocess.Popen[bytes]) -> None:
-    """Wait for a program that has closed its output or was killed, so that it ends in a moment."""
+    """Wait until a process exits. It has closed its output or was killed, so the wait is short."""
     while process.poll() is None:  # noqa: ASYNC110 - only Linux has an event for this
         await trio.sleep(0.01)

@@ -1,4 +1,4 @@
-"""Define the records with which nodes share the work on videos, and sort those of this node by job.
+"""Define the records with which nodes share the work on videos, and group the stored ones by job.
 
 A *film* is the record of an uploaded video. The ids of all records of its job begin with `.media/KEY/`:
 
@@ -8,7 +8,8 @@ A *film* is the record of an uploaded video. The ids of all records of its job b
     done/TRY           it has finished
     stop/M, again/M    a person has cancelled round M, or asked for it. The first round is 0
 
-They end when the film ends. Each names the film in its label, so any node can see that it was taken back.
+These records expire with the film. Each names the film in an attribute, so any node can see whether the film
+was taken back.
 """
 
 import heapq
@@ -32,11 +33,14 @@ from validator.manifest import FILE_TYPE, Manifest, manifest_of
 JOB_PREFIX: Final = ".media/"
 
 UNTRIED_JOBS_MAX: Final = 10_000
-"""How many jobs without any record a node remembers. Anybody who may post can announce films that do not
+"""How many jobs without any record a node remembers. Anybody who may post can announce videos that do not
 exist. The oldest such job is forgotten until a client asks for its video."""
 
 LOOKED_JOBS: Final = 20
-"""How many jobs of each kind one look covers, so that its time does not grow with the number of videos."""
+"""How many urgent, recently changed and other jobs `next_jobs` picks, per group.
+
+The limit keeps each check of the jobs short, however many videos there are.
+"""
 
 # Many clients know no media type for these.
 _VIDEO_ENDINGS: Final = (".mkv", ".m4v", ".mts", ".m2ts", ".flv", ".ogv", ".wmv", ".3gp")
@@ -45,7 +49,7 @@ _FILM: Final = re.compile(r"([0-9a-f]{80}) (\S+)")
 
 
 class Claim(msgspec.Struct, frozen=True, tag="try"):
-    """Says that a node has begun a try. `node` is its id, and `expected_s` its guess how long it needs."""
+    """Says that a node has begun to encode a video. `node` is its id, and `expected_s` its time estimate."""
 
     number: int
     node: str
@@ -63,7 +67,7 @@ class GaveUp(msgspec.Struct, frozen=True, tag="end"):
 
     Attributes:
         code: one of the codes that `TryView` lists.
-        detail: the same for people.
+        detail: the reason in words, for users.
     """
 
     code: str
@@ -71,7 +75,7 @@ class GaveUp(msgspec.Struct, frozen=True, tag="end"):
 
     @property
     def counts(self) -> bool:
-        """Whether this has used up a try. It has not if somebody stopped the node or the job."""
+        """Whether the try counts toward the job's limit. It does not if the node or the job was stopped."""
         return self.code != "stopped"
 
     @property
@@ -81,7 +85,7 @@ class GaveUp(msgspec.Struct, frozen=True, tag="end"):
 
 
 class Rendition(msgspec.Struct, frozen=True):
-    """One MP4 file of a finished video: a quality of the picture, or the sound, which has no width."""
+    """One MP4 file of an encoded video: the video track at one resolution, or the audio (`width` is 0)."""
 
     name: Annotated[str, msgspec.Meta(pattern=r"\A[av][0-9]\.mp4\Z")]
     codecs: str
@@ -110,12 +114,12 @@ class Encoded(msgspec.Struct, frozen=True, tag="done"):
 
     @property
     def pictures(self) -> list[Rendition]:
-        """The qualities of the picture, the best one first."""
+        """The video tracks, the highest resolution first."""
         return [r for r in self.renditions if r.width]
 
     @property
     def sounds(self) -> list[Rendition]:
-        """The sound, or nothing if the video is silent."""
+        """A list with the audio track. It is empty if the video is silent."""
         return [r for r in self.renditions if not r.width]
 
     @property
@@ -132,7 +136,7 @@ class Again(msgspec.Struct, frozen=True, tag="again"):
 
 
 class Cancel(msgspec.Struct, frozen=True, tag="stop"):
-    """Says that a person has cancelled a round of tries."""
+    """Says that a user has cancelled an encoding job. A later retry starts the job again."""
 
 
 JobFact = Claim | GaveUp | Encoded | Again | Cancel
@@ -142,15 +146,15 @@ _DECODER: Final = msgspec.json.Decoder[JobFact](JobFact)
 
 @dataclass(eq=False, slots=True)
 class Job:
-    """The records about one film that this node holds.
+    """The job of encoding one uploaded video (the *film*), with the job's records that this node holds.
 
     Attributes:
         film_id, film_key: the id and the key of the film's record, which may not have arrived yet.
         manifest, time_stamp: describe the uploaded file, as soon as its record has arrived.
         records: each record, by the end of its id, such as `try/1`.
         facts: what these records say. Files are left out.
-        state: the state in which the rule has last seen the job. Empty if the film was missing.
-        since_s: what the rule has seen at that look, each with the time at which it first saw it.
+        state: the state in which `JobRule` has last seen the job. Empty if the film was missing.
+        since_s: the conditions that were true at that check, each with the time at which it was first seen.
         gone: the nodes whose claims are no longer valid.
     """
 
@@ -166,7 +170,7 @@ class Job:
 
     @property
     def key(self) -> str:
-        """The name of the job: the beginning of the digest of the film's record."""
+        """The name of the job: the beginning of the digest of the uploaded video's record."""
         return self.film_key[8:24].hex()
 
     def id_of(self, name: str) -> str:
@@ -174,17 +178,17 @@ class Job:
         return f"{JOB_PREFIX}{self.key}/{name}"
 
     def all(self, kind: type[_Fact]) -> list[_Fact]:
-        """Return all facts of one kind."""
+        """Return the job's decoded records of one type, such as `Claim`."""
         return [fact for fact in self.facts.values() if isinstance(fact, kind)]
 
 
 def is_video(manifest: Manifest) -> bool:
-    """Return whether a file seems to be a video, so that it gets a job without being asked."""
+    """Return whether a file seems to be a video, so that it is encoded automatically."""
     return manifest.type.startswith("video/") or manifest.name.lower().endswith(_VIDEO_ENDINGS)
 
 
 class Ledger:
-    """Sorts the records of a node by job.
+    """Groups the records of a node by the video encoding job that they belong to.
 
     Args:
         held: returns the record that the node holds under an id, even if it is reserved or a withdrawal.
@@ -222,7 +226,7 @@ class Ledger:
         return job
 
     def add(self, film_id: str, film_key: bytes) -> Job:
-        """Return the job of a film. Make it if it is new."""
+        """Return the encoding job of an uploaded video. Create the job if there is none."""
         job = Job(film_id, film_key)
         if self.jobs.setdefault(job.key, job) is job:
             self._by_film[film_id], self._untried[job] = job, None
@@ -233,9 +237,9 @@ class Ledger:
         return self.jobs[job.key]
 
     def next_jobs(self) -> list[Job]:
-        """Return the jobs to look at now, in the order in which their films end.
+        """Return the jobs to check now, in the order in which their videos expire.
 
-        They are the most urgent open jobs, those with the latest news, and a few of all jobs in turn.
+        They are the most urgent open jobs, those that changed last, and a few of all jobs in turn.
         """
         in_turn = list(islice(self.jobs.values(), LOOKED_JOBS))
         for job in in_turn:
@@ -263,7 +267,7 @@ class Ledger:
         self._open.move_to_end(job)
 
     def film(self, job: Job) -> Record | None:
-        """Return the record of a job's film. Return None if it has not arrived yet, or is gone."""
+        """Return the record of a job's uploaded video. Return None if it has not arrived yet, or is gone."""
         record = self.held(job.film_id)
         if record is None or record.key != job.film_key:
             return None
@@ -272,16 +276,16 @@ class Ledger:
         return record if job.manifest else None
 
     def is_revoked(self, job: Job) -> bool:
-        """Return whether the film was taken back, or another record has won its id."""
+        """Return whether the job's video was taken back, or replaced by another record with the same id."""
         record = self.held(job.film_id)
         return record is not None and (record.withdrawn or record.key < job.film_key)
 
     def left_s(self, job: Job, wall_ms: int) -> float:
-        """Return how many seconds the film still has to live."""
+        """Return the seconds until the job's video expires."""
         return (int.from_bytes(job.film_key[:8]) + self._ttl_ms - wall_ms) / 1000
 
     def record(self, job: Job, name: str, fact: JobFact | Manifest, wall_ms: int) -> OwnRecord:
-        """Make a record for a job. It ends with the film, rounded up to a life that records can have."""
+        """Build a record for a job. It expires with the video, but its TTL is rounded up to a valid one."""
         attributes = {"series": f"{job.film_key.hex()} {quote(job.film_id)}"}
         if isinstance(fact, Manifest):
             attributes["type"] = FILE_TYPE

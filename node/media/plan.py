@@ -12,7 +12,7 @@ PIXELS_MAX: Final = 8192 * 4352
 
 LONG_SIDE_MAX: Final = 4096
 FRAMES_PER_S_MAX: Final = 60
-"""Many phones cannot play wider pictures, or more of them in a second."""
+"""The limits for a video's longer side, in pixels, and for its frame rate. Many phones cannot play more."""
 
 KEY_FRAME_GAP_S_MAX: Final = 10.0
 """Video is copied only if its key frames are this close, because a player can begin only at one of them."""
@@ -117,7 +117,7 @@ class ProbedFile(NamedTuple):
 
 
 class PlannedFile(NamedTuple):
-    """One file that ffmpeg must write: a quality of the picture, or the sound, which has no size."""
+    """One file that ffmpeg must write: the video track at one resolution, or the audio (`width` is 0)."""
 
     name: str
     width: int
@@ -175,7 +175,10 @@ def check_complete(probe: ProbedFile, made_s: float, *, had_errors: bool) -> Non
 
 
 def may_copy(probe: ProbedFile) -> bool:
-    """Return whether browsers can play the picture as it is. Ask `has_close_key_frames`, too."""
+    """Return whether browsers can play the video track without re-encoding.
+
+    Before copying the track, also check `has_close_key_frames`.
+    """
     picture = probe.picture
     # Small videos are always encoded. So each copy has an encoded quality beside it, which reveals damage.
     return (
@@ -196,7 +199,7 @@ def key_frame_arguments(source: str) -> list[str]:
 
 
 def has_close_key_frames(output: bytes) -> bool:
-    """Return whether the list of ffprobe has a key frame at its beginning, and then often enough."""
+    """Return whether ffprobe's frame list has a key frame at its beginning, and then often enough."""
     try:
         frames = [(float(line.partition(b",")[0]), b",K" in line) for line in output.split()]
     except ValueError:

@@ -1,4 +1,4 @@
-"""The videos of one node: let the rule of jobs look when something changes, and answer clients' questions.
+"""Manage the videos of one node: check the encoding jobs after each change, and answer clients' queries.
 
 While the cluster has no video, nothing in here runs.
 """
@@ -27,7 +27,7 @@ from validator import Record
 
 JOB_LOOK_S: Final = 1.0
 JOB_LOOK_SHARE: Final = 0.1
-"""The rule looks every second and after each change, but takes at most this share of the node's time."""
+"""Jobs are checked every second and after each change, using at most this share of the node's time."""
 
 UNTAKEN_MS: Final = 60_000
 """After this many milliseconds, users are told that no node seems to take a job."""
@@ -80,12 +80,12 @@ class Videos:
         self.ring()
 
     def ring(self) -> None:
-        """Let the rule look soon, because something has changed."""
+        """Wake the task that checks the encoding jobs, because something has changed."""
         if self._ledger.jobs:
             self._bell.set()
 
     async def run(self) -> None:
-        """Take part in the work of the cluster, until this task is cancelled."""
+        """Check the cluster's encoding jobs and work on them, until this task is cancelled."""
         await self._opened.wait()
         async with trio.open_nursery() as self.worker.nursery:
             while True:
@@ -98,7 +98,7 @@ class Videos:
                 await trio.sleep(min((time.thread_time() - began_s) / JOB_LOOK_SHARE, JOB_LOOK_S))
 
     def close(self) -> None:
-        """Give back the jobs of this node, because it stops."""
+        """Release this node's encoding jobs at shutdown, so that other nodes can take them."""
         self._rule.leave(self._clock())
 
     async def wait_for_news(self) -> None:
@@ -154,19 +154,19 @@ class Videos:
     # --- questions --------------------------------------------------------------------------------------
 
     def job_of(self, file: File) -> Job | None:
-        """Return the job of a file. Return None if the file is no video, or has ended."""
+        """Return the job of a file. Return None if the file is not a video, or no longer exists."""
         key = Job(file.record.id, file.record.key).key
         if key not in self._ledger.jobs:  # it is very new, or was forgotten
             self.note(file.record)
         return self.job(key)
 
     def job(self, key: str) -> Job | None:
-        """Return the job with this key. Return None if there is none, or if its film has ended."""
+        """Return the job with this key. Return None if there is none, or if its video is gone."""
         job = self._ledger.jobs.get(key)
         return job if job is not None and self._ledger.film(job) is not None else None
 
     def newest_keys(self) -> list[str]:
-        """Return the keys of all jobs, that of the newest film first."""
+        """Return the keys of all jobs, beginning with that of the newest video."""
         jobs = self._ledger.jobs
         return sorted(jobs, key=lambda key: jobs[key].time_stamp, reverse=True)
 
@@ -205,7 +205,7 @@ class Videos:
         return self.worker.trouble(film_bytes)
 
     def describe(self, job: Job) -> VideoView:
-        """Describe a video for clients. Raises FileError if it has ended."""
+        """Describe a video for clients. Raises FileError if it has expired or was taken back."""
         film, standing, id = self._ledger.film(job), self._rule.standing(job), quote(job.film_id, safe="")
         if film is None or job.manifest is None:
             raise FileError("not-found", "the video has expired or was taken back")

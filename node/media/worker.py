@@ -1,4 +1,4 @@
-"""Do what the rule of jobs decides: post its records, run encoders, and store the files that they make."""
+"""Carry out the decisions of `JobRule`: post job records, run video encoders, and store their output."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -23,10 +23,10 @@ from validator.manifest import CHUNK_BYTES, Manifest, parse_manifest
 _log = structlog.get_logger("dayfly.media")
 
 JOB_FREE_BYTES: Final = 1024**3
-"""A node claims a job only if its disk has this much free space, and twice the size of the film."""
+"""A node takes an encoding job only if its disk has this much free space plus twice the video's size."""
 
 FIND_AGAIN_S: Final = 5.0
-"""How often a node looks for ffmpeg while it is needed, so that nobody must restart it after installing."""
+"""How many seconds to cache the search for ffmpeg. A node finds a newly installed one without a restart."""
 
 ENCODE_BOUNDS_S: Final = (1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000)
 
@@ -40,10 +40,10 @@ class RunningEncoder:
 
 
 class Worker:
-    """The `Workplace` of the rule on a real node.
+    """Runs video encoders and posts job records for `JobRule`. Implements `Workplace` on a real node.
 
     Args:
-        on_end: is called when an encoder is gone, with what it has made. That is None if it was stopped.
+        on_end: is called when an encoder ends, with its outcome, or with None if it was stopped.
 
     Attributes:
         nursery: where encoders run. The caller sets it.
@@ -79,7 +79,7 @@ class Worker:
         return self._found[1]
 
     def trouble(self, film_bytes: int) -> str:
-        """Return why this node cannot encode a film of this size, or an empty text if it can."""
+        """Return why this node cannot encode a video of this size, or an empty text if it can."""
         if not self._config.encoders:
             return "it runs with --encoders 0"
         if self._files.mode == "off":

@@ -1,6 +1,6 @@
-"""The shelf: keep the bytes of files on the disk, and check each chunk against its hash.
+"""Keep the bytes of files on the disk, and check each chunk against its hash.
 
-This wing does not decide which files a node keeps. `node/files` does that.
+This package does not decide which files a node keeps. `node/files` does that.
 """
 
 from storage.files.copy import Copy, Damaged

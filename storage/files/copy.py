@@ -51,8 +51,10 @@ class Copy:
         return self.folder / BYTES_NAME
 
     def recover(self) -> int | None:
-        """Find out what an earlier run has left. Return None if the copy is whole. Otherwise, return one bit
-        for each chunk and page that is right."""
+        """Check which chunks are on the disk after a restart.
+
+        Return None if the copy is complete. Otherwise, return a bit mask of the valid chunks and hash pages.
+        """
         if os.path.exists(self.folder / WHOLE_NAME):
             return None  # each chunk is checked when it is read
         bits = 0
@@ -67,7 +69,7 @@ class Copy:
         return bits
 
     def read_chunk(self, number: int) -> bytes:
-        """Read a chunk or page, and check it. Raises Damaged."""
+        """Read a chunk or a page of chunk hashes, and verify its hash. Raises Damaged."""
         data = _read(*self._place(number))
         if not self._matches(number, data):
             self._checked[number] = 0
@@ -83,7 +85,7 @@ class Copy:
         return self.read_chunk(number)[offset : offset + stop - start]
 
     def write_chunk(self, number: int, data: bytes) -> bool:
-        """Write a chunk or page. Return False, and write nothing, if it does not match its hash.
+        """Write a chunk or a page of chunk hashes. If its hash is wrong, write nothing and return False.
 
         Raises:
             Damaged: the page with the hash of this chunk is damaged.
@@ -126,7 +128,7 @@ class Copy:
             shutil.rmtree(self.folder, ignore_errors=True)
 
     def _place(self, number: int) -> tuple[Path, int, int]:
-        """Return the path, the offset and the length of a chunk or page."""
+        """Return the path, the offset and the length of a chunk or a page of chunk hashes."""
         path, size, chunks = self.path, self._manifest.size, self._manifest.chunks
         if number >= chunks:
             path, size, number = self.folder / PAGES_NAME, chunks * HASH_BYTES, number - chunks

@@ -1,4 +1,4 @@
-"""The folder in which a node keeps files, and the room that they may take.
+"""Manage the folder in which a node keeps files, and limit the disk space that they take.
 
 Each copy and each upload has a folder of its own, named `KIND-RANDOM`. For a copy, the kind is the hash of
 its content. So no path contains anything that a client has named, and no path is ever used twice.
@@ -34,21 +34,21 @@ class NoRoom(Exception):
 
 @dataclass(slots=True)
 class Room:
-    """The bytes that the shelf has promised to one file, and how many of them are not written yet."""
+    """The disk space reserved for one file: `size` bytes, of which `empty` are not written yet."""
 
     size: int = 0
     empty: int = 0
 
 
 class Shelf:
-    """Hands out folders for files, and grants room before the first byte is written.
+    """Hands out folders for files, and reserves disk space before the first byte is written.
 
     Args:
         data_dir: None to use a temporary folder, which is made when the first file arrives.
         bytes_max: the limit for all files together. None for the default.
 
     Attributes:
-        bytes: the size of all files that have room.
+        bytes: the disk space reserved for all files.
         trouble: why no file can be written; empty if files can be written.
     """
 
@@ -79,7 +79,7 @@ class Shelf:
         return min(self._disk()[1] // 20, GIB)
 
     def grant(self, room: Room, size: int) -> None:
-        """Let `room` hold `size` bytes. Raises NoRoom."""
+        """Set the disk reservation `room` to `size` bytes. Raises NoRoom if that exceeds a limit."""
         more, what = size - room.size, f"a file of size {size} does not fit"
         if more > 0 and self.bytes + more > self.bytes_max:
             used = self.bytes - room.size
@@ -93,14 +93,14 @@ class Shelf:
         self.count(room, size, room.size - room.empty)
 
     def count(self, room: Room, size: int, written: int) -> None:
-        """Note that `room` holds `size` bytes, of which some are written. This checks no limit."""
+        """Set the reservation `room` to `size` bytes, with `written` of them on the disk. Check no limit."""
         empty = max(size - written, 0)
         self.bytes += size - room.size
         self._empty += empty - room.empty
         room.size, room.empty = size, empty
 
     def release(self, room: Room) -> None:
-        """Give room back."""
+        """Release the disk space that was reserved for a file."""
         self.count(room, 0, 0)
 
     def new_folder(self, kind: str) -> Path:
@@ -113,8 +113,11 @@ class Shelf:
         return self._folder / f"{kind}-{secrets.token_hex(16)}"
 
     def open(self) -> list[tuple[str, Path]]:
-        """Return the folders that an earlier run has left, each with its kind. Without a data directory,
-        delete what killed nodes have left instead. Call this first, in a thread."""
+        """Return the folders that an earlier run has left, each with the prefix of its name.
+
+        Without a data directory, delete the temporary folders of killed nodes instead. Call this method
+        before any other, in a thread.
+        """
         if self._folder is not None:
             return [(path.name.partition("-")[0], path) for path in self._folder.glob("*-" + "[0-9a-f]" * 32)]
         for folder in self._parent.glob(f"{_TEMPORARY_PREFIX}*"):

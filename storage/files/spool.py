@@ -37,7 +37,7 @@ class Spool:
         replace_file(self.folder / _NOTE_NAME, note)
 
     def recover(self) -> bytes:
-        """Go on with an upload of an earlier run. Return its note, which is empty if there is none."""
+        """Resume an upload after a restart. Return what `save_note` has saved, or no bytes if nothing."""
         with suppress(OSError):
             self.size = (self.folder / BYTES_NAME).stat().st_size
             return (self.folder / _NOTE_NAME).read_bytes()

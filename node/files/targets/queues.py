@@ -20,13 +20,13 @@ TARGET_QUEUE_MAX = 1000
 """How many files can wait for one target."""
 
 _STOP_S = 1.0
-"""How many seconds a node that stops gives a bucket to delete the parts of an unfinished file."""
+"""How many seconds to wait at shutdown, so that an unfinished upload to a bucket can delete its parts."""
 
 _log = structlog.get_logger("dayfly.files")
 
 
 class Targets:
-    """The outside targets of one node."""
+    """Sends uploaded files to the targets of a node: HTTP servers and buckets outside the cluster."""
 
     def __init__(self, targets: Sequence[Target], files: Files) -> None:
         self._queues = [_Queue(target, files) for target in targets]

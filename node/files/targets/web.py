@@ -18,7 +18,7 @@ from node.files.targets.parcel import Parcel, TargetError
 from node.version import VERSION
 
 TARGET_SILENCE_S = 30.0
-"""How many seconds a target may neither take bytes nor answer."""
+"""The timeout, in seconds, for a target server that neither accepts bytes nor answers."""
 
 _PAUSES_S = (0.5, 1.5)
 """The pauses before the second and the third attempt without progress."""
