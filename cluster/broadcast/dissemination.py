@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Sequence
 from random import Random
 from zlib import crc32
 
-from cluster.broadcast.origin_watch import OriginWatch
+from cluster.broadcast.origin_watch import ALIVE_AFTER_S, OriginWatch
 from cluster.broadcast.plumtree import Trees
 from cluster.broadcast.pull import GRAFT_S_START, Pull
 from cluster.membership.member_list import MemberList
@@ -25,7 +25,7 @@ from cluster.protocol.engine_io import (
     earliest,
 )
 from cluster.protocol.items import Holdings
-from cluster.protocol.messages import FACTS, IHAVE_DIGESTS_MAX, NOBODY, Graft, IHave, Prune, Want
+from cluster.protocol.messages import FACTS, IHAVE_DIGESTS_MAX, NOBODY, Alive, Graft, IHave, Prune, Want
 from validator import Record
 
 PUSHED_RECORD_BYTES_MAX = 64 * 1024
@@ -79,7 +79,8 @@ class Dissemination:
         self._members = members
         self._pull = pull
         self._trees = Trees()
-        self.origins = OriginWatch()
+        self._origins = OriginWatch()
+        self._alive_s: float | None = None  # when to send `Alive`
         self._mesh = 1  # see `Push.mesh`
         self._rng = rng
         self._to_announce: dict[tuple[bytes, bytes], list[bytes]] = {}  # by origin and sender
@@ -94,8 +95,8 @@ class Dissemination:
 
     @property
     def deadline_s(self) -> float | None:
-        """When to call `tick` next to send announcements (monotonic seconds), or None if none are waiting."""
-        return earliest(self._announce_s, self._facts_s)
+        """When to call `check_origins` and `tick` next (monotonic seconds), or None if nothing is waiting."""
+        return earliest(self._announce_s, self._facts_s, self._alive_s, self._origins.deadline_s)
 
     def set_partial(self, *, partial: bool) -> None:
         """Change how new records travel, because the cluster has grown or shrunk past a limit.
@@ -117,6 +118,7 @@ class Dissemination:
         elif digests and self._peers:
             self.pushed_total += len(digests) * len(self._peers)
             effects = [PushRecords(list(self._peers), digests, self._node_id, self._mesh)]
+            self._alive_s = now.s + ALIVE_AFTER_S
         if large:
             origin = b"" if self.partial else self._node_id
             effects += [message for peer in self._peers for message in announce(peer, origin, large)]
@@ -135,7 +137,7 @@ class Dissemination:
             self._pull.pushed(event.peer, event.origin, now.s)
         expected = self._pull.arrived(admitted.stored, now.s)
         if event.mesh == self._mesh and not self.partial:  # the origin sends them to all our peers, too
-            self.origins.pushed(event.peer, admitted.stored, now.s)
+            self._origins.pushed(event.peer, admitted.stored, now.s)
         # Records that were copied page by page are old. A node that lacks them copies them itself.
         elif admitted.stored and not event.of_page:
             effects += self._spread(event, expected, now)
@@ -239,6 +241,10 @@ class Dissemination:
         if missing:
             self._pull.announced(peer, origin, missing, now.s, at_once=at_once, pusher=pusher)
 
+    def alive(self, peer: bytes) -> None:
+        """Note that a peer is still alive, although it sends no more records."""
+        self._origins.stop_waiting(peer)
+
     def want(self, peer: bytes, message: Want) -> list[Effect]:
         """Answer the request of a peer for records: send them."""
         return [SendRecords(peer, split_digests(message.digests))]
@@ -286,17 +292,18 @@ class Dissemination:
 
     def _rescue(self, origin: bytes, now: Now) -> None:
         """Announce the last records of a peer that seems to be dead, because other nodes may lack them."""
-        self._plan(NOBODY, origin, [d for d in self.origins.pop(origin) if self._holdings.has(d)], now)
+        self._plan(NOBODY, origin, [d for d in self._origins.pop(origin) if self._holdings.has(d)], now)
 
     # --- time -------------------------------------------------------------------------------------------
 
-    def check_origins(self, now: Now) -> list[bytes]:
-        """Announce the last records of peers that seem to be dead. Return the peers that must be pinged to
-        find out whether they are."""
-        quiet, silent = self.origins.tick(now.s)
-        for origin in silent:
+    def check_origins(self, now: Now) -> list[Effect]:
+        """Announce the latest records of peers that seem to be dead, and show that this node is not."""
+        for origin in self._origins.silent(now.s):
             self._rescue(origin, now)
-        return quiet
+        if self._alive_s is None or now.s < self._alive_s:
+            return []
+        self._alive_s = None
+        return [Send(peer, Alive()) for peer in self._peers]
 
     def tick(self, now: Now) -> list[Effect]:
         """Do what is due: replace lost peers in the trees along which records travel, send announcements, and

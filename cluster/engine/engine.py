@@ -91,7 +91,6 @@ class Engine:
             self._pings.deadline_s,
             self._pull.deadline_s,
             self._dissemination.deadline_s,
-            self._dissemination.origins.deadline_s,
             self._reconciliation.deadline_s,
             self._beacons.next_s,
             self.confirmations.deadline_s,
@@ -280,9 +279,10 @@ class Engine:
                 return self._dissemination.graft(peer, message)
             case m.Ping():
                 return self._pings.ping(peer, message, self._lag_ms, now)
+            case m.Alive():
+                self._dissemination.alive(peer)
+                return []
             case m.Pong():
-                if message.seq == self.membership.peers[peer].ping_seq:
-                    self._dissemination.origins.answered(peer)
                 return self._pings.pong(peer, message, now)
             case m.Reconcile():
                 return self._reconciliation.reconcile(peer, message)
@@ -319,7 +319,7 @@ class Engine:
         self._lag_ms = max(int(late_s * 1000), self._lag_ms * 3 // 4)
         due = self.views.publishes and self.members.due(now.s)
         effects = self._publish(now) if due else []
-        effects += self._pings.tick(self._lag_ms, now, self._dissemination.check_origins(now))
+        effects += self._pings.tick(self._lag_ms, now) + self._dissemination.check_origins(now)
         effects += self.views.tick(now)
         effects += self._reconciliation.tick(now) + self.confirmations.tick(now)
         if now.s >= self._beacons.next_s and self._beacons.due(now.s, complete=self.views.complete):

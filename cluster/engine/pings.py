@@ -4,8 +4,6 @@ Each ping has a fingerprint (a hash) of the sender's records. If it differs from
 compare all their records (a reconciliation).
 """
 
-from collections.abc import Container
-
 from cluster.membership.peers import Membership, Peer
 from cluster.protocol.compatibility import clock_refusal
 from cluster.protocol.engine_io import CloseLink, Effect, Now, Send
@@ -27,12 +25,11 @@ class Pings:
         """Compute again when the next peer must be pinged."""
         self.deadline_s = self._membership.deadline_s
 
-    def tick(self, lag_ms: int, now: Now, doubtful: Container[bytes]) -> list[Effect]:
+    def tick(self, lag_ms: int, now: Now) -> list[Effect]:
         """Ping peers after a short silence, and close the links to them after a long one.
 
         Args:
             lag_ms: how late this node's own tasks run. The pings tell this to the peers.
-            doubtful: peers to ping now, however short their silence is.
         """
         effects: list[Effect] = []
         for node_id, peer in self._membership.peers.items():
@@ -41,7 +38,7 @@ class Pings:
                 effects.append(
                     CloseLink(node_id, "silent", f"link closed: the peer was silent for {silent_s:.1f} s")
                 )
-            elif now.s >= peer.ping_due_s or node_id in doubtful:
+            elif now.s >= peer.ping_due_s:
                 effects.append(Send(node_id, self._make_ping(peer, lag_ms, now)))
         return effects
 

@@ -35,10 +35,10 @@ RECORD_OVERHEAD_BYTES: Final = 24
 # then ends the link. Otherwise it skips the message, so a later release can still talk to older nodes.
 CRITICAL: Final = 1
 
-_SKIPPABLE: Final = (m.Confirm, m.Held)
+_SKIPPABLE: Final = (m.Confirm, m.Held, m.Alive)
 """The messages that an older node may skip because it does not know them. Any other unknown message ends the
 link."""
-# With these messages, nodes count how many of them hold a record. A node that skips them is not counted.
+# With the first two, nodes count how many of them hold a record. A node that skips them is not counted.
 
 _JOINED: Final[dict[type[Message], tuple[str, int]]] = {
     m.IHave: ("digests", DIGEST_BYTES),

@@ -135,6 +135,10 @@ class Push(msgspec.Struct, frozen=True, array_like=True):
     mesh: Count = 0
 
 
+class Alive(msgspec.Struct, frozen=True, array_like=True):
+    """Tell a peer that the sender has stopped pushing because it has no more records, and has not died."""
+
+
 class Ack(msgspec.Struct, frozen=True, array_like=True):
     """Tell a peer how many of its new records this node has processed since the link opened. The peer then
     knows whether it sends too fast."""
@@ -370,6 +374,7 @@ Message = (
     | OpenLine
     | AskChunk
     | ChunkAnswer
+    | Alive
 )
 """All types of messages between nodes. Add new types only at the end, because an encoded message contains the
 position of its type in this list."""

@@ -204,6 +204,8 @@ async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event) -> tri
         ) from None
     if config.redis is not None:
         await nursery.start(_run_redis, feeds, Guard(limits, statistics, access), config.redis, stopping)
+    if config.data_dir is not None:
+        gc.collect()  # garbage from reading the journal could hold texts that are taken back later
     _calm_garbage_collector()
     reason = ""
     try:

@@ -119,7 +119,7 @@ def measure_latency(
 
 
 def _idle_bytes_per_s(rig: Rig, seconds: float) -> float:
-    time.sleep(1)  # the peers ping a node that has stopped sending; that is not idle traffic
+    time.sleep(1)  # a sign of life follows the last record; that is not idle traffic
     before = bytes_between(rig.pids)
     time.sleep(seconds)
     return (bytes_between(rig.pids) - before) / seconds

@@ -67,6 +67,7 @@ _ROWS = {
     "later_bytes_per_copy": "bytes per copy",
     "messages_per_record": "messages for each record",
     "pings_per_record": "  and pings with their answers",
+    "signs_of_life_per_record": "  and empty signs of life",
     "healed_s": "end of the cut until all complete, s",
     "late_s": "last post until all complete, s",
     "lost_with_origin": "records that only the killed node had",

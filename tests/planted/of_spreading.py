@@ -104,7 +104,7 @@ def full_outbox_loses(patch: pytest.MonkeyPatch) -> None:
 
 def silence_is_trusted(patch: pytest.MonkeyPatch) -> None:
     """Announce the last records of a peer only when its link ends."""
-    patch.setattr(origin_watch, "ORIGIN_ANSWER_S", 1e9)
+    patch.setattr(origin_watch, "ORIGIN_SILENCE_S", 1e9)
 
 
 def every_mesh_is_full(patch: pytest.MonkeyPatch) -> None:

@@ -22,6 +22,7 @@ class GlomersReport:
     complete: bool
     messages_per_record: float
     pings_per_record: float
+    signs_of_life_per_record: float
     later_last_p50_ms: float
     later_last_max_ms: float
     healed_s: float
@@ -58,6 +59,7 @@ def glomers(cluster: Cluster) -> GlomersReport:
         complete,
         sum(probe.messages[name] for name in ABOUT_RECORDS) / len(tracks),
         (probe.messages["Ping"] + probe.messages["Pong"]) / len(tracks),
+        probe.messages["Alive"] / len(tracks),
         percentile(last_ms, 50),
         percentile(last_ms, 100),
         max(whole_s - heal_s, 0.0) if setup.seconds else 0.0,

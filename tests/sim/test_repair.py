@@ -20,7 +20,7 @@ def test_a_record_costs_one_message_for_each_peer() -> None:
     cluster.post_by_turns(hosts[:2], 20, 2)
     cluster.world.run(5)
     assert cluster.probe.messages["Push"] == 20 * 7
-    assert cluster.probe.messages.keys() <= {"Push", "Ping", "Pong"}
+    assert cluster.probe.messages.keys() <= {"Push", "Ping", "Pong", "Alive"}
 
 
 @pytest.mark.parametrize(("power", "within_s"), [(True, 0.1), (False, 1.0)], ids=["killed", "power lost"])
@@ -57,8 +57,8 @@ def test_short_lived_records_and_withdrawals_go_around_a_cut_at_once() -> None:
     assert cluster.world.run_until(lambda: all(len(host) == 2 for host in deaf), 1)
 
 
-def test_an_origin_may_die_after_it_has_answered_a_ping() -> None:
-    """Its answer does not prove that its other links have delivered."""
+def test_an_origin_may_die_after_its_sign_of_life() -> None:
+    """That sign does not prove that its other links have delivered."""
     cluster, (origin, deaf, *_) = settled(5)
     cluster.world.cut.add((origin.address, deaf.address))
     cluster.post(origin)

@@ -92,6 +92,7 @@ def test_a_node_that_missed_the_record_counts_when_it_has_it() -> None:
     last = nodes[-1]
     mesh.lose = lambda sender, to, frame: frame[4] == 6 and sender is nodes[0] and to == last.node_id
     record = nodes[0].post("raw", "id")
+    mesh.lose = lambda sender, to, frame: False
     number = ask(nodes[0], record.digest)
     while not last.store.has(record.digest):
         assert nodes[0].engine.confirmations.counts(number)[0][0] <= 4
