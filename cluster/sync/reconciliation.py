@@ -77,6 +77,8 @@ class Reconciliation:
         self._margin_ms = min(MARGIN_MS_MAX, ttl_ms // 4)
         self._sync_interval_s = sync_interval_s
         self._round_s: float | None = None
+        # The peers that this round has yet to compare with. A full peer may have the only copy of a record.
+        self._round: list[bytes] = []
         self._session: Session | None = None
         self._joins: dict[bytes, int] = {}  # peers to compare with soon: number of records
         self._history: dict[bytes, _History] = {}  # only peers whose records differed
@@ -244,8 +246,8 @@ class Reconciliation:
         return self._send(session, message)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Do what is due: give up a comparison of records that takes too long, and regularly start one with a
-        peer whose records differ."""
+        """Do what is due: give up a comparison of records that takes too long, and regularly start one with
+        each peer whose records differ."""
         effects: list[Effect] = []
         session = self._session
         if session and session.held is not None and self._pull.found:
@@ -256,22 +258,25 @@ class Reconciliation:
                 self._joins[session.peer] = 0  # try again after the other peers
             effects += self._finish(now)
         if self._round_s is None or now.s >= self._round_s:
-            due = self._round_s is not None
             self._round_s = now.s + self._sync_interval_s
-            unequal = [p for p in self._peers if p in self._history]
-            if due and unequal and self._session is None and not self._pull.paused(now.s):
-                effects += self._start(self._rng.choice(unequal), now, joining=False)
+            unequal = [p for p in self._peers if p in self._history and not (session and session.peer == p)]
+            self._round = self._round or self._rng.sample(unequal, len(unequal))
+            effects += self._next(now)
         return effects
 
     # --- sessions ---------------------------------------------------------------------------------------
 
     def _next(self, now: Now) -> list[Effect]:
-        """Compare our records with those of a new peer, unless another comparison is running. If several new
-        peers wait for this, the peer with the most records is next."""
-        if self._session or not self._joins:
+        """Start the next comparison of records, unless one is running. New peers come first, and among them
+        the one with the most records."""
+        if self._session:
             return []
-        peer = max(self._joins, key=lambda p: self._joins[p])
-        return self._start(peer, now, joining=True)
+        if self._joins:
+            return self._start(max(self._joins, key=lambda p: self._joins[p]), now, joining=True)
+        while self._round:
+            if (peer := self._round.pop()) in self._history and not self._pull.paused(now.s):
+                return self._start(peer, now, joining=False)
+        return []
 
     def _start(self, peer: bytes, now: Now, *, joining: bool) -> list[Effect]:
         self.rounds_total += 1

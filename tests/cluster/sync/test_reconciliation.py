@@ -313,3 +313,16 @@ def test_a_sync_message_that_is_too_long_ends_the_link(kind: type[Reconcile | Re
 
     assert (peer.node_id in node.engine.membership.peers) == (not more)
     assert (node.engine.session_peer == peer.node_id) == (not more)
+
+
+def test_one_round_fetches_what_only_full_peers_hold() -> None:
+    """Full nodes always differ, and seldom ask. So a round must reach all of them, not one by chance."""
+    mesh = Mesh()
+    roomy, full = mesh.add(9), [mesh.add(n, limits=StoreLimits(records_max=1)) for n in range(1, 6)]
+    mesh.run_until(mesh.linked, 5)
+    for node in full:
+        node.admission.submit(node.address, "never pushed", None, node.now().wall_ms)
+    roomy.post("refused by all", "a")
+    roomy.post("refused by all", "b")
+
+    mesh.run_until(lambda: len(roomy) == 7, 21)
