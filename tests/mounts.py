@@ -21,4 +21,5 @@ def mounted(path: Path, options: str = "rw") -> Generator[Path]:
     try:
         yield path
     finally:
-        subprocess.run(["umount", str(path)], check=True)
+        # A process that was killed may still use the folder until it gets the processor once more.
+        subprocess.run(["umount", "--lazy", str(path)], check=True)

@@ -180,7 +180,7 @@ def test_lines_for_people_tell_what_to_try_and_how_to_bring_a_node_back() -> Non
         text = "".join(lines)
         assert demo.wait(STOP_TIMEOUT_S + 5) == 0
     assert "1 node on this machine, records live 60s" in text
-    assert f"demo  |   curl -d hello http://127.0.0.1:{first}/v1/records\n" in text
+    assert f"demo  |   curl -d hello http://127.0.0.1:{first}/v1/records\n" in text, text
     assert "amber | to kill it: kill -9 " in text
     assert all(line[:8] in ("demo  | ", "amber | ") for line in lines)
 
