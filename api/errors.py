@@ -91,7 +91,7 @@ _ORIGINAL_MSG_BY_CODE: Final[dict[str, str]] = {
 }
 
 _SITE_ANSWERS: Final = {"too-many": (429, "Too many requests"), "no-room": (413, "File is too big")}
-"""The words with which the old streaming site began some errors, and the status that fits them."""
+"""The HTTP status and first line of some errors, for clients of the video site that Dayfly replaces."""
 
 
 class ProblemView(msgspec.Struct, frozen=True, omit_defaults=True):

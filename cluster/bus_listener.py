@@ -17,7 +17,8 @@ GATHERED_MAX = 1_024
 
 
 class OwnPosts:
-    """Pass locally posted records to the cluster protocol engine in batches. Run `pacer.run` in a task.
+    """Pass locally posted records to the cluster protocol engine in batches. The caller must run `pacer.run`
+    in a task.
 
     Args:
         links: a live view of the connections to all peers.

@@ -48,8 +48,8 @@ GOODBYE_S_MAX = 2.0
 """How many seconds a node that stops may take to send its last records and a goodbye to its peers."""
 
 POSTPONE_S = 0.15
-"""A timer that is not needed is postponed only this many seconds before it fires. Otherwise each record would
-move it."""
+"""When the cluster engine's deadline moves to a later time, its timer is reset only if it would fire within
+this many seconds. This avoids resetting the timer for every record."""
 
 LINKS_LOGGED_MAX = 2 * LINKS_MAX
 """The largest number of log lines about opened and ended links in one minute. So peers that reconnect all the
@@ -57,11 +57,11 @@ time cannot fill the disk."""
 
 
 class ClusterService:
-    """Connect this node with the other nodes of its cluster, and exchange records with them. Call `run` in a
-    task of its own.
+    """Connect this node with the other nodes of its cluster, and exchange records with them. The caller must
+    start `run` in a task of its own.
 
     Attributes:
-        http: this node's HTTP address. Set it once the node listens for clients.
+        http: this node's HTTP address. The caller must set it once the node listens for clients.
         finished: set when `run` has ended all links.
     """
 
@@ -171,8 +171,8 @@ class ClusterService:
 
     @property
     def old_peer(self) -> str:
-        """The name and version of a connected peer that is too old to support labels and taking records back.
-        Empty if there is no such peer."""
+        """The name and version of a connected peer that is too old to support record attributes (labels) or
+        to take records back. Empty if there is no such peer."""
         return self.engine.old_peer
 
     # --- confirmations: how many nodes hold a record ----------------------------------------------------
@@ -192,8 +192,8 @@ class ClusterService:
         return self.engine.confirmations.counts(number)
 
     def holders(self, number: int) -> list[tuple[str, float]] | None:
-        """Return the peers that hold all the records of a question, each with the time of its answer
-        (monotonic seconds). In a large cluster, return None.
+        """Return the peers that hold all the records that were passed to `ask`, each with the time of its
+        answer (monotonic seconds). In a large cluster, return None.
 
         `number` is the result of `ask`.
         """

@@ -30,7 +30,7 @@ class RecordSuperseded(msgspec.Struct, frozen=True, gc=False):
 
 
 class RecordRetracted(msgspec.Struct, frozen=True, gc=False):
-    """This event means that a client has retracted (deleted) a record. Every listener that keeps a copy of
+    """This event means that a client has taken back (deleted) a record. Every listener that keeps a copy of
     the record's text must delete that copy.
 
     Attributes:

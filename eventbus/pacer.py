@@ -6,14 +6,16 @@ from collections.abc import Callable
 import trio
 
 CROWDED_S = 0.001
-"""Work that arrives within this many seconds of the previous work is batched, as more is likely to come."""
+"""If a record arrives within this many seconds after the previous send (and any pause after it), it is
+batched instead of sent at once, because more are likely to follow."""
 
 
 class Pacer:
-    """Call `work` immediately when idle. When busy, delay the call so that it handles a whole batch.
+    """Call `work`, a callback that sends waiting records, immediately when idle. When busy, delay the call so
+    that it sends a whole batch.
 
     Args:
-        work: does all work that is waiting. It returns how many seconds must pass before its next call.
+        work: sends everything that waits. It returns how many seconds must pass before its next call.
     """
 
     def __init__(self, work: Callable[[], float]) -> None:
@@ -23,7 +25,8 @@ class Pacer:
         self._bell = trio.Event()
 
     def ring(self) -> None:
-        """Signal new work. The `work` callback runs immediately, or later if it has run very recently."""
+        """Signal that there are records to send. The `work` callback sends them immediately, or later if it
+        has run very recently."""
         if self._bell.is_set():
             return
         if self._clock() < self._next_s + CROWDED_S:
@@ -32,7 +35,7 @@ class Pacer:
             self._next_s = self._work() + self._clock()
 
     async def run(self) -> None:
-        """Do the work that `ring` has put off, until this task is cancelled."""
+        """Make the calls of the `work` callback that `ring` has postponed, until this task is cancelled."""
         # The same time as `trio.current_time`, in one call instead of three.
         self._clock = trio.lowlevel.current_clock().current_time
         while True:

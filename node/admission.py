@@ -179,7 +179,7 @@ class Admission:
         return submissions
 
     def foresee(self, posted: PostedRecord, wall_ms: int) -> Submission | None:
-        """Return a refusal if a record would be refused with any new text. Nothing is stored."""
+        """Check a post whose text is not known yet. Return the refusal, or None. Nothing is stored."""
         (judged,) = self._make((posted,), (wall_ms,), wall_ms)
         if isinstance(judged, Submission):
             return judged
@@ -198,7 +198,7 @@ class Admission:
     def retract(self, id: str, signature: str | None, wall_ms: int, *, own: bool = False) -> Submission:
         """Take back every text with this id, here and on all other nodes. This node need not have the text.
 
-        The id then cannot be used again for one full life.
+        The id then cannot be used again for as long as a record lives (`--ttl`).
 
         Args:
             signature: the signature of the id and an empty text; None if the node must sign.

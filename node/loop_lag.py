@@ -17,8 +17,10 @@ LAG_MS_MAX = 50.0
 """How many milliseconds a task may have to wait before the node counts this as a long delay."""
 
 CPU_READ_S = 0.002
-"""The node reads its CPU time only after this many seconds of work, because that takes a system call. So
-`cpu_max_ms` can be wrong by about this much."""
+"""How many seconds tasks must have run before the node reads its CPU time again.
+
+Each reading costs a system call. `cpu_max_ms` can be wrong by about this much.
+"""
 
 
 class LagView(msgspec.Struct, frozen=True):

@@ -184,7 +184,7 @@ class Node:
         self.bus.closed.set()
 
     async def _run_files(self) -> None:
-        """Take over the files and uploads of an earlier run, then look after files until the node stops."""
+        """Recover the files and uploads on the disk. Then run the tasks that fetch, send and delete files."""
         found = await trio.to_thread.run_sync(self._shelf.open)
         async with trio.open_nursery() as nursery:
             await nursery.start(self.files.run, self.bus, [each for each in found if each[0] != UPLOAD_KIND])
@@ -287,11 +287,12 @@ class Node:
         return record if record is not None and record.withdrawn and not is_reserved(record) else None
 
     def listing(self, after: bytes, count_max: int = 1_000) -> list[tuple[bytes, Record | None]]:
-        """Return up to `count_max` records that have not expired, each with its key. What ends first comes
-        first. Instead of a record that clients must not see, return None.
+        """Return up to `count_max` unexpired records, each with its sort key (time stamp + hash).
+
+        They come in the order in which they expire. None replaces each record that clients must not see.
 
         Args:
-            after: continue after the record with this `key`; empty to begin with the first.
+            after: continue after the record with this sort key; empty to begin with the first.
         """
         records = self.page(after, count_max)
         return [(record.key, None if is_hidden(record) else record) for record in records]

@@ -61,7 +61,7 @@ class Waiters:
         """Prepare a request that will wait until other nodes hold its records. Use the result in a `with`
         block.
 
-        Call this before you store the records.
+        The caller must call this before it stores the records.
 
         Args:
             records_max: the largest number of records that the request can contain.
@@ -148,7 +148,7 @@ class Waiter:
     def reaches(self, *, timed: bool = True) -> dict[bytes, Reach]:
         """Return how many nodes hold each record now, by the hash of the record.
 
-        `timed` says whether the time counts in the statistics on how fast records travel.
+        `timed` says whether to add the time waited to the statistics on how fast records travel.
         """
         took_s = self._waiters.clock().s - self._start_s
         found: dict[bytes, Reach] = {}

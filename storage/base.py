@@ -85,7 +85,7 @@ class StoreStatistics:
     Attributes:
         records: the number of records.
         withdrawals: how many of them are withdrawals, which have no text.
-        special: how many of them have a label or no text, so that release 0.1.0 does not know them.
+        special: how many of them have attributes or no text. Release 0.1.0 does not support such records.
         bytes: the length of all their texts in UTF-8.
         records_max: the largest allowed number of records.
         bytes_max: the largest allowed length of all texts.
@@ -168,8 +168,8 @@ class Store(Protocol):
         ...
 
     def page(self, after: bytes, wall_ms: int, count_max: int) -> list[Record]:
-        """Return one page of the list of all records, oldest first. It begins after the key `after` and has
-        at most `count_max` records. For the first page, `after` is empty."""
+        """Return one page of the list of all records, oldest first. It begins after the sort key `after`
+        (time stamp + hash) and has at most `count_max` records. For the first page, `after` is empty."""
         ...
 
     def arrivals(
@@ -183,10 +183,11 @@ class Store(Protocol):
     # Expired records are included. To leave them out, begin `lower` at the oldest time stamp that has not
     # expired.
     def window(self, lower: bytes, upper: bytes) -> IndexWindow:
-        """Return the keys of all records from a period of time, so that two nodes can compare their records.
+        """Return the sort keys (time stamp + hash) of all records from a period of time, so that two nodes
+        can compare their records.
 
-        The result has the keys from `lower` up to but not including `upper`. Do not use it after the store
-        has changed.
+        The result has the keys from `lower` up to but not including `upper`. The caller must not use it after
+        the store has changed.
         """
         ...
 

@@ -12,7 +12,7 @@ from itertools import accumulate, islice
 from storage.sums import SUM_MASK, digest_int, sum_digests
 
 CHUNK_KEYS_MAX = 256
-"""The sorted list of record keys is stored in chunks. This is the largest number of keys in one chunk."""
+"""The largest number of sort keys (a record's time stamp + hash) in one chunk of the sorted index."""
 # Measured with 10^6 keys: with 512 keys in a chunk, it takes 50 % longer to add an old key or to compute a
 # sum. With fewer than 256 there are more chunks, and it takes longer to update the counts and sums that are
 # stored for each.
@@ -31,8 +31,9 @@ lists slow down the garbage collector."""
 # Chunks that changed recently are lists, and all others are tuples. Python's garbage collector ignores tuples
 # of bytes, but looks at every key in every list (25 ms with 10^6 keys, measured).
 class Index:
-    """A sorted set of the keys of records. It quickly finds the position of a key, and the sum of the digests
-    in any range. Nodes compare such sums to find out whether they hold the same records.
+    """A sorted set of the sort keys of records (time stamp + SHA-256 digest). It quickly finds the position
+    of a key, and the sum of the digests in any range. Nodes compare such sums to find out whether they hold
+    the same records.
 
     Args:
         chunk_keys_max: the largest number of keys in one chunk of the set (at least 2).
@@ -56,7 +57,7 @@ class Index:
         return self._len
 
     def extend(self, keys: Sequence[bytes]) -> None:
-        """Add the keys of new records (40 bytes each). None of them may be in the set yet."""
+        """Add the sort keys of new records (time stamp + hash, 40 bytes). They must not be in the set yet."""
         last = self._chunks[-1] if self._chunks else ()
         if len(keys) == 1 and type(last) is list and len(last) < self._chunk_keys_max and last[-1] < keys[0]:
             last.append(keys[0])  # a single post is usually the newest record
@@ -73,7 +74,7 @@ class Index:
             del new[begin:]
 
     def discard(self, key: bytes) -> bool:
-        """Remove the key of a record (40 bytes). Return False if the key was not in the set."""
+        """Remove a record's sort key (time stamp + hash, 40 bytes). Return False if it was not in the set."""
         i = bisect_right(self._lows, key) - 1
         if i < 0:
             return False
@@ -94,7 +95,7 @@ class Index:
         return True
 
     def first(self) -> bytes | None:
-        """Return the smallest key, which belongs to the oldest record. Return None if the set is empty."""
+        """Return the oldest record's sort key (time stamp + hash), or None if the set is empty."""
         return self._lows[0] if self._lows else None
 
     def after(self, key: bytes, count_max: int) -> list[bytes]:
@@ -145,7 +146,7 @@ class Index:
         return (self._total(end) - self._total(begin)) & SUM_MASK
 
     def window(self, lower: bytes, upper: bytes) -> "IndexWindow":
-        """Return a view of the keys from `lower` up to but not including `upper`."""
+        """Return a view of the sort keys (time stamp + hash) from `lower` up to but not including `upper`."""
         begin = self.rank(lower)
         return IndexWindow(self, begin, max(begin, self.rank(upper)))
 
@@ -273,7 +274,8 @@ class Index:
 
 
 class IndexWindow:
-    """A read-only view of a part of the sorted keys. Positions are counted from the start of this part.
+    """A read-only view of a part of the index, which holds each record's sort key (time stamp + hash).
+    Positions are counted from the start of this part.
 
     It can be used until a key is added or removed. After that its methods raise RuntimeError.
     """

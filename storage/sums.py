@@ -6,7 +6,7 @@ from itertools import repeat
 from operator import itemgetter
 
 TIME_BYTES = 8
-"""The length of the time stamp at the beginning of a record's key, in bytes. The rest of the key is the
+"""The length of the time stamp at the beginning of a record's sort key, in bytes. The rest of the key is the
 digest of the record."""
 
 SUM_MASK = 2**256 - 1
@@ -17,13 +17,13 @@ _digest_of = itemgetter(slice(TIME_BYTES, None))
 
 
 def digest_int(key: bytes) -> int:
-    """Return the digest in a record's key as an integer, so that digests can be added."""
+    """Return the digest in a record's sort key (time stamp + digest) as an integer that can be summed."""
     return int.from_bytes(key[TIME_BYTES:], "little")
 
 
 def sum_digests(keys: Sequence[bytes]) -> int:
-    """Return the sum of the digests of some records. Each record is given by its key, which ends with the
-    digest."""
+    """Return the sum of the digests of some records. Each record is given by its sort key (time stamp +
+    digest)."""
     # Nested maps need 0.07 µs per key; calling `digest_int` for each needs 0.15 µs (measured). The type
     # checkers cannot tell which overload of `from_bytes` a map calls.
     # The sum can have more than 256 bits. The caller cuts it with `SUM_MASK`.

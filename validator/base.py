@@ -77,8 +77,8 @@ class ManyValidator(Validator, Protocol):
 
     # This may also return False for good records, so that it can be fast.
     def all_pass(self, records: Sequence[Record], wall_ms: int) -> bool:
-        """Return True if `check` accepts every one of these records. If the result is False, call `check` for
-        each record."""
+        """Return True if `check` accepts every one of these records. If the result is False, the caller must
+        call `check` for each record."""
         ...
 
 

@@ -25,10 +25,11 @@ LABEL_NAMES: Final = (
 other names from each other."""
 
 LABEL_BYTES_MAX: Final = 2_048
-"""The largest length of a label, in bytes of UTF-8. One value may fill all of it."""
+"""The largest length of a label (all attributes of a record as one text), in bytes of UTF-8. One value may
+fill all of it."""
 
 ATTRIBUTES_MAX: Final = 16
-"""The largest number of attributes in one label."""
+"""The largest number of attributes that one record can have."""
 
 LIFE_S_MIN: Final = 10
 """The shortest life of a record, in seconds. In a shorter time, a record may not reach every node."""
@@ -60,7 +61,7 @@ def write_label(attributes: Mapping[str, str]) -> str:
 
 
 def read_label(label: str) -> dict[str, str]:
-    """Return the attributes in a label, sorted by name."""
+    """Return the attributes in a label (a record's `name: value` lines), sorted by name."""
     return dict(line.split(": ", 1) for line in label.split("\n")[:-1])
 
 

@@ -27,7 +27,10 @@ FILE_BYTES_MAX: Final = 1024**4
 """The size of the largest file."""
 
 MANIFEST_CHARS_MAX: Final = 8 * 1024
-"""Longer texts are not even parsed. The manifest of the largest file needs a third of this."""
+"""The largest length, in characters, of a manifest (the record text that describes a file).
+
+Longer texts are not parsed. The manifest of the largest file needs a third of this.
+"""
 
 FILE_NAME_BYTES_MAX: Final = 255
 """The largest length of the name of a file, in bytes of UTF-8. Most file systems have the same limit."""
@@ -86,7 +89,7 @@ def manifest_of(record: Record) -> Manifest | None:
 
 
 class FileHasher:
-    """Computes the manifest of a file from its bytes.
+    """Computes the manifest of a file (a description with its size and hashes) from its bytes.
 
     Attributes:
         size: how many bytes were added so far.
@@ -111,13 +114,16 @@ class FileHasher:
                 self._chunk = hashlib.sha256()
 
     def pages(self) -> list[bytes]:
-        """Return the pages for the bytes that were added so far."""
+        """Return the hashes of the 1 MiB chunks that were added so far, joined into pages of 32,768 hashes.
+
+        A file of one chunk has no pages.
+        """
         if self.size <= CHUNK_BYTES:
             return []
         hashes = bytes(self._hashes) + (self._chunk.digest() if self.size % CHUNK_BYTES else b"")
         return [hashes[start : start + CHUNK_BYTES] for start in range(0, len(hashes), CHUNK_BYTES)]
 
     def manifest(self, name: str, type: str) -> Manifest:
-        """Return the manifest for the bytes that were added so far."""
+        """Return the manifest (name, size, type and hashes) for the bytes that were added so far."""
         pages = tuple(hashlib.sha256(page).hexdigest() for page in self.pages())
         return Manifest(name, self.size, type, self._whole.hexdigest(), pages)

@@ -44,7 +44,7 @@ class Md5Signature:
         )
 
     def all_pass(self, records: Sequence[Record], wall_ms: int) -> bool:
-        """Return True if the signatures of all records are correct. If the result is False, call `check` for
-        each record."""
+        """Return True if the signatures of all records are correct. If the result is False, the caller must
+        call `check` for each record."""
         # `check` also accepts upper case.
         return [sign(record.raw) for record in records] == [record.signature for record in records]

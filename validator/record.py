@@ -1,7 +1,7 @@
 """Define what a record is, and the key by which records are sorted and compared.
 
 The *key* of a record is a time followed by the SHA-256 of the whole record. For most records the time is the
-time stamp. A record with a shorter life has an earlier time there, so that what ends first comes first.
+time stamp. A record with a shorter life has an earlier time there, so that records sort by when they expire.
 
 A record without a text is a *withdrawal*: it takes back every text that was posted under its id.
 """
@@ -34,10 +34,10 @@ class Record(msgspec.Struct, frozen=True, gc=False):
         raw: the text: up to 1 MiB in UTF-8. It is empty if the record is a withdrawal.
         signature: the signature, as given by the client.
         key: a time and the SHA-256 of the whole record. Records are sorted and compared by their keys. A
-            record ends one full life after this time.
+            record expires one default lifetime (`--ttl`) after this time.
         label: the attributes of the record; see `validator.label`. Empty for most records.
-        cut_ms: how many milliseconds this record lives less than most. The time in its key is that much
-            earlier than its time stamp.
+        cut_ms: by how many milliseconds this record's life is shorter than the default. The time in its key
+            is that much earlier than its time stamp.
     """
 
     id: str
@@ -107,8 +107,8 @@ class Record(msgspec.Struct, frozen=True, gc=False):
 
 
 class SpecialRecord(Record, frozen=True, gc=False):
-    """A record that has a label or no text. Release 0.1.0 of Dayfly does not know such records. They have a
-    class of their own, so that all others need no more memory and time than before."""
+    """A record that has attributes (a label) or no text. Release 0.1.0 of Dayfly does not know such records.
+    They have a class of their own, so that all others need no more memory and time than before."""
 
     label: str
     cut_ms: int
@@ -137,6 +137,6 @@ def canonical_bytes(id: str, raw: str, signature: str, time_stamp: int) -> bytes
 
 
 def key_bound(time_stamp: int) -> bytes:
-    """Return the smallest possible key for a record with this time stamp. With it, a caller finds all records
-    before or after a certain time."""
+    """Return the smallest possible sort key (time stamp + hash) for a record with this time stamp. With it, a
+    caller finds all records before or after a certain time."""
     return _TIME.pack(min(max(time_stamp, 0), TIME_STAMP_MAX)) + bytes(32)

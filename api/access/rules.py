@@ -213,8 +213,8 @@ class Access:
     def check_retract(self, headers: Headers, address: str) -> Problem | None:
         """Decide whether a client that may post may also take records back. Return an error if not.
 
-        Without credentials for posting, everybody may add records. But only clients on the node's own machine
-        may remove them.
+        If the node requires no credentials for posting, everybody may add records. But only clients on the
+        node's own machine may remove them.
         """
         if self.credentials.protect_writing or self._open_retract:
             return None
@@ -229,7 +229,7 @@ class Access:
     def charge_post(self, address: str, path: str, content_type: bytes, body: bytes, now_s: float) -> None:
         """Count the records in a POST request against the rate limit of the client's address.
 
-        Call this before the records are stored.
+        The caller must do this before the records are stored.
 
         Raises:
             Problem: the address has posted too many records.

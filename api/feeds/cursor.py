@@ -38,10 +38,10 @@ class Position:
         after_seq: int, the number of the last record that the client has seen, or 0 if it has seen none.
         floor_ms: int, in Unix milliseconds. Records with an older time stamp are left out.
         reset: bool, True if the client's cursor was not valid. The client is then sent all records again.
-        before_seq: int, to read the newest records first: the number of the record before which to begin.
-            Otherwise None.
-        quiet_until: int, the number of a record. The client is not told which texts were taken back up to
-            that record, because it has not seen them. This is 0 if the client has sent a cursor.
+        before_seq: int, a record number. The client reads the records before it, newest first. It is None if
+            the client reads the oldest first.
+        quiet_until: int, the number of a record. The client is not told about texts that were taken back up
+            to that number, because it never saw those texts. This is 0 if the client has sent a cursor.
     """
 
     after_seq: int = 0

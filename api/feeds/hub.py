@@ -37,8 +37,10 @@ SHORTEST_PAUSE_S: Final = 0.002
 LONGEST_PAUSE_S: Final = 0.1
 
 DIRECT_EVENTS_MAX: Final = 8
-"""How many events the task that stores a record sends to readers itself, to all of them together. More would
-delay its own client, so the tasks of the readers send them."""
+"""The most events (new events times readers) that the task that stores a record sends to readers itself.
+
+More would delay the client that posted. Above this limit, each reader's own task sends the events.
+"""
 
 FEED_KINDS: Final = ("sse", "ndjson", "poll", "ws", "raw", "publish", "ntfy", "redis")
 
@@ -112,7 +114,7 @@ class Reader:
         self._send_now: Callable[[], bool] | None = None
 
     def deliver(self) -> None:
-        """Send this client what is new. Wake its task only if that is not possible at once."""
+        """Send new events to this client without waiting. If that fails, wake the task that serves it."""
         if self._send_now is None or self._bell.is_set() or not self._send_now():
             self._bell.set()
 
@@ -121,17 +123,18 @@ class Reader:
         self._bell.set()
 
     def reset_bell(self) -> None:
-        """Clear the signal that wakes this client's task. Call this before you look for new records, so that
-        you miss none."""
+        """Clear the signal that wakes this client's task. The caller must do this before it looks for new
+        records, so that it misses none."""
         if self._bell.is_set():
             self._bell = trio.Event()
 
     async def wait_for_bell(self, send_now: Callable[[], bool] | None = None) -> None:
         """Wait until there may be something new to send to this client. Return at once if `ring` was called
-        meanwhile.
+        since the last `reset_bell`.
 
         Args:
-            send_now: sends what is new while this task sleeps on. It returns False if the task must wake.
+            send_now: a function with which other tasks send new events to the client during the wait. If it
+                returns False, the wait ends.
         """
         self._send_now = send_now
         try:
@@ -204,7 +207,7 @@ class Feeds:
     def open(self, kind: str, address: str) -> Reader:
         """Register a client that wants to receive new records.
 
-        Call `close` on the result when the client is gone.
+        The caller must call `close` on the result when the client is gone.
 
         Raises:
             Problem: `busy`, because too many feeds are open or the node is stopping.
@@ -279,7 +282,10 @@ class Feeds:
             reader.ring()
 
     def _hear(self, events: Sequence[Event]) -> None:
-        """Listen to the event bus. Feeds read new records from the store, so only other events are kept."""
+        """Take events from the node's event bus, and schedule their delivery to clients.
+
+        Feeds read new records from the store, so only other events are kept.
+        """
         sources = [(event.seq, event.source) for event in events if type(event) is RecordStored]
         self._chunks.add_sources(sources)
         if len(sources) < len(events):

@@ -22,7 +22,7 @@ from node.exports import FileError
 
 # Each holds a connection while it waits for the slowest target.
 BROADCASTS_MAX, BROADCASTS_PER_ADDRESS_MAX = 64, 32
-"""How many requests to `/broadcast` can be open at the same time."""
+"""How many requests to `/broadcast` can be open at the same time: in total, and per client address."""
 
 _broadcast = operation(
     ResponseDoc(200, "All targets have the files.", {JSON: BroadcasterAnswer}),

@@ -1,4 +1,4 @@
-"""Read a request body of any size, piece by piece. While nobody reads, TCP makes the client wait."""
+"""Read a request body of any size, piece by piece. When the node pauses, TCP makes the client wait."""
 
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
@@ -17,11 +17,11 @@ UPLOAD_BYTES_MIN: Final = 64 * 1024
 """How many bytes of an upload must arrive within `HttpLimits.upload_timeout_s`."""
 
 COLLECT_S: Final = 0.2
-"""How many seconds to collect small pieces before they are written together."""
+"""How many seconds to collect further pieces of an upload after one arrives, to write them together."""
 
 FORM_PARTS_MAX: Final = 100
 FORM_TEXT_BYTES_MAX: Final = 64 * 1024
-"""The largest length of the headers of a part of a form, and of a field that is not a file."""
+"""The size limit, in bytes, for each part's headers and each non-file field in a multipart form."""
 
 
 class StreamedBody:

@@ -36,7 +36,7 @@ FORM: Final = "multipart/form-data"
 OCTETS: Final = "application/octet-stream"
 
 FILE_TIMEOUT_DEFAULT: Final = "60s"
-"""How long a client waits by default until other nodes hold its file."""
+"""The default timeout for a client that uploads a file and asks to wait until other nodes hold it."""
 
 UPLOAD_PROBLEMS: Final = (*LABELLED_RECORD, "bad-digest", "coded", "no-room", "files-off")
 
@@ -102,7 +102,8 @@ class Receiver:
         return await self.node.uploads.begin(posted, length)
 
     async def publish(self, upload: Upload) -> ReceivedFile:
-        """End an upload: post the record of the file, and wait until both are on the disk."""
+        """End an upload: post the record that describes the file, and wait until file and record are
+        saved."""
         record, is_new = accepted(self.node, await upload.publish())
         # Do this before the wait, in which the request can be cancelled.
         if _goes_to_targets() and (file := self.node.files.get(record.id)):
@@ -136,7 +137,10 @@ class Receiver:
 
 
 def posted_file(id: str | None, name: str, type: str) -> PostedFile:
-    """Return what the current request says about a file. `name` and `type` may be empty. Raises Problem."""
+    """Return the name, media type and options of the file that the current request uploads.
+
+    `name` and `type` may be empty. Raises Problem if the request contains an invalid value.
+    """
     check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
     check_utf8(request.query_string, "bad-request", "query")
     attributes = parse_attributes(request.headers)

@@ -1,4 +1,4 @@
-"""`/v1/files`: upload a file, download it, see how far it has spread, list files, or take one back."""
+"""`/v1/files`: upload a file, download it, see which nodes have it, list files, or take one back."""
 
 import msgspec
 import trio

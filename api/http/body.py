@@ -29,7 +29,8 @@ class Live(NamedTuple):
 
     Attributes:
         pieces: yields the data to send. A piece may be empty.
-        over: called when the answer has ended. The argument is True if the client did not read.
+        over: called when the answer has ended. The argument is True if the server disconnected the client
+            because it stopped reading.
     """
 
     pieces: AsyncGenerator[bytes]
@@ -191,10 +192,11 @@ async def watching(
 ) -> AsyncGenerator[None]:
     """Call `on_hang_up` if the client disconnects while the `with` block runs.
 
-    Leave the block before you send the last part of the answer.
+    The caller must leave the block before it sends the last part of the answer.
 
     Args:
-        on_hang_up: a function with one argument. It is True if the client did not read.
+        on_hang_up: a function with one argument. The argument is True if the server disconnected the client
+            because it stopped reading.
     """
 
     # After the last part of an answer, the client may send its next request on the same connection.

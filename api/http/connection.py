@@ -32,7 +32,7 @@ disconnected."""
 
 
 class ClientConnection:
-    """One TCP connection of a client. `run` serves it until it ends. Call `run` only once."""
+    """One TCP connection of a client. `run` serves it until it ends. `run` must be called only once."""
 
     def __init__(
         self, guard: Guard, app: AppWrapper, tls: ssl.SSLContext | None, transport: trio.SocketStream
@@ -167,7 +167,7 @@ class ClientConnection:
             del data  # while we wait for more, do not keep a text that may be taken back
 
     async def _answer_posts(self, data: bytes) -> bytes:
-        """Answer all small posts at the beginning of `data`. Return the rest, which is for hypercorn."""
+        """Answer the small POST requests at the start of `data`. Return the rest for the full HTTP parser."""
         while data and not self._http.finished and (post := parse_post(self._guard, data)):
             self._set_idle(False)
             if len(data) < post.end:

@@ -250,7 +250,7 @@ class GuardedWSStream(WSStream):
 
     @property
     def is_open(self) -> bool:
-        """Whether messages may still be sent. Use this only after the WebSocket was accepted."""
+        """Whether messages may still be sent. This is valid only after the WebSocket was accepted."""
         return not self.closed and self.connection.state is ConnectionState.OPEN
 
     async def app_send(self, message: ASGISendEvent | None) -> None:

@@ -21,10 +21,10 @@ from api.http.reply import Reply
 # One read of a socket returns up to twice as much, so headers and body can arrive in one read. For a larger
 # body, the saved time would be small compared with the time for the whole request.
 FAST_BYTES_MAX: Final = 32 * 1024
-"""The largest request body, in bytes, that can be answered without hypercorn."""
+"""The largest request body, in bytes, that is handled without the slower, full HTTP server (hypercorn)."""
 
 _UNUSUAL: Final = frozenset({b"transfer-encoding", b"expect", b"upgrade", b"proxy-connection"})
-"""Requests with one of these headers are left to hypercorn."""
+"""Requests with one of these headers are left to the full HTTP server (hypercorn)."""
 
 ATTRIBUTE_HEADER: Final = b"dayfly-"
 """Headers whose names begin with this text give attributes to a record, such as a title. Only routes of the

@@ -42,7 +42,8 @@ class HttpLimits:
     # 8 MiB in 15 s need 4.5 Mbit/s. A limit for each read instead would let a client send one byte a second
     # for ever.
     body_timeout_s: float = 15.0
-    """How many seconds a request body may take to arrive. If it takes longer, the answer is 408."""
+    """How many seconds a request body may take to arrive after the headers. If it takes longer, the answer is
+    408."""
 
     # Each keeps about 3 MiB in memory, and more at once do not make a disk faster.
     uploads_max: int = 8

@@ -19,7 +19,7 @@ from node.media.ledger import Job
 from node.media.views import JOB_STATES, JobsView, VideoView, video_path
 
 LISTED_JOBS_MAX: Final = 1_000
-"""How many jobs one answer lists at most. That is about 600 kB."""
+"""How many video encoding jobs one answer lists at most. That is about 600 kB."""
 
 _OUTSIDE: Final = re.compile(r"\A/|\A[a-z][a-z0-9+.-]*:/|(\A|/)\.\.(/|\Z)", re.IGNORECASE)
 
@@ -57,7 +57,7 @@ _KEY = (Parameter("key", "path", "The `key` of the job.", TEXT),)
 
 
 def make_blueprint(node: Node) -> Blueprint:
-    """Make the routes for jobs."""
+    """Make the routes for video encoding jobs."""
     routes, videos = Blueprint("jobs", __name__), node.videos
 
     @routes.get("/v1/jobs")
@@ -107,7 +107,10 @@ def make_blueprint(node: Node) -> Blueprint:
 
 
 async def _describe(node: Node, state: str | None, count_max: int) -> list[VideoView]:
-    """Describe the newest videos whose job is in `state` (None: any state). Other tasks can run meanwhile."""
+    """Describe the newest videos whose encoding job is in `state`, or in any state if `state` is None.
+
+    Other tasks can run meanwhile.
+    """
     views: list[VideoView] = []
     for key in node.videos.newest_keys():
         if (job := node.videos.job(key)) and state in (None, node.videos.state(job)):

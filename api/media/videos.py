@@ -102,7 +102,7 @@ def make_blueprint(feeds: Feeds, downloads: Downloads) -> Blueprint:
 
 
 def refuse_unusable(view: VideoView) -> None:
-    """Raise Problem if a job has shown that its file cannot become a video."""
+    """Raise Problem if encoding has failed because the file is not a video, is incomplete or is too long."""
     for each in view.tries:
         if view.state == "dead" and each.code in ("not-media", "incomplete", "too-long"):
             raise Problem("too-long" if each.code == "too-long" else "not-media", each.detail)
@@ -166,7 +166,7 @@ def _file(node: Node, video: ReadyVideo, name: str) -> File:
 
 
 def _bases(node: Node, id: str, video: ReadyVideo) -> list[str]:
-    """Return the base URLs for a video's files: this node first, then the peers that have the most chunks."""
+    """Return the base URLs for a video's files: this node first, then the peers that hold the most of it."""
     file = node.files.get(video.prefix + video.encoded.names[0])
     chunks = {copy.http: copy.chunks for copy in node.files.spread(file)} if file else {}
     others = sorted(other_nodes(node), key=lambda url: -chunks.get(url, 0))

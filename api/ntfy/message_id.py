@@ -20,8 +20,10 @@ _ID: Final = re.compile(r"[0-9A-Za-z]{12}")
 # The node chooses the id a moment before the time stamp. If it stores many records at once, their time stamps
 # run ahead of its clock by up to a second.
 CHOSEN_MS_MAX: Final = 2_000
-"""The end of a record's id serves as its ntfy message id only if the time in it is within this many
-milliseconds of the record's time stamp."""
+"""The largest difference, in milliseconds, between a record's time stamp and the time in its ntfy message id.
+
+If the record's id ends with a message id that differs more, the node calculates another message id.
+"""
 
 
 def make_id(time_ms: int, chance: int) -> str:
@@ -35,12 +37,12 @@ def make_id(time_ms: int, chance: int) -> str:
 
 
 def is_id(text: str) -> bool:
-    """Return whether a text has the form of an id."""
+    """Return whether a text has the form of an ntfy message id."""
     return _ID.fullmatch(text) is not None
 
 
 def time_of(id: str) -> int:
-    """Return the time in an id, in Unix milliseconds."""
+    """Return the time that is encoded in an ntfy message id, in Unix milliseconds."""
     number = 0
     for digit in id:
         number = number * 62 + _VALUES[digit]

@@ -86,7 +86,7 @@ class Places:
         del self._times[:over], self._numbers[:over]
 
     async def _number_of(self, message_id: str, number: int) -> int:
-        """Return the number of a message, or 0 if this node does not have it. Begin after record `number`."""
+        """Return the record number of an ntfy message, or 0 if no record after `number` is that message."""
         time_ms = time_of(message_id)
         while arrived := self._node.arrivals(number, SCAN_RECORDS):
             for number, record in arrived:

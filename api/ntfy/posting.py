@@ -31,8 +31,10 @@ BINARY: Final = "application/octet-stream;base64"
 """The type of a record whose text is binary data in base64, as in a data URL."""
 
 ENCRYPTED_BYTES_MAX: Final = 4_096
-"""The largest message of UnifiedPush, in bytes. Its specification requires that much, and phones rely on
-it."""
+"""The size limit, in bytes, for a message of UnifiedPush, a protocol for push notifications to phone apps.
+
+Its specification requires this size, and phones rely on it.
+"""
 
 UNCACHED_S: Final = 60
 """How many seconds a record lives if the client asks for `Cache: no`. In this time it reaches all phones that
@@ -120,7 +122,7 @@ class Sent:
         self._json = json or {}
 
     def text(self, *names: str) -> str:
-        """Return the first value that is not empty, from the headers and then from the query."""
+        """Return the first non-empty value under one of `names`. Search the headers, then the URL's query."""
         for name in names:
             text = decode_text(self._headers.get(name, "")).strip()
             if text and not (name == "priority" and _TRAFFIC_PRIORITY.fullmatch(text)):
@@ -156,11 +158,11 @@ def decode_text(value: str) -> str:
 
 
 def record_of(id: str, sent: Sent, body: bytes, content_type: str, series: str = "") -> PostedRecord:
-    """Return the record for a message.
+    """Convert a message that an ntfy client has posted to a record.
 
     Args:
         id: the id of the new record.
-        sent: the values that came with the message.
+        sent: the other fields of the message, such as its title.
         body: the text of the message.
         series: the name of the notification that this message updates, if the URL contains it.
 

@@ -86,7 +86,7 @@ class TopicFeeds:
         return topics
 
     async def answer(self, topics: str, form: Form, sent: Sent, address: str, last_id: str) -> Response:
-        """Return the answer that contains the messages.
+        """Return the HTTP answer that sends an ntfy client the messages of its topics.
 
         Args:
             topics: the names of the topics, with commas between them.

@@ -213,6 +213,6 @@ async def _store(node: Node, posted: PostedRecord) -> Response:
 
 
 def _sent(json: Mapping[str, str] | None = None) -> Sent:
-    """Return the values in the current request. If a header comes twice, the first one counts."""
+    """Return the request's ntfy fields, such as the title. If a header comes twice, the first one counts."""
     headers = {name.lower(): value for name, value in reversed(list(request.headers))}
     return Sent(headers, request.args, json)

@@ -50,7 +50,10 @@ class CommandReader:
         self._buffer += data
 
     def next_command(self) -> Words | None:
-        """Return the next complete command, or None. An empty line has no words. Raises RespError."""
+        """Return the next command as a list of words, or None if it has not fully arrived.
+
+        An empty line gives an empty list. Raises RespError if the input is not a valid command.
+        """
         if not self._lacking:
             line = self._line()
             if line is None or not line.startswith(b"*"):

@@ -20,7 +20,7 @@ from api.redis.session import RedisSession
 from api.routes.posting import SLICE_LINES
 
 LOGIN_S: Final = 60.0
-"""How many seconds a client has to log in, if both reading and posting need credentials.
+"""How many seconds a client has from connecting to logging in, if reading and posting both need credentials.
 
 A client that has logged in, or does not need to, can stay idle forever.
 """
@@ -97,7 +97,7 @@ class _Connection:
             del commands  # do not keep a text that may be taken back
 
     async def _receive(self) -> list[Words]:
-        """Wait for commands. Return none if the client has closed the connection."""
+        """Wait for the client's next commands. Return an empty list if it has closed the connection."""
         commands: list[Words] = []
         with trio.fail_at(math.inf if self._session.is_known else self._login_s) as scope:
             while True:

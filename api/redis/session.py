@@ -1,4 +1,4 @@
-"""Answer the commands of one Redis client, and choose the messages for it."""
+"""Answer the commands of one Redis client, and choose the records that match its subscriptions."""
 
 from base64 import b64encode
 from collections.abc import AsyncGenerator, Iterator
@@ -232,7 +232,8 @@ class RedisSession:
 
     # One record can be a message for many patterns, so each message is made only when it is sent.
     def messages(self) -> Iterator[bytes]:
-        """Return the messages for the next few records."""
+        """Read the next few new records, and return Redis messages for those that the client subscribed
+        to."""
         node, size, end_s = self._feeds.node, 0, trio.current_time() + REDIS_TURN_S
         arrived = node.arrivals(self._seq, CHUNK_RECORDS)
         found: list[tuple[Value, ...]] = []

@@ -37,8 +37,8 @@ _TAG: Final = {"ETag": "Changes when the content changes."}
 
 
 def add_reference(app: QuartTrio, credentials: Credentials) -> None:
-    """Add the routes `/openapi.json` and `/docs` to an application. Call this last: they describe all its
-    other routes.
+    """Add the routes `/openapi.json` and `/docs` to an application. The caller must add all other routes
+    first, because these two describe them.
 
     Raises:
         ValueError: a route is not described by `@operation(...)`.

@@ -64,7 +64,7 @@ class PageView(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class ListKind(NamedTuple):
-    """What a list contains, and how clients see it.
+    """Says whether a route lists all records or only files, and how it converts them to JSON objects.
 
     Attributes:
         view: describes one record. It gets the node, the record, its cursor and its source.
@@ -122,7 +122,10 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
 
 
 async def answer_list(feeds: Feeds, turn: trio.Lock, of: ListKind) -> Response:
-    """Answer the current request with a list. `Selection.records` explains `turn`."""
+    """Answer the current request with a list of records or files.
+
+    `turn` is a shared lock that lets only one request at a time search the records.
+    """
     kind = NDJSON if request.accept_mimetypes.best_match([JSON, NDJSON]) == NDJSON else JSON
     limit = parse_limit(request.args.get("limit"), *_LIMITS[kind])
     selection = replace(_selection(feeds, withdrawals=kind == JSON), only_files=of.only_files)
@@ -169,7 +172,7 @@ class Listing:
     """Lists the records that one client asked for.
 
     Args:
-        turn: all lists of the node share this lock. See `Selection.records`.
+        turn: a shared lock that lets only one request at a time search the records. See `Selection.records`.
     """
 
     def __init__(self, feeds: Feeds, selection: Selection, turn: trio.Lock, of: ListKind) -> None:

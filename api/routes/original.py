@@ -123,10 +123,12 @@ def encode_piece(node: Node, after: bytes) -> tuple[bytes, bytes]:
     """Encode the next piece of the list of all records.
 
     Args:
-        after: continue after the record with this `key`; empty to begin with the oldest.
+        after: continue after the record with this sort key (time stamp + hash). If it is empty, begin with
+            the oldest record.
 
     Returns:
-        the encoded records, and the `key` after which the next piece begins. At the end it is `after`.
+        the encoded records, and the sort key to pass as `after` next time. If no records are left, that key
+            equals `after`.
     """
     records: list[bytes] = []
     size = 0

@@ -62,7 +62,7 @@ class ReceiptView(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 Receipt = tuple[ReceiptView, Record | None]
-"""The receipt for a posted record or a withdrawal, and the record itself. The record is None if it was
+"""The receipt for posting a record or taking one back, and the record itself. The record is None if it was
 refused."""
 
 
@@ -140,7 +140,7 @@ async def _settle(node: Node, act: Callable[[], Submission], wait: Wait | None) 
     receipt.
 
     Args:
-        act: does the work and returns the answer of the node.
+        act: a function that posts the record or takes it back, and returns the answer of the node.
     """
     with begin_wait(node, 1, wait) as waiter:
         view, record = _receipt(node, act())

@@ -30,8 +30,8 @@ class Selection:
         prefix: the ids of the records begin with this text.
         search: the records contain this text, in upper or lower case. The caller has to pass the result of
             `str.casefold`.
-        withdrawals: whether the client also wants withdrawals, which are records without text. It gets those
-            that it may not know yet, whatever it searches for.
+        withdrawals: whether the client also wants withdrawals, the records that take a text back. It gets
+            those that can be new to it, even if they do not match `search`.
         only_files: whether the client wants only records that stand for files.
     """
 
@@ -44,12 +44,12 @@ class Selection:
     async def records(self, node: Node, turn: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
         """Yield the records that the client wants, with their numbers.
 
-        After each few records that were looked at, yield the number of the last one with None. So the caller
-        knows how far the search has come.
+        After every few records, also yield `(number of the last record examined, None)`. This tells the
+        caller how far the search has come.
 
         Args:
-            turn: all lists of a node share this lock. While one client has its turn, the others wait, so that
-                many clients together do not keep the node busy for longer than one.
+            turn: a shared lock that lets only one request at a time search the records. So many searches
+                delay the node's other tasks no more than one search does.
         """
         position = self.position
         seq: int | None = position.after_seq if position.before_seq is None else position.before_seq
@@ -63,7 +63,7 @@ class Selection:
 
     async def _next_piece(self, node: Node, seq: int) -> tuple[list[tuple[int, Record]], int | None]:
         """Look at the next few records. Return those that the client wants, and the number of the last one
-        that was looked at. It is None if there are no more records."""
+        that was looked at. That number is None if there are no more records."""
         position, prefix, search = self.position, self.prefix, self.search
         found: list[tuple[int, Record]] = []
         floor_ms, backwards = position.floor_ms, position.before_seq is not None

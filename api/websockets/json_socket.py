@@ -29,7 +29,7 @@ from node.exports import PostedRecord
 
 # To answer them all takes about 2 ms.
 UNANSWERED_MAX: Final = 100
-"""How many unanswered messages one client may have. Then the node stops reading from it for a moment."""
+"""How many messages from one client may wait for the node's answer. Then the node pauses reading from it."""
 
 # A single message may be larger, for example one with a record of 1 MiB.
 UNANSWERED_BYTES_MAX: Final = 256 * 1024
@@ -185,7 +185,10 @@ class Conversation:
         raise Closed(GOING_AWAY, self.cursors if len(self._followed) == 1 else "")
 
     def _send_news_now(self) -> bool:
-        """Send what is new in the only feed, without waiting. Return False if `answer` has to continue."""
+        """Send the new events of the client's only subscription, without waiting.
+
+        Return False if some data is left, which the task that runs `answer` must send.
+        """
         (feed,) = self._followed.values()
         return self._socket.send_now(self._news(feed)) and not feed.is_behind
 

@@ -102,7 +102,10 @@ class Socket:
         await self._send(cast("ASGISendEvent", {"type": "websocket.send", "frames": frames}))
 
     def send_now(self, frames: bytes) -> bool:
-        """Like `send`, but never wait. If the result is False, call `send` soon: it sends the rest first."""
+        """Send WebSocket frames without waiting. Return False if some bytes are left unsent.
+
+        The caller must then call `send` soon, which sends those bytes first.
+        """
         return Exchange.of(self._scope).send_now(frames)
 
     async def close(self, code: int, reason: str) -> None:

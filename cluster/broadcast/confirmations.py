@@ -28,7 +28,8 @@ REPORT_S = 0.005
 # An answer passes only a few nodes, so the delay stays small.
 
 SWEEP_S = 1.0
-"""How often, in seconds, a node deletes expired requests to confirm records."""
+"""Peers ask this node to confirm that it holds certain records. This is how often, in seconds, the node
+deletes those requests that have expired."""
 
 _Key = tuple[bytes, int]
 
@@ -58,8 +59,8 @@ class _Question:
         return [Send(peer, confirm) for peer in peers]
 
     def counts(self, holdings: Holdings) -> list[int]:
-        """Return how many nodes hold each record of this question. This node is counted, and so are the nodes
-        that its peers reported."""
+        """Return how many nodes hold each record of this question: the sum of the counts that peers reported,
+        plus one if this node holds the record."""
         reports = self.reported.values()
         sums = (int(holdings.has(d)) + sum(r[i] for r in reports) for i, d in enumerate(self.digests))
         return [min(count, NODES_MAX) for count in sums]
@@ -181,7 +182,7 @@ class Confirmations:
         return []
 
     def link_up(self, peer: bytes, now: Now) -> list[Effect]:
-        """Send our open requests for confirmation again to a peer that has reconnected."""
+        """Ask a reconnected peer again whether it holds the records for which our clients are waiting."""
         # The earlier answers of the peer were removed when the link ended.
         own = self._by_asker.get(self._node_id, {}).values()
         return [effect for q in own if peer in q.asked and not q.onward for effect in q.ask([peer], now)]
@@ -199,7 +200,8 @@ class Confirmations:
         return [effect for question in shrunk for effect in self._answer(question)]
 
     def tick(self, now: Now) -> list[Effect]:
-        """Pass on the confirmations that peers have sent, and delete expired requests for confirmation."""
+        """Forward the peers' answers (how many nodes hold a record) to the nodes that asked us. Also delete
+        expired questions from peers."""
         effects: list[Effect] = []
         if self._report_s is not None and now.s >= self._report_s:
             self._report_s = None
@@ -226,8 +228,8 @@ class Confirmations:
         return [Send(question.asker, Held(*question.key, counts))]
 
     def _make_space(self, asker: bytes, digests: int, onward: bool) -> bool:
-        """Delete a peer's old requests for confirmation to make space for a new one. Return whether the new
-        one fits."""
+        """Make space for a new question from the peer `asker` by deleting its oldest ones. Return whether the
+        new question fits."""
         while self._asker_digests[asker] + digests > ASKED_DIGESTS_MAX:
             # With `onward`, forget nothing: another peer could repeat the forgotten question, and we would be
             # counted twice.

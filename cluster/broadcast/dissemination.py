@@ -37,13 +37,13 @@ and peers request them."""
 _SHORT = PUSHED_RECORD_BYTES_MAX // 8
 
 ANNOUNCE_DELAY_S = 0.010
-"""How many seconds a node collects announcements before it sends them together."""
+"""How many seconds a node collects the hashes of new records before it announces them to peers together."""
 # A longer delay leaves more processor time for the records themselves: with 10 nodes on 2 cores, the last
 # node has a record 1.1 ms sooner than with a delay of 1 ms. But if the node that accepted the records dies,
 # its last records arrive 9 ms later than with 1 ms (docs/decisions/0005).
 
 ANNOUNCE_PAUSE_S = 0.050
-"""The shortest time in seconds between two rounds of announcements."""
+"""The shortest time in seconds between two rounds in which a node sends peers the hashes of new records."""
 # With 5,000 records a second and 10 nodes, a receiver spent as much time on a round every 10 ms as on the
 # records themselves.
 
@@ -111,7 +111,7 @@ class Dissemination:
     # --- new records ------------------------------------------------------------------------------------
 
     def posted(self, digests: Sequence[bytes], large: Sequence[bytes], now: Now) -> list[Effect]:
-        """Send records that clients posted to this node to all peers. The `large` ones are only announced."""
+        """Push locally posted records to the peers. For the `large` ones, send only their hashes."""
         effects: list[Effect] = []
         if digests and self.partial:
             effects = self._push(self._node_id, self._node_id, digests, now)
@@ -297,7 +297,8 @@ class Dissemination:
     # --- time -------------------------------------------------------------------------------------------
 
     def check_origins(self, now: Now) -> list[Effect]:
-        """Announce the latest records of peers that seem to be dead, and show that this node is not."""
+        """Announce the latest records of peers that seem to be dead. If this node has stopped sending
+        records, tell its peers that it is still alive."""
         for origin in self._origins.silent(now.s):
             self._rescue(origin, now)
         if self._alive_s is None or now.s < self._alive_s:

@@ -48,8 +48,8 @@ class Trees:
         return [p for p in peers if p not in lazy], [p for p in peers if p in lazy]
 
     def plant(self, origin: bytes, sender: bytes, peers: Iterable[bytes]) -> None:
-        """Start a tree for the records that clients post to the node `origin`, if there is none. At first,
-        these records are pushed only to `sender`."""
+        """Create the broadcast tree with the id `origin`, unless it exists. At first, this node pushes the
+        tree's records only to the peer `sender`. The other peers get only their hashes."""
         # The other peers can ask for the records with `Graft`.
         if origin not in self._trees:
             self._tree(origin).lazy = {peer: 0.0 for peer in peers if peer != sender}
@@ -109,7 +109,8 @@ class Trees:
                 tree.lazy[peer] = 0.0
 
     def link_down(self, peer: bytes) -> None:
-        """Remove a peer from all trees, because its link has ended. Call `replace_parents` next."""
+        """Remove a disconnected peer from all broadcast trees. The caller must then call
+        `replace_parents`."""
         for origin, tree in self._trees.items():
             tree.lazy.pop(peer, None)
             if tree.announcer == peer:

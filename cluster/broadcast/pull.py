@@ -38,8 +38,8 @@ seconds."""
 
 GRAFT_FACTOR = 4.0
 GAP_FADE = 0.99
-"""The node remembers the longest delay of a record. After each message it multiplies that value by this
-factor, so that old delays fade."""
+"""The node remembers the longest delay between a record's announcement and its arrival. After each message it
+multiplies that value by this factor, so that old delays fade."""
 # Not after each record: the delay would shrink within 10 ms when many records arrive. Busy nodes would then
 # request records that are already on their way.
 
@@ -47,8 +47,8 @@ ASK_TIMEOUT_S = 3.0
 """How many seconds a peer may take to send a record that we requested, before we ask another peer."""
 
 STREAM_S = 0.4
-"""How many seconds to wait for further records from a peer that has just pushed some, before we request
-them."""
+"""For this many seconds after a peer has pushed records, we do not request other records that we expect from
+it. They are probably on their way."""
 # With ten nodes on two cores, a node sometimes got no processor time for a while. With a shorter wait, it
 # then requested records that were already in its own socket.
 
@@ -57,7 +57,8 @@ STREAMS_MAX = 1_024
 (about 0.1 MB)."""
 
 BEHIND_S_MAX = 20.0
-"""How many seconds to wait at most for an announced record while a peer is still pushing others."""
+"""We put off the request for a missing record while the peer that should push it is still pushing other
+records. This is the longest such delay, in seconds from the record's announcement."""
 # A peer needs about this time to empty a full send queue. This is also the interval of reconciliation.
 
 TRIES_MAX = 8

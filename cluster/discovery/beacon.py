@@ -35,8 +35,8 @@ class Beacon:
 
 
 def open_beacon_key(cluster: str) -> bytes:
-    """Return the key for beacons in a cluster without a secret key. It is made from the name of the
-    cluster."""
+    """Derive a key from the cluster's name. A cluster without a secret key uses it to recognise its own
+    beacons (multicast discovery packets)."""
     return blake2b(cluster.encode(), digest_size=32, person=b"dayfly-beacon").digest()
 
 
@@ -108,8 +108,8 @@ class BeaconSchedule:
         self.next_s = 0.0  # the time of the next beacon in monotonic seconds
 
     def due(self, now_s: float, *, complete: bool) -> bool:
-        """Tell whether to send a beacon now, and plan the next one. Use `complete` if this node has found all
-        others, so that beacons can be rare."""
+        """Return whether to send a beacon (a discovery packet) now. If so, schedule the next one. `complete`
+        means that this node has found all others, so beacons can be rare."""
         if now_s < self.next_s:
             return False
         wait_s = COMPLETE_S if complete else SEARCHING_S

@@ -28,14 +28,14 @@ class _Heard:
 
 
 class OtherClusters:
-    """The clusters whose beacons this node has received but cannot read."""
+    """The other clusters on this network, known from their beacons (multicast discovery packets)."""
 
     def __init__(self) -> None:
         self._heard: LRUCache[bytes, _Heard] = LRUCache(OTHER_CLUSTERS_MAX)
 
     def hear(self, cluster: bytes, address: str, now_s: float) -> None:
-        """Note a beacon. `cluster` is the same in all beacons of a cluster, and `address` is that of the
-        sender."""
+        """Note a beacon (a discovery packet) from another cluster. `cluster` identifies that cluster, and
+        `address` is the sender's address."""
         known = self._heard.get(cluster)
         if known is None or now_s - known.last_s > SILENT_S:
             self._heard[cluster] = _Heard(address, now_s, now_s)

@@ -101,7 +101,7 @@ class Engine:
 
     @property
     def ready(self) -> bool:
-        """Whether this node has enough records to serve clients."""
+        """Whether this node has finished copying the cluster's records at startup, and can serve clients."""
         return self._readiness.ready
 
     @property
@@ -112,8 +112,8 @@ class Engine:
 
     @property
     def old_peer(self) -> str:
-        """The name and version of a connected peer that is too old to support labels and taking records back.
-        Empty if there is no such peer."""
+        """The name and version of a connected peer that is too old to support record attributes (labels) or
+        to take records back. Empty if there is no such peer."""
         return next(iter(self._old_peers.values()), "")
 
     def totals(self) -> dict[str, int | float]:

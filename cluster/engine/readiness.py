@@ -36,7 +36,7 @@ class Readiness:
         self._met_records |= records > 0  # a peer without records may have just started too
 
     def tick(self, now: Now) -> list[Effect]:
-        """Check whether the node has become ready. Call this after each input of the engine."""
+        """Check whether the node has become ready for clients. The engine must call this after each input."""
         if self.ready:
             return []
         if self._start_s is None:

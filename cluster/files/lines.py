@@ -102,7 +102,7 @@ class Lines:
     ) -> None:
         """Send the chunk requests and reports that `Swarm` chooses, until this task is cancelled.
 
-        Start this task before the first peer connects.
+        The caller must start this task before the first peer connects.
         """
         self._desk = desk
         async with trio.open_nursery() as self._nursery:
@@ -224,7 +224,8 @@ class Lines:
         return True
 
     def _give_up(self, partner: _Partner, *, lied: bool = False) -> None:
-        """Drop the open chunk requests to a peer, and report them as failed. `lied`: it sent a bad chunk."""
+        """Drop the open chunk requests to a peer, and report them as failed. `lied` means that the peer sent
+        a chunk that does not match its hash."""
         if partner.asks:
             partner.asks.clear()
             self.totals["wrong_chunks" if lied else "failed_requests"] += 1

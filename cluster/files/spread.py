@@ -56,8 +56,8 @@ class Spread:
     def missing(self) -> int:
         """The bit mask of the chunks and pages (lists of chunk hashes) that this node lacks.
 
-        Use it only after disk space is reserved for the file, because the mask grows with the claimed file
-        size.
+        The caller must use it only after disk space is reserved for the file, because the mask grows with the
+        claimed file size.
         """
         return ((1 << self.chunks + self.pages) - 1) & ~self.bits
 

@@ -1,7 +1,7 @@
 """Decide which peer to ask for which chunk, and when to tell peers what this node holds.
 
-Tell the swarm what has happened. Then call `decide`, and carry out what it returns. Call it again at
-`deadline_s`. docs/decisions/0015 has the reasons for the rule.
+The caller must report each event to `Swarm`, then call `decide` and carry out what it returns. It must call
+`decide` again at `deadline_s`. docs/decisions/0015 has the reasons for the rule.
 """
 
 import math
@@ -36,10 +36,12 @@ HAVES_MAX: Final = 256
 """How many `Have` messages (lists of our chunks) to send before a pause. A new peer needs one per file."""
 
 HAVE_BYTES_PER_S: Final = 200_000
-"""How many bytes a second the lists of chunks may take on all links, so that they do not delay records."""
+"""How many bytes a second this node may use in total to tell peers which chunks it has. The limit keeps these
+reports from delaying records."""
 
 PROGRESS_S: Final = 0.5
-"""The longest time, in seconds, until peers hear of a new chunk."""
+"""The longest time, in seconds, from receiving a file chunk until this node tells its peers that it has
+it."""
 
 # Each report wakes every peer. Early in a transfer, peers have enough to ask for anyway.
 PROGRESS_SHARE: Final = 0.04
@@ -49,12 +51,13 @@ LATE_S_MIN: Final = 0.1
 """How many seconds a request is open at least before a second peer is asked for the same chunk."""
 
 REST_S_MIN, REST_S_MAX = 0.5, 60.0
-"""For how many seconds a peer is not asked after a failure. Each further failure doubles the time. A wrong
-chunk costs the longest time at once."""
+"""The shortest and the longest pause, in seconds, before we ask a peer for chunks again after a failed
+request. Each further failure doubles the pause. A corrupt chunk causes the longest pause at once."""
 
 
 class AskPeer(NamedTuple):
-    """Ask a peer for a chunk. Report the result with `answered`, `refused` or `failed`."""
+    """An instruction to request a file chunk from a peer. The code that carries it out must report the result
+    to `Swarm.answered`, `refused` or `failed`."""
 
     peer: bytes
     content: bytes
@@ -77,7 +80,8 @@ class _Peer:
 
 @dataclass(slots=True)
 class _News:
-    """Which peer must be told about which file. The inner dicts are sets that keep their order."""
+    """Which peers still need a report of the chunks that we have, and for which files. The inner dicts are
+    used as ordered sets."""
 
     untold: dict[bytes, dict[Spread, None]] = field(default_factory=dict[bytes, dict[Spread, None]])
     progressed: dict[Spread, None] = field(default_factory=dict[Spread, None])
@@ -134,14 +138,14 @@ class Swarm:
         self.hold(spread, COMPLETE, EVERY_CHUNK, keeps=True)
 
     def gained(self, spread: Spread, number: int) -> None:
-        """Say that this node has checked and written a chunk."""
+        """Note that this node has verified and stored a chunk of a file."""
         is_first = not spread.bits
         spread.bits |= 1 << number
         self._news.progressed[spread] = None
         self._changed(spread, self._peers if is_first else ())
 
     def damaged(self, spread: Spread, number: int) -> None:
-        """Say that a chunk on this node's disk is wrong, so that it is fetched again."""
+        """Mark a chunk on this node's disk as corrupt, so that it is downloaded again."""
         every = (1 << spread.chunks + spread.pages) - 1
         self.hold(spread, FETCHING, spread.bits & every & ~(1 << number), keeps=spread.keeps)
 
@@ -173,7 +177,8 @@ class Swarm:
             self._wake()
 
     def link_down(self, peer: bytes) -> None:
-        """Forget a peer and the requests that were open there. Do not report their results."""
+        """Forget a disconnected peer and our open chunk requests to it. The caller must not report results
+        for these requests afterwards."""
         del self._peers[peer]
         self._requests.pop(peer, None)
         self._news.untold.pop(peer, None)
@@ -182,7 +187,7 @@ class Swarm:
         self._wake()
 
     def heard(self, peer: bytes, have: Have) -> None:
-        """Note what a peer holds of a file."""
+        """Store a peer's report of which chunks of a file it has."""
         spread = self.spreads.get(have.content)
         # If the record has not arrived yet, this node asks the peer when it does.
         if spread is None or len(have.bits) > (spread.chunks + spread.pages + 7) // 8:
@@ -207,7 +212,7 @@ class Swarm:
         return number
 
     def answered(self, peer: bytes, now_s: float) -> None:
-        """Say that a peer has sent the chunk for which it was asked."""
+        """Note that a peer has sent the chunk that we requested."""
         spread, _, since_s = self._close_request(peer)
         self._peers[peer].took_s, self._peers[peer].rest_s = now_s - since_s, 0.0
         if spread.began is not None and now_s > spread.began[0]:
@@ -216,7 +221,7 @@ class Swarm:
         self._wake()
 
     def refused(self, peer: bytes, now_s: float) -> None:
-        """Say that a peer does not have the chunk for which it was asked."""
+        """Note that a peer does not have the chunk that we requested."""
         spread, number, _ = self._close_request(peer)
         if number == NEXT_CHUNK:  # it has just given out the last one
             spread.peers[peer] = spread.peers[peer]._replace(has_unsent=False)
@@ -225,8 +230,8 @@ class Swarm:
         self._wake()
 
     def failed(self, peer: bytes, now_s: float, *, lied: bool = False) -> None:
-        """Say that a peer has not answered, or has sent a chunk that does not match its hash. This ends
-        all requests that are open there."""
+        """Drop all our open chunk requests to a peer, because it has not answered, or has sent a chunk that
+        does not match its hash (`lied`)."""
         del self._requests[peer]
         state = self._peers[peer]
         state.rest_s = REST_S_MAX if lied else min(max(state.rest_s * 2, REST_S_MIN), REST_S_MAX)
@@ -236,7 +241,7 @@ class Swarm:
     # --- decisions --------------------------------------------------------------------------------------
 
     def decide(self, now_s: float) -> list[AskPeer | Send]:
-        """Return what this node must do now."""
+        """Return what to send to peers now: requests for chunks, and reports of the chunks that we have."""
         effects: list[AskPeer | Send] = []
         for spread in self._fetched():
             effects += self._ask(spread, now_s)
@@ -250,7 +255,7 @@ class Swarm:
         return effects
 
     def _fetched(self) -> list[Spread]:
-        """Return the files to work on: those that clients read, then the smallest ones."""
+        """Return the files to download now: first those that clients are reading, then the smallest ones."""
         while True:
             first = [self.spreads[content] for _, content in self._queue[:FETCHED_FILES_MAX]]
             if all(map(self._requeue, first)):  # their sources may have left
@@ -319,7 +324,7 @@ class Swarm:
         return request
 
     def _sent(self, spread: Spread, bits: int) -> None:
-        """Note that these chunks exist outside of this node."""
+        """Note that a peer has the chunks in the bit mask `bits`, so they no longer count as unsent."""
         if spread.unsent:
             spread.unsent &= ~bits
             if not spread.unsent:

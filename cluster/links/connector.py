@@ -28,8 +28,8 @@ HANDSHAKES_MAX = 64
 once."""
 
 HANDSHAKES_PER_ADDRESS_MAX = 32
-"""How many connections from one address may be in their handshake at the same time. This is half of all, so
-that one host cannot keep others out."""
+"""How many connections from one address may be in their handshake at the same time. This is half of the total
+limit, so that one host cannot keep others out."""
 # IPv6 addresses of one /64 network count as one address.
 
 REFUSALS_MAX = 64
@@ -74,8 +74,8 @@ class Connector:
     async def dial(self, address: str, line: str = "") -> DialFailed | None:
         """Connect to the node at `address` and run the link to it until the link ends.
 
-        Returns None after that, or the reason why no link came up. With `line`, the connection is for chunks
-        of files (see `Hello`).
+        Returns None when the link has ended, or the reason why no link could be opened. If `line` is not
+        empty, the connection carries only file chunks (see `Hello`).
         """
         try:
             with trio.fail_after(HANDSHAKE_TIMEOUT_S):

@@ -73,7 +73,8 @@ class TlsError(LinkError):
 class TlsChannel:
     """Encrypt and decrypt the bytes of one connection to a peer.
 
-    First call `advance` until it returns true. Then use `seal` to encrypt and `open` to decrypt.
+    The caller must first call `advance` until it returns true. It can then use `seal` to encrypt and `open`
+    to decrypt.
     """
 
     def __init__(self, context: ssl.SSLContext, *, dialled: bool) -> None:
@@ -91,14 +92,13 @@ class TlsChannel:
 
     def advance(self, arrived: bytes) -> bool:
         """Continue to set up the encryption (the TLS handshake) with the bytes that arrived from the peer.
-        Afterwards, send the bytes that `outgoing` returns.
+        Afterwards, the caller must send the bytes that `outgoing` returns.
 
         Returns:
             Whether the handshake is complete on our side.
 
         Raises:
-            TlsError: one node refuses the other. Send the bytes that `outgoing` returns, so that the peer
-                learns why.
+            TlsError: one node refuses the other. The caller must send `outgoing()` to tell the peer why.
         """
         self._arrived.write(arrived)
         try:

@@ -69,8 +69,8 @@ class SendWindow:
         self._unacked.append((self._pushed, frame_bytes))
 
     def acked(self, records: int) -> bool:
-        """Note that the peer has processed `records` records since the link came up. Return False if that is
-        impossible."""
+        """Note that the peer has processed `records` records since the link came up. Return False if this
+        number is lower than its last report, or higher than the number that we sent."""
         if not self._acked <= records <= self._pushed:
             return False
         self._acked = records
@@ -95,8 +95,8 @@ class ReceiveWindow:
         self._bytes = 0
 
     def admitted(self, records: Sequence[WireRecord]) -> int:
-        """Count records of the peer that this node has processed. Return the number to report to the peer
-        now, or 0 if it is too early."""
+        """Count records of the peer that this node has processed. Return the total to acknowledge to the peer
+        now, or 0 if no acknowledgement is due yet."""
         self._admitted += len(records)
         self._records += len(records)
         # Count UTF-8 bytes, as the sender does. Otherwise the sender could wait for an acknowledgement that

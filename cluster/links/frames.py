@@ -123,7 +123,8 @@ class FrameStream:
         return self._ready.pop(0)
 
     async def write_bulk(self, data: memoryview) -> None:
-        """Encrypt and send much data, with few system calls. After a LinkError, close the connection."""
+        """Encrypt and send a large block of data with few system calls. If this raises LinkError, the caller
+        must close the connection."""
         with link_errors():
             # trio lets the kernel hold only 16 KiB that are not sent yet.
             self._socket().setsockopt(IPPROTO_TCP, TCP_NOTSENT_LOWAT, 2 * FRAME_BYTES_MAX)
@@ -160,7 +161,8 @@ class FrameStream:
         return data
 
     async def write_sealed(self, data: bytes) -> None:
-        """Send bytes that `seal` has returned. After a LinkError, close the connection."""
+        """Send bytes that `seal` has already encrypted (if the link uses TLS). If this raises LinkError, the
+        caller must close the connection."""
         view = memoryview(data)
         for start in range(0, len(data), PEER_WRITE_BYTES):
             with link_errors(), trio.fail_after(WRITE_TIMEOUT_S):

@@ -30,8 +30,8 @@ BYE_TIMEOUT_S = 1.0
 
 
 class Link:
-    """The connection to a peer, after both nodes have accepted each other. Call `run` in a task of its own.
-    The other methods never wait."""
+    """The connection to a peer, after both nodes have accepted each other. The caller must start `run` in a
+    task of its own. The other methods never wait."""
 
     def __init__(
         self,
@@ -104,8 +104,8 @@ class Link:
         self._wake_writer()
 
     def serve_page(self, after: bytes) -> None:
-        """Send a page of our records to a peer that copies all of them. The page begins after the key
-        `after`."""
+        """Send a page of our records to a peer that copies all of them. The page begins after the sort key
+        `after` (time stamp + hash)."""
         self.outbox.serve_page(after)
         self._wake_writer()
 

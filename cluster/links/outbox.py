@@ -85,7 +85,8 @@ class Outbox:
             self._requested[digest] = None
 
     def serve_page(self, after: bytes) -> None:
-        """Remember that the peer asked for a page of our records. It begins after the key `after`."""
+        """Remember that the peer asked for a page of our records. The page begins after the sort key `after`
+        (time stamp + hash)."""
         self._page = _Page(after, self._page_bytes)
 
     def next_write(self) -> bytes:

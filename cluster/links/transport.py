@@ -47,7 +47,7 @@ def link_errors() -> Generator[None, None, None]:
 async def dial(address: str) -> trio.SocketStream:
     """Open a TCP connection to `host:port`.
 
-    Raises LinkError if nobody answers there, and its subclass PortClosed if the machine itself says so.
+    Raises LinkError if that fails, or its subclass PortClosed if the host refuses the connection.
     """
     with link_errors():
         host, port = parse_address(address)

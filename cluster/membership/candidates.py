@@ -264,7 +264,8 @@ class Candidates:
         nodes that were lost long ago.
 
         Args:
-            choose: returns those of the due addresses to connect to. None: connect to all of them.
+            choose: a function that gets the addresses whose next connection attempt is due, and returns the
+                ones to try. If `choose` is None, all of them are tried.
         """
         effects: list[Effect] = []
         for name, join in self._join.items():
@@ -321,7 +322,7 @@ class Candidates:
         return candidate
 
     def _spare(self) -> list[Candidate]:
-        """List the addresses that may be forgotten if there are too many."""
+        """List the peer addresses that this node may forget when its address table is too large."""
         # An address that is being dialled must stay, because it counts towards the limit on dials.
         return [
             c for c in self._known.values() if c.join is None and not c.in_flight and self._is_unlinked(c)

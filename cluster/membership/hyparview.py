@@ -65,8 +65,8 @@ TRIM_MIN = 4
 # nodes, the unneeded links disappear within seconds, but not all at once.
 
 SETTLE_S = 1.0
-"""How many seconds old a link must be before it may be closed as unneeded. So a new node has time to find
-others."""
+"""The minimum age of a link, in seconds, before this node may close it as unneeded. This gives a new node
+time to find other peers."""
 SIZE_HINT_S = 60.0
 """For how many seconds to trust what a new peer says about the size of the cluster."""
 # After this time, this node has its own list of all members.
@@ -133,8 +133,8 @@ class Views:
 
     @property
     def lost(self) -> list[Candidate]:
-        """The addresses where a link is missing. In a large cluster, these are only addresses from
-        `--join`."""
+        """The addresses to which this node should have a link but has none. In a large cluster, only `--join`
+        addresses count."""
         # In a large cluster, any other node can replace a lost one.
         return [c for c in self._candidates.lost if c.join or not self.partial]
 
@@ -220,8 +220,8 @@ class Views:
     # --- random walks -----------------------------------------------------------------------------------
 
     def forward_join(self, peer: bytes, message: ForwardJoin, now: Now) -> list[Effect]:
-        """Pass the address of a new node on at random, or connect to the new node. So a new node of a large
-        cluster finds its first peers."""
+        """Forward the address of a new node to a random peer. If this is the last hop, plan to connect to the
+        new node instead. This is how a new node of a large cluster finds its first peers."""
         newcomer = message.member
         if newcomer.node_id == self._node_id or newcomer.node_id in self._peers:
             return []
@@ -271,7 +271,7 @@ class Views:
         return self._look(now) if due else []
 
     def _remind(self, now: Now) -> list[Effect]:
-        """Send the next peer the addresses of all other peers, if it is time for that."""
+        """Every `REMIND_S` seconds, send one peer the addresses of all other peers. The peers take turns."""
         # This needs no deadline of its own: pings cause a tick every few seconds.
         if now.s < self._remind_s or not self._peers:
             return []
@@ -347,7 +347,7 @@ class Views:
         return {m.node_id for m in self._members.ring()}
 
     def _active(self) -> dict[bytes, Peer]:
-        """Return the peers that were chosen at random."""
+        """Return the randomly chosen peers: all except our two neighbours in the sorted list of node ids."""
         # The links to the two neighbours on the ring of node ids must stay.
         ring = self._ring()
         return {i: p for i, p in self._peers.items() if i not in ring}

@@ -185,8 +185,8 @@ class MemberList:
         return record.digest
 
     def _stamp_ms(self, now: Now) -> int:
-        """Return the time stamp for the next member fact of this node. It is newer than the last one, because
-        other nodes ignore older facts."""
+        """Return the time stamp for the next message in which this node publishes its address. It is newer
+        than the last one, because other nodes ignore older messages."""
         held = self._known.get(self.node_id)
         next_ms = now.wall_ms if held is None else held.record.time_stamp + 1
         # If our clock was wrong and the last fact was far in the future, other nodes have refused that fact.
@@ -195,8 +195,8 @@ class MemberList:
     # --- facts ------------------------------------------------------------------------------------------
 
     def admit(self, records: Iterable[WireRecord], now: Now, admitted: Admitted) -> None:
-        """Store the member facts that a peer sent, if they are newer than ours. Add the results to
-        `admitted`."""
+        """Store the member facts (published addresses of nodes) that a peer sent, if they are newer than the
+        stored ones. Note in `admitted` what happened to each."""
         for wire in records:
             try:
                 node_id = bytes.fromhex(wire.id.removeprefix(_PREFIX))
@@ -304,6 +304,6 @@ class MemberDesk:
         return self._desk.has_labels
 
     def window(self, lower_ms: int, upper_ms: int) -> Items:
-        """Return the sorted keys of the records from a span of time. Member facts (addresses of nodes) are
-        not included."""
+        """Return the sort keys (time stamp + hash) of the records from a span of time. Member facts
+        (addresses of nodes) are not included."""
         return self._desk.window(lower_ms, upper_ms)

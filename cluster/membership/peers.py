@@ -17,8 +17,8 @@ from cluster.protocol.messages import Hello
 
 PING_AFTER_S = 2.0
 PING_S_PER_PEER = 0.55
-"""A node with many peers pings each of them less often: this many seconds for each peer, up to
-`PING_BUSY_S`."""
+"""The more peers a node has, the less often it pings each one. The interval is this many seconds times the
+number of peers, between `PING_AFTER_S` and `PING_BUSY_S`."""
 # A ping and its answer take 280 bytes. So each of ten idle nodes sends less than 300 bytes a second.
 
 HIGHER_ID_PINGS_LATER_S = 0.5
@@ -31,7 +31,8 @@ PING_BUSY_S = 5.0
 """How often, in seconds, to ping a peer that is sending messages all the time. The pings also compare the
 clocks and the records of the two nodes."""
 SUSPECT_AFTER_S, CLOSE_AFTER_S = 2.0, 4.0
-"""How many seconds after a ping was due a silent peer counts as suspect, and when its link is closed."""
+"""Two time limits for a silent peer, in seconds from when its ping was due. After the first, the peer is
+shown as `suspect`. After the second, its link is closed."""
 STALL_S = 0.5
 """If a timer fires this many seconds late, this node assumes that it was paused. It then does not blame its
 peers for their silence."""
@@ -43,7 +44,7 @@ LINKS_MAX = 128
 # more links, each link would be slow.
 
 REJECTS_MAX = 3
-"""After how many invalid records from a peer this node closes the link and refuses new ones for a minute."""
+"""After this many invalid records from a peer, this node closes the link and bans the peer for a minute."""
 # Correct nodes never send invalid records, because they check records before they pass them on.
 
 BAN_S = 60.0

@@ -18,8 +18,7 @@ FRAME_BYTES_MAX: Final = 1024 * 1024 + 4096
 """The size of the largest message between two nodes, in bytes. It is enough for the largest record."""
 
 HELLO_BYTES_MAX: Final = 64 * 1024
-"""The size in bytes of the largest message to accept before two nodes have accepted each other. This is
-enough for every introduction."""
+"""The size in bytes of the largest message that a node accepts during the handshake. Every `Hello` fits."""
 
 BATCH_BYTES: Final = 64 * 1024
 """How many bytes of records to put into one message between nodes. A larger record gets a message of its
@@ -116,7 +115,7 @@ class FrameReader:
             frames_max: stop after this many messages. The rest is kept for the next call.
 
         Raises:
-            FrameError: the rest of the bytes is invalid. Do not use the reader again.
+            FrameError: the rest of the bytes is invalid. The caller must not use the reader again.
         """
         self._buffer += data
         at = frames = 0

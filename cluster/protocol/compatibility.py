@@ -36,8 +36,8 @@ def incompatible(ours: Hello, theirs: Hello, wall_ms: int) -> tuple[str, str] | 
 
 
 def clock_refusal(offset_ms: int) -> tuple[str, str] | None:
-    """Decide whether the clocks of two nodes are too far apart for a link. Return None if not, or (code,
-    reason) to refuse the link."""
+    """Return (code, reason) to refuse a link if the clocks of the two nodes differ too much. Otherwise return
+    None."""
     if abs(offset_ms) <= FUTURE_MS_MAX:
         return None
     return "clock", (

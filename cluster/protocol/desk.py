@@ -50,5 +50,5 @@ class Desk(Holdings, Protocol):
 
     def page(self, after: bytes, count_max: int) -> list[Record]:
         """Return a page of the node's records, sorted by time, for a peer that copies all of them. It begins
-        after the key `after` and has at most `count_max` records."""
+        after the sort key `after` (time stamp + hash) and has at most `count_max` records."""
         ...

@@ -219,8 +219,8 @@ class SendRecords(Struct, frozen=True):
 
 
 class SendPage(Struct, frozen=True):
-    """Send the next page of our records to a peer that copies all of them. The page begins after the key
-    `after`."""
+    """Send the next page of our records to a peer that copies all of them. The page begins after the sort key
+    `after` (time stamp + hash)."""
 
     peer: bytes
     after: bytes

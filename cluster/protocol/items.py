@@ -7,19 +7,20 @@ from typing import Protocol
 
 
 class Items(Protocol):
-    """The sorted keys of all records from a span of time. Two nodes use such keys to compare their
-    records."""
+    """The sort keys of all records from a span of time, in order. A record's sort key is its time stamp
+    followed by its hash. Two nodes use these keys to compare their records."""
 
     def __len__(self) -> int:
-        """Return how many keys the sorted list has."""
+        """Return how many records this span of time contains."""
         ...
 
     def rank(self, key: bytes) -> int:
-        """Return how many of the sorted keys are smaller than `key`. No record needs to have this key."""
+        """Return how many records have a sort key (time stamp + hash) smaller than `key`. `key` itself need
+        not belong to a record."""
         ...
 
     def keys(self, begin: int, end: int) -> list[bytes]:
-        """Return the sorted keys from position `begin` to position `end - 1`."""
+        """Return the sort keys (time stamp + hash) of the records at the positions `begin` to `end - 1`."""
         ...
 
     # Each digest is a little-endian number, and the sum is taken modulo 2^256.
@@ -42,10 +43,11 @@ class Holdings(Protocol):
 
     @property
     def has_labels(self) -> bool:
-        """Whether the node holds a record that has a label or no text. Older releases understand neither."""
+        """Whether the node holds a record that older releases do not understand: one with attributes (a
+        label), or one that takes another record back."""
         ...
 
     def window(self, lower_ms: int, upper_ms: int) -> Items:
-        """Return the sorted keys of the records with `lower_ms` <= time stamp < `upper_ms`. Do not use them
-        after a record was added or removed."""
+        """Return the sort keys (time stamp + hash) of the records with `lower_ms` <= time stamp < `upper_ms`.
+        The caller must not use the result after a record was added or removed."""
         ...

@@ -13,8 +13,8 @@ from msgspec import Meta
 # other.
 PROTOCOL_MIN, PROTOCOL_MAX = 1, 2
 LABELS_PROTOCOL = 2
-"""The first protocol version that supports labels and withdrawals. Older nodes would misread or reject such
-records, so they must never get one."""
+"""The first protocol version that supports records with attributes (labels) and records that take others back
+(withdrawals). Older nodes would misread or reject such records, so they must never get one."""
 
 NODE_ID_BYTES = 16
 DIGEST_BYTES = 32
@@ -136,7 +136,7 @@ class Push(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Alive(msgspec.Struct, frozen=True, array_like=True):
-    """Tell a peer that the sender has stopped pushing because it has no more records, and has not died."""
+    """Tell a peer that the sender is still running, and only has no more records to push."""
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True):
@@ -168,7 +168,7 @@ class Confirm(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         origin: the node where the client waits.
-        number: the number that this node gave to the question.
+        number: the number that `origin` gave to the question.
         digests: the hashes of the records, 32 bytes each, as one byte string.
         life_ms: how much longer the client waits.
         onward: whether the peer must also ask its own peers.
@@ -247,8 +247,8 @@ class Reconciled(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Fetch(msgspec.Struct, frozen=True, array_like=True):
-    """Ask a peer for the next page of its records, to copy all of them. The page begins after the key
-    `after`."""
+    """Ask a peer for the next page of its records, to copy all of them. The page begins after the sort key
+    `after` (time stamp + hash)."""
 
     after: Key
 
@@ -257,7 +257,7 @@ class Page(msgspec.Struct, frozen=True, array_like=True):
     """Answer a `Fetch`: send a page of records to a peer that copies all of them.
 
     Attributes:
-        last: the key after which the next page begins.
+        last: the sort key (time stamp + hash) after which the next page begins.
         more: whether there is a next page.
     """
 
@@ -314,11 +314,12 @@ class Shuffled(msgspec.Struct, frozen=True, array_like=True):
 ContentHash = Annotated[bytes, Meta(min_length=DIGEST_BYTES, max_length=DIGEST_BYTES)]
 
 NEXT_CHUNK = -1
-"""With this number, a node asks the origin of a file for any chunk that the origin gave to nobody yet."""
+"""A special chunk number that means "any chunk that you have not sent to anyone yet". Such a request goes to
+the node to which the file was uploaded."""
 
 
 class Have(msgspec.Struct, frozen=True, array_like=True):
-    """Tell a peer what the sender holds of a file. This replaces all that it has told about the file."""
+    """Tell a peer which chunks of a file the sender has. This replaces its earlier reports on that file."""
 
     content: ContentHash
     state: Annotated[str, Meta(max_length=16)]  # see `cluster/files/spread.py`
@@ -331,7 +332,8 @@ class Have(msgspec.Struct, frozen=True, array_like=True):
 
 
 class OpenLine(msgspec.Struct, frozen=True, array_like=True):
-    """Ask the peer that has dialled this link to open a connection on which the sender can ask for chunks."""
+    """Ask a peer to open an extra connection, on which we can request file chunks from it. Only the node that
+    opened the link opens such connections."""
 
 
 class AskChunk(msgspec.Struct, frozen=True, array_like=True):

@@ -50,7 +50,7 @@ FRAME_BYTES_MIN = 4096
 # reference implementation.
 
 FRAME_RESERVE_BYTES = 200
-"""How many bytes of a Negentropy message to keep free for its end."""
+"""How many bytes of a Negentropy message to reserve for its last part, a hash of the remaining records."""
 # The end takes at most 150 bytes. The value comes from the reference implementation.
 
 RANGES_MAX = 1024
@@ -78,8 +78,8 @@ class Step(NamedTuple):
 
     Attributes:
         message: the next message to send, or None if all differences are found.
-        have: the keys (40 bytes) of records that only this node has.
-        need: the ids (32 bytes) of records that only the peer has.
+        have: the sort keys (time stamp + hash, 40 bytes) of records that only this node has.
+        need: the hashes (32 bytes) of records that only the peer has.
         beyond: from this point in time on, it is better to copy all records of the peer. None if there is no
             such point.
     """
@@ -98,7 +98,7 @@ class Negentropy:
     """Compare our records with those of a peer: make and answer the messages of the Negentropy protocol.
 
     Args:
-        items: the sorted keys of our records. They must not change during a call.
+        items: the sort keys (time stamp + hash) of our records. They must not change during a call.
         frame_bytes_max: the longest message to make, in bytes, or 0 for no limit.
         cut: how to search a range in which the records of both nodes differ.
 
@@ -152,7 +152,7 @@ class Negentropy:
         and the next message.
 
         Args:
-            have_max: the largest number of records to return that only we have, or None for no limit.
+            have_max: return at most this many of the records that the peer lacks. None means no limit.
 
         Raises:
             NegentropyError: the message is malformed, or has another protocol version.
@@ -207,8 +207,8 @@ class Negentropy:
         return self._space is not None and len(out) > self._space
 
     def _list(self, out: RangeWriter, lower: int, upper: int, bound: bytes) -> int:
-        """Write the ids of our records into the message, as many as fit, from position `lower` in the sorted
-        keys. Return the position after the last one."""
+        """Write as many ids of our records into the message as fit, starting at position `lower` in the
+        sorted list of records. Return the position after the last one written."""
         if self._space is not None:
             # At least one, even if it exceeds the limit, so that each message makes progress.
             fitting = (self._space - len(out)) // 32 + 1
@@ -251,8 +251,8 @@ class Negentropy:
         out.fingerprint(wire.INFINITY, FINGERPRINT_OF_NOTHING)
 
     def _state_rest(self, out: RangeWriter, lower: int) -> None:
-        """End the message with a single fingerprint (hash) of all our records from position `lower` in the
-        sorted keys."""
+        """End the message with a single fingerprint (hash) of all our records from position `lower` to the
+        end of the sorted list of records."""
         if out.end != wire.INFINITY:
             self._state(out, lower, len(self._items), wire.INFINITY)
 
@@ -260,7 +260,8 @@ class Negentropy:
         out.fingerprint(bound, fingerprint(self._items, lower, upper))
 
     def _bound_at(self, rank: int) -> bytes:
-        """Return the shortest byte string that separates the keys at the positions `rank - 1` and `rank`."""
+        """Return the shortest byte string that separates the sort keys (time stamp + hash) of the records at
+        the positions `rank - 1` and `rank`."""
         before, after = self._items.keys(rank - 1, rank + 1)
         return wire.separating_bound(before, after)
 

@@ -73,8 +73,8 @@ def encode_varint(number: int) -> bytes:
 
 
 def separating_bound(before: bytes, after: bytes) -> bytes:
-    """Return the shortest byte string that is greater than the key `before` and not greater than the key
-    `after`."""
+    """Return the shortest byte string that is greater than `before` and not greater than `after`. Both are
+    sort keys of records (time stamp + hash)."""
     if before[:8] != after[:8]:
         return after[:8]
     length = 8
@@ -158,7 +158,7 @@ class _Cursor:
         raise NegentropyError(f"malformed Negentropy message: no valid number below 2^64 at byte {start}")
 
     def bound(self) -> bytes:
-        """Read a bound: the point in the sorted keys at which a range of the message ends."""
+        """Read a bound: the time stamp and hash prefix at which a range of sorted records ends."""
         start, encoded_time = self.at, self.varint()
         time = self._time + encoded_time - 1 if encoded_time else _TIME_INFINITY
         if encoded_time and time >= _TIME_INFINITY:
@@ -206,17 +206,17 @@ class RangeWriter:
         return bytes(self._message)
 
     def skip(self, upper: bytes) -> None:
-        """Say nothing about our records up to the point `upper`, because nothing is left to compare there."""
+        """Mark the range of records that ends at `upper` as skipped, because it needs no more comparing."""
         self._skip = upper
 
     def fingerprint(self, upper: bytes, fingerprint: bytes) -> None:
-        """Describe our records up to the point `upper` in the sorted keys by their fingerprint (hash)."""
+        """Add a range of records that ends at `upper` to the message, described by one hash of them all."""
         self._open(upper, Mode.FINGERPRINT)
         self._message += fingerprint
 
     def id_list(self, upper: bytes, keys: Sequence[bytes]) -> None:
-        """Describe our records up to the point `upper` by a list of their ids, which are taken from
-        `keys`."""
+        """Add a range of records that ends at `upper` to the message, as a list of their hashes. `keys` are
+        the sort keys (time stamp + hash) of these records."""
         self._open(upper, Mode.ID_LIST)
         self._message += encode_varint(len(keys))
         for key in keys:

@@ -37,14 +37,14 @@ PULL_BACKLOG_MAX = 8_192
 the comparison pauses."""
 
 ANNOUNCED_MAX = SHARE_MAX
-"""How many records to announce to a peer after a reconciliation has shown that the peer lacks them."""
+"""When a comparison shows that a peer lacks records, this node sends it at most this many of their hashes."""
 # The digests take 256 KiB, and the peer cannot remember more. If it lacks more records, it finds them in a
 # session of its own. Without this limit, a peer whose store is full would get 200,000 useless announcements
 # each time. They would cost 5.9 MB and two delays of 60 ms.
 
 RETRY_S_MIN, RETRY_S_MAX = 2.0, 20.0
-"""The shortest and the longest pause between two reconciliations with the same peer, in seconds. The pause
-doubles while the records differ."""
+"""The shortest and the longest pause between two comparisons of records with the same peer, in seconds. The
+pause doubles while the records differ."""
 # Some differences cannot be repaired, for example if a store is full. They must not keep both nodes busy.
 
 
@@ -296,7 +296,8 @@ class Reconciliation:
         return self._initiate(session)
 
     def _fetch(self, session: Session, after: bytes) -> Effect:
-        """Ask the peer for the next page of its records, those after the key `after`, to copy them."""
+        """Ask the peer for the next page of its records, to copy them. The page begins after the sort key
+        `after` (time stamp + hash)."""
         session.fetching = session.fetched = True
         session.after = after
         return Send(session.peer, Fetch(after))

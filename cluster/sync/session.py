@@ -32,8 +32,8 @@ LARGE_S = 30.0
 # A record of 1 MiB takes 28 s on a line of 300 kbit/s.
 
 SEARCH_S_MIN = 30.0
-"""How many seconds of a session are reserved to search for single missing records. Before that, a node may
-copy whole pages of records."""
+"""When a comparison of records with a peer has only this many seconds left, the node stops copying whole
+pages of records. It uses the remaining time to search for single missing records."""
 # For example, a node may have the oldest 12,000 of 30,000 records of 500 bytes. At 100 kB/s it would read
 # pages for 70 s before it gets a new record.
 

@@ -58,7 +58,10 @@ def post_patiently(
 
 
 def _post(client: Client, records: Mapping[int, NewRecord], done: dict[int, LineReceipt]) -> None:
-    """Post records once. Add the final receipts to `done`, and raise an error if some are missing."""
+    """Post records once. Add the receipts of those that need no retry to `done`.
+
+    Raises NodeRefused or NodeUnreachable if any record is left without such a receipt.
+    """
     body = msgspec.json.Encoder().encode_lines(records.values())
     with client.ask("POST", "/v1/records", body, content_type=NDJSON, repeatable=True) as response:
         receipts = [receipt for _, receipt in response.items(LineReceipt)]

@@ -17,7 +17,10 @@ from validator import LABEL_NAMES, LIFE_S_MIN, RAW_BYTES_MAX
 from validator.manifest import FILE_TYPE
 
 CAME_IN_MAX = 100_000
-"""How many record ids from the broker to remember until they appear in the cluster, to prevent loops."""
+"""How many ids of records from the broker the bridge remembers, so that it does not send them back.
+
+It forgets an id when the record appears in the cluster.
+"""
 
 _ID, _END = "dayfly-id", "dayfly-expires-at"
 _ATTRIBUTES = {f"dayfly-{name}": name for name in LABEL_NAMES if name != "ttl"}

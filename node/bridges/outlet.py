@@ -51,7 +51,7 @@ class Outlet(NamedTuple):
 
 
 class OutletRunner:
-    """Passes each record that arrives to an outlet.
+    """Sends each new record to a destination outside the cluster (an `Outlet`), and retries if that fails.
 
     Args:
         done: called when a record is passed on or skipped.

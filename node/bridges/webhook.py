@@ -23,7 +23,10 @@ _AWAY = (408, 429, 502, 503, 504)
 """With these statuses, the receiver or its proxy says that it cannot take anything now."""
 
 _CLOSED = (401, 404, 405, 410)
-"""HTTP statuses that stop the bridge, like a redirect, because every later record would be refused too."""
+"""HTTP statuses that stop the bridge, because the receiver would refuse every later record too.
+
+A redirect also stops it.
+"""
 
 
 class Webhook:

@@ -135,7 +135,7 @@ def _check(topics: tuple[str, ...], name: str) -> None:
 
 
 def _overlap(one: str, other: str) -> bool:
-    """Return whether a topic can fit both filters."""
+    """Return whether some MQTT topic matches both topic filters."""
     for levels in zip_longest(one.split("/"), other.split("/")):
         if "#" in levels:
             return True

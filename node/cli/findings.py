@@ -108,8 +108,8 @@ class Facts:
         url: the URL at which the node should answer.
         answers: what the node answered.
         version: the version of Dayfly that is installed here.
-        open_meant: the setting `--open`.
-        settings: those of `--cluster` and `--ttl` that the user gave to doctor.
+        open_meant: whether the user allows links without a cluster key (`--open`).
+        settings: the values of `--cluster` and `--ttl`, if the user gave them to `dayfly doctor`.
         key_trouble: why a key file cannot be used; empty if all is well.
         group: the multicast address with which nodes find each other; empty if multicast is off.
         sent_on: network interfaces on which a test message was sent.

@@ -114,7 +114,7 @@ def post(
 def _post_lines(
     client: Client, file: Path | None, common: dict[str, Any], key_file: Path | None, is_json: bool
 ) -> NoReturn:
-    """Post each line as a record. `common` has the attributes, the life and the prefix of the id for all."""
+    """Post each input line as a record. All records get the attributes, TTL and id prefix in `common`."""
     from node.bridges.lines import post_lines
 
     ids, sign = new_ids(now_ms), key_file and _signing(key_file)
@@ -189,7 +189,7 @@ def retract(
 
 
 def _waiting(wait: str | None, timeout: str | None) -> str:
-    """Return the query that asks a node to wait for other nodes, or an empty text."""
+    """Return the URL query for `--wait` and `--timeout`, such as `?wait=all`. It is empty without them."""
     if timeout is not None and wait is None:
         end("--timeout works only with --wait; add --wait all", EXIT_USAGE)
     query = urlencode({k: v for k, v in (("wait", wait), ("timeout", timeout)) if v is not None})

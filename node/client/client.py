@@ -295,10 +295,10 @@ class Client:
         return files if last is None else files[::-1]
 
     def video(self, id: str, *, wait_s: float = 0) -> VideoView:
-        """Return how far an uploaded video is, and where to play it. The errors are those of `list`.
+        """Return an uploaded video's encoding state and where to play it. Raises the same errors as `list`.
 
         Args:
-            wait_s: if its job has not ended, wait up to this long (at most 60) until its state changes.
+            wait_s: if encoding has not ended, wait up to this many seconds (at most 60) for a new state.
         """
         with self.ask("GET", f"{video_path(id)}?wait={round(wait_s * 1000)}ms") as response:
             return response.decode(VideoView)
@@ -370,5 +370,5 @@ class Client:
 
 
 def _waiting(wait: Literal["all"] | int | None, wait_s: float) -> str:
-    """Return the query that asks a node to wait for other nodes, or an empty text."""
+    """Return the URL query that delays the answer until `wait` nodes have the change; empty if not wanted."""
     return "" if wait is None else "?" + urlencode({"wait": wait, "timeout": f"{round(wait_s * 1000)}ms"})

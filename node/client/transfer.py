@@ -18,7 +18,7 @@ BLOCK_BYTES = 256 * 1024
 
 # Long enough for a node to restart.
 STANDSTILL_S = 30.0
-"""After how many seconds without any progress a client gives up a file."""
+"""After how many seconds without any progress a client gives up an upload or a download."""
 
 _PAUSE_S = 0.5
 
@@ -96,7 +96,7 @@ class FileTransfer:
     def persist(self, attempt: Callable[[], _T]) -> _T:
         """Call `attempt` until it succeeds. Stay with a node while there is progress, then try the next.
 
-        If no node works at the very start, give up at once. Otherwise wait for one to come back.
+        If no node works at the very start, give up at once. If all fail later, wait for one to come back.
         """
         deadline_s = 0.0
         while True:

@@ -122,7 +122,7 @@ class TrioClient:
         )
 
     async def video(self, id: str, *, wait_s: float = 0) -> VideoView:
-        """Return how far an uploaded video is, and where to play it. See `Client.video`."""
+        """Return an uploaded video's encoding state and where to play it. See `Client.video`."""
         return await _in_thread(partial(self._client.video, id, wait_s=wait_s))
 
     async def show(self, path: str) -> dict[str, Any]:
@@ -181,7 +181,10 @@ class TrioWatch(AsyncIterator[ReceivedRecord]):
 
 
 def _report(on_progress: OnFileProgress | None, progress: FileProgress) -> None:
-    """Hand the progress of a file from its thread to trio. End the thread if the call was cancelled."""
+    """Call `on_progress` in trio's thread, from the thread that uploads or downloads a file.
+
+    Raises trio.Cancelled if the transfer was cancelled.
+    """
     trio.from_thread.check_cancelled()
     if on_progress is not None:
         trio.from_thread.run_sync(on_progress, progress)

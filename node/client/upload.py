@@ -39,7 +39,7 @@ _NOTES_MAX = 100
 
 @dataclass(frozen=True)
 class LocalFile:
-    """A file that can be read again and again. It begins at the position `start` of `stream`."""
+    """A file to upload, which can be read more than once. It begins at the position `start` of `stream`."""
 
     stream: IO[bytes]
     start: int
@@ -50,7 +50,10 @@ class LocalFile:
 def read_file(
     source: str | Path | IO[bytes], name: str, type: str | None, transfer: FileTransfer
 ) -> Generator[LocalFile]:
-    """Open a file and compute its manifest. Copy a pipe to a temporary file, to read it again."""
+    """Open a file and compute its manifest (name, size, type and hashes).
+
+    Input from a pipe is copied to a temporary file, because the upload reads it a second time.
+    """
     if type is None:
         type = type_by_name(name)
     hasher, type = FileHasher(), type.lower()
@@ -160,7 +163,7 @@ class FileSender:
 
     # The wait is a part of the attempt. So if the node dies before others have the file, the next gets it.
     def attempt(self) -> FileView:
-        """Upload what the node lacks, then wait for the other nodes."""
+        """Upload the bytes that the node lacks. With `wait`, then wait until enough nodes hold the file."""
         tus = TusUpload(self._ask, self.file.manifest.size)
         query = {"id": self.label.id}
         if self._needs_others():

@@ -1,6 +1,6 @@
 """Decide which files this node keeps a copy of, and move their chunks between peers and the disk.
 
-Disk space is reserved only when a peer really has some of the file. So a manifest alone takes no space.
+Disk space is reserved only when a peer really has some of the file. A file's record alone takes no space.
 """
 
 import errno
@@ -98,7 +98,7 @@ class Copies:
             self._on_whole(content.spread.content)
 
     async def uploaded(self, content: Content, folder: Path) -> None:
-        """Take over the whole copy that an upload has left in this folder. Raises OSError."""
+        """Use the finished upload in `folder` as this node's copy of the file. Raises OSError."""
         old = content.copy if content.spread.state == COMPLETE else None
         if old is None:
             self._discard(content)
@@ -116,7 +116,7 @@ class Copies:
             self._changed(content)
 
     async def recover(self, content: Content, folder: Path) -> None:
-        """Take over the copy that an earlier run has left in this folder."""
+        """After a restart, use the whole or partial file in `folder` as this node's copy, if still needed."""
         copy = Copy(folder, content.manifest)
         bits = await self.on_disk(copy.recover)
         if not content.ids or content.spread.state == COMPLETE:
@@ -140,7 +140,7 @@ class Copies:
         self.delete(partial(shutil.rmtree, folder, ignore_errors=True))
 
     async def sweep(self) -> None:
-        """Delete what is no longer needed, until this task is cancelled."""
+        """Run the deletions that `delete` and `delete_folder` have queued, until this task is cancelled."""
         while True:
             while self._trash:
                 await self.on_disk(self._trash.popleft())
@@ -149,7 +149,7 @@ class Copies:
     # --- room -------------------------------------------------------------------------------------------
 
     def fetch(self, content: Content) -> None:
-        """Begin to fetch a file, if a peer has some of it and it fits."""
+        """Begin to fetch a file, if a peer has some of it and this node has the disk space."""
         spread = content.spread
         if spread.state in (FETCHING, COMPLETE) or self.recovering or not (spread.offered and content.ids):
             return
@@ -190,7 +190,7 @@ class Copies:
     # --- for the lines ----------------------------------------------------------------------------------
 
     def heard(self, content: bytes) -> None:
-        """React to news about what peers hold of a file."""
+        """Handle the news that a peer offers chunks of a file: fetch it if it is wanted, and wake readers."""
         known = self.contents.get(content)
         if known is None or self.recovering or not known.spread.offered:
             return
@@ -204,7 +204,10 @@ class Copies:
         return await self.read(self.contents[content], lambda copy: copy.read_chunk(number), number)
 
     async def read(self, content: Content, read: Callable[[Copy], bytes], number: int) -> bytes | None:
-        """Read from chunk `number` with `read`. If that fails, fetch the chunk again and return None."""
+        """Call `read` in a thread to read from chunk `number` of a file. Return None if that fails.
+
+        A damaged chunk is fetched from peers again.
+        """
         copy = content.copy
         try:
             return None if copy is None else await self.on_disk(read, copy)
@@ -239,7 +242,7 @@ class Copies:
         return True
 
     async def _finish(self, content: Content) -> None:
-        """If a copy has all its chunks, save it and tell everybody that it is complete."""
+        """If all chunks of a file have arrived, save the copy and tell the peers that it is complete."""
         copy, spread = content.copy, content.spread
         if copy is None or spread.state != FETCHING or spread.missing:
             return

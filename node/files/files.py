@@ -31,10 +31,10 @@ FILES_MAX = 10_000
 TOO_MANY_FILES = f"this node has {FILES_MAX} files, which is the maximum; try again when some have expired"
 
 NO_SOURCE_S = 3.0
-"""How many seconds a reader waits for a chunk that no linked node holds."""
+"""How many seconds a read of a file waits for a missing chunk that no peer holds. Then the read fails."""
 
 STALLED_S = 30.0
-"""How many seconds a reader waits if a peer holds the chunk, but nothing arrives."""
+"""How many seconds a read of a file waits without progress for a chunk that a peer holds. Then it fails."""
 
 # Each slow client keeps one piece in memory. Large pieces need half the CPU time of small ones (measured).
 PIECES_BYTES, PIECE_BYTES_MIN = 4 * CHUNK_BYTES, 64 * 1024
@@ -54,7 +54,7 @@ class FileError(Exception):
 
 
 class File(NamedTuple):
-    """A record that stands for a file, and the manifest in its text."""
+    """A record that describes a file, and its parsed text: the manifest (name, size, type and hashes)."""
 
     record: Record
     manifest: Manifest
@@ -75,7 +75,8 @@ class Files:
 
     Attributes:
         mode: which files the node keeps: `all`, `on-demand` or `off`.
-        on_record: is called with each stored record that is a file, has replaced one, or belongs to a job.
+        on_record: is called with each stored record that describes a file, has replaced such a record, or
+            belongs to a video encoding job.
         on_whole: is called when a file has become complete on this node, or is no longer complete.
     """
 
@@ -149,7 +150,7 @@ class Files:
         return len(self._followed) < FILES_MAX
 
     def is_whole(self, content: bytes) -> bool:
-        """Return whether this node holds all bytes of a content (`Manifest.content`)."""
+        """Return whether this node holds all bytes of the file with this hash (`Manifest.content`)."""
         return content in self._swarm.spreads and self._swarm.spreads[content].state == COMPLETE
 
     def content(self, file: File) -> Content:
@@ -210,7 +211,7 @@ class Files:
     # --- reading ----------------------------------------------------------------------------------------
 
     def fetch(self, file: File) -> None:
-        """Begin to fetch a file, if a peer has it and it fits."""
+        """Begin to fetch a file, if a peer has it and this node has the disk space."""
         with suppress(FileError):
             self.copies.fetch(self.content(file))
 
@@ -242,7 +243,7 @@ class Files:
         """Yield the bytes of a file from `start` to `stop`. Fetch the chunks that are missing.
 
         Raises:
-            FileError: the file has ended or does not fit, or no node has the next chunk.
+            FileError: the file is gone or does not fit on the disk, or no node has the next chunk.
         """
         reader = object()
         with self.using(file) as content:
@@ -292,8 +293,8 @@ class Files:
         """Keep the files on the disk in step with the node's records, until this task is cancelled.
 
         Args:
-            found: the folders that an earlier run has left, each with the content hash or other prefix of
-                its name.
+            found: the folders from before the restart, as pairs of name prefix and path. For the copy of a
+                file, the prefix is its content hash.
         """
         self._found = {kind: False for kind, _ in found}
         async with trio.open_nursery() as nursery:
@@ -336,7 +337,7 @@ class Files:
         self.on_whole()
 
     def _hear(self, events: Sequence[Event]) -> None:
-        """Note the new records that are files, replace one, or belong to a job."""
+        """Queue the ids of new records that concern files or video encoding, for a background task."""
         for event in events:
             if type(event) is RecordStored:
                 record = event.record

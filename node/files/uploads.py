@@ -26,12 +26,13 @@ RESUMABLE_MAX = 256
 """How many resumable uploads a node remembers."""
 
 RESUMABLE_MS = 3_600_000
-"""How many milliseconds a resumable upload waits for its next byte."""
+"""How many milliseconds after its latest bytes an unfinished resumable upload is deleted."""
 
 
 class PostedFile(msgspec.Struct, frozen=True):
     """What a client says about a file that it uploads. `PostedRecord` explains most fields. `sha256` is the
-    hash that the bytes must have, if the client knows it. `encode` says whether a video gets a job."""
+    hash that the bytes must have, if the client knows it. `encode` says whether a video is to be encoded.
+    """
 
     name: str
     type: str
@@ -49,7 +50,7 @@ class PostedFile(msgspec.Struct, frozen=True):
 
 
 class _Note(msgspec.Struct, frozen=True):
-    """What a node saves of a resumable upload."""
+    """What a node saves on the disk about a resumable upload, so that it can continue after a restart."""
 
     token: str
     posted: PostedFile
@@ -66,7 +67,7 @@ class Upload:
         details: whatever else the caller wants to remember about a resumable upload.
         ends_ms: when a resumable upload is deleted, in Unix milliseconds.
         published: the id of the file, once it is published.
-        is_open: whether a request works on a resumable upload now.
+        is_open: whether an HTTP request is using this resumable upload now.
     """
 
     def __init__(self, uploads: "Uploads", posted: PostedFile, spool: Spool) -> None:
@@ -224,7 +225,7 @@ class Uploads:
     def submit(
         self, posted: PostedFile, manifest: Manifest, submit: Callable[[PostedRecord], Submission] | None
     ) -> Submission:
-        """Post the record of a file. If the id already has the same bytes, that is a success."""
+        """Post the record of a file. It is no conflict if a file with this id and the same bytes exists."""
         held = None if posted.id is None else self.files.get(posted.id)
         if held is not None and held.manifest.content == manifest.content:
             record = posted.record(held.record.raw)

@@ -83,7 +83,7 @@ class Encoder:
         return finished.code == 0 and plan.has_close_key_frames(finished.output)
 
     async def _encode(self, probe: ProbedFile, steps: Sequence[PlannedFile]) -> tuple[list[Mp4Index], bool]:
-        """Make the files and check them. Return their indexes, and whether the original is damaged."""
+        """Run ffmpeg and check its MP4 files. Return their indexes, and whether the original is damaged."""
         arguments = plan.encode_arguments(str(self.source), steps, self.duration_s_max)
         finished = await self._run(self.programs.ffmpeg, arguments)
         if finished.code == -signal.SIGXFSZ:

@@ -1,4 +1,4 @@
-"""The rule by which nodes share the work on videos, without a queue and without a leader.
+"""The rule by which nodes decide who encodes each video (a *job*), without a queue and without a leader.
 
 *A node that holds the whole video, has a free slot and finds no claim, claims the job.* A claim is a record.
 If two nodes claim at once, the same record wins everywhere, and the other node stops. A claim is valid while
@@ -20,13 +20,19 @@ A try counts as soon as it begins, because the video may crash the node.
 """
 
 CLAIM_GRACE_S: Final = 30.0
-"""How long a job stays reserved for a node that left the cluster. A broken link is usually back sooner."""
+"""How many seconds a video's encoding job stays reserved for a node after that node has left the cluster.
+
+A broken link is usually back sooner.
+"""
 
 RETRY_PAUSE_S: Final = 30.0
-"""How long a job waits after its first failed try. It waits twice as long after the second."""
+"""The seconds between the first failed try to encode a video and the next try. The second pause is double."""
 
 OTHERS_FIRST_S: Final = 5.0
-"""How much longer a node waits if it has failed at this job itself, because the fault may be its own."""
+"""How many extra seconds a node waits before it retries a video that it has failed to encode.
+
+This lets other nodes try first, because the fault may be in this node.
+"""
 
 SICK_FILMS: Final = 3
 SICK_S: Final = 600.0
@@ -37,10 +43,17 @@ Otherwise, one broken node would use up the tries of all jobs.
 
 # If such a node took nothing at all, three odd files could stop all encoding.
 LAST_RESORT_S: Final = 60.0
-"""How long a node that keeps failing or is short of space waits before it takes a job that no other takes."""
+"""How many seconds a node that keeps failing or is short of space leaves a waiting video to other nodes.
+
+If none of them begins to encode the video in that time, this node does.
+"""
 
 FETCH_NEXT_S, FETCH_AGAIN_S = 15.0, 60.0
-"""How long a node waits for a video's download before it requests another video, or the same one again."""
+"""Two delays, in seconds, that start when a node requests a video from its peers in order to encode it.
+
+If the video has not arrived, the node may request another video after the first delay, and the same video
+again after the second.
+"""
 
 _NODE_LOST: Final = GaveUp("node-lost", "the node left the cluster while it was encoding")
 _RESULT_LOST: Final = GaveUp("encoder-failed", "the result was lost")
@@ -50,7 +63,7 @@ _STOPPED: Final = GaveUp("stopped", "the node or the job was stopped")
 class Workplace(Protocol):
     """The operations that `JobRule` needs from its node.
 
-    No method blocks. Each new record must be added to the `Ledger` at once.
+    No method blocks. An implementation must add each record that it stores to the `Ledger` at once.
     """
 
     def post(self, record: OwnRecord) -> bool:
@@ -81,7 +94,10 @@ class Workplace(Protocol):
         ...
 
     def start(self, job: Job, claim: Claim) -> None:
-        """Begin to encode. Call `JobRule.ended` when the encoder is gone, also after `stop`."""
+        """Begin to encode a video.
+
+        The implementation must call `JobRule.ended` when the encoder exits, even after `stop`.
+        """
 
     def stop(self, job: Job) -> None:
         """Kill the encoder of this job."""
@@ -106,7 +122,11 @@ class Standing(NamedTuple):
 
 
 class _Timers:
-    """Measures how long conditions of one job have been true. A condition that a check omits is reset."""
+    """Measures how long conditions of one encoding job have been true, such as "its node is absent".
+
+    Each check of the job creates a new instance. A condition's timer is reset if a check does not pass that
+    condition to `lasts`.
+    """
 
     def __init__(self, job: Job, now_s: float) -> None:
         self.are_running = False
@@ -150,7 +170,10 @@ class JobRule:
     # --- what the records mean --------------------------------------------------------------------------
 
     def standing(self, job: Job) -> Standing:
-        """Return the state of a job. Nodes that hold the same records and see the same members agree."""
+        """Return the state of an encoding job.
+
+        Nodes get the same result if they hold the same records and see the same cluster members.
+        """
         again, winner = _round(job), winner_of(job)
         claims = sorted((c for c in job.all(Claim) if c.number > again.after), key=lambda c: c.number)
         tries = [Try(claim, None if claim.attempt == winner else self._end(job, claim)) for claim in claims]
@@ -173,7 +196,8 @@ class JobRule:
     def look(self, members: Container[str], now: Now) -> None:
         """Start, stop and clean up encoding jobs as needed.
 
-        Call this after each change and every second, once the node has caught up with the cluster.
+        The caller must call this after each change and every second, once the node has caught up with the
+        cluster.
 
         Args:
             members: the ids of the other nodes of the cluster.
@@ -190,7 +214,10 @@ class JobRule:
         self._take_work(work, now)
 
     def ended(self, job: Job, outcome: Encoded | GaveUp | None, now: Now) -> None:
-        """Note that an encoder is gone, and tell the other nodes. `outcome` is None if it was stopped."""
+        """Handle the exit of a video encoder: post its outcome as a record, for the other nodes.
+
+        `outcome` is None if the encoder was stopped.
+        """
         claim = self.running.pop(job, None)
         if claim is None or self._ledger.film(job) is None:
             return
@@ -208,29 +235,35 @@ class JobRule:
         self._post(job, f"{'done' if isinstance(outcome, Encoded) else 'end'}/{claim.attempt}", outcome, now)
 
     def leave(self, now: Now) -> None:
-        """Release this node's jobs at shutdown. Other nodes take them at once, and no try is used up."""
+        """Release this node's encoding jobs at shutdown, so that other nodes can take them at once.
+
+        The interrupted tries do not count toward `JOB_TRIES_MAX`.
+        """
         self._places = 0
         for job in list(self.running):
             self._place.stop(job)
             self.ended(job, None, now)
 
     def retry(self, job: Job, now: Now) -> bool:
-        """Give a job new tries at a user's request. Return whether the request was stored."""
+        """Allow new tries to encode a video, at a user's request. Return whether the request was stored."""
         self.sick_until_s = 0.0
         again = Again(_round(job).round + 1, _last_number(job))
         return self._post(job, f"again/{again.round}", again, now)
 
     def cancel(self, job: Job, now: Now) -> bool:
-        """Stop a job on all nodes at a user's request. Return whether the request was stored."""
+        """Stop encoding a video on all nodes, at a user's request. Return whether the request was stored."""
         return _is_cancelled(job) or self._post(job, f"stop/{_round(job).round}", Cancel(), now)
 
     def _is_wanted(self, job: Job, claim: Claim) -> bool:
-        """Return whether this node must go on with its try."""
+        """Return whether to keep encoding: the video still exists, and this node's claim is still valid."""
         state, tries, _ = self.standing(job)
         return state == "encoding" and Try(claim, None) in tries and self._ledger.film(job) is not None
 
     def _look_at(self, job: Job, members: Container[str], now: Now) -> bool:
-        """Clean up after a job and note its state. Return whether this node could work on it."""
+        """Update an encoding job's state, and take back its records that nobody needs.
+
+        Return whether this node could encode the video and is not doing so already.
+        """
         timers = _Timers(job, now.s)
         absent = {node for node in _nodes(job) if node != self._node and node not in members}
         job.gone = frozenset(node for node in absent if timers.lasts(node, CLAIM_GRACE_S))
@@ -251,7 +284,10 @@ class JobRule:
         return is_work and job not in self.running
 
     def _take_work(self, work: list[Job], now: Now) -> None:
-        """Start the first waiting jobs whose videos this node holds. If it could run more, fetch a video."""
+        """Begin to encode the first waiting videos that this node holds.
+
+        If the node could run more encoders, fetch one more video from its peers.
+        """
         if now.s < self.sick_until_s and any(job.state == "encoding" for job in work):
             return
         missing: list[Job] = []
@@ -280,7 +316,10 @@ class JobRule:
                 return
 
     def _free_number(self, job: Job) -> int:
-        """Return the number of the next try. The id of a claim that was taken back cannot be used again."""
+        """Return the number for the next try to encode a video.
+
+        Skip each number N whose record `try/N` was taken back, because that id cannot be used again.
+        """
         number = _last_number(job) + 1
         while (held := self._ledger.held(job.id_of(f"try/{number}"))) is not None and held.withdrawn:
             number += 1
@@ -290,7 +329,10 @@ class JobRule:
         return len(self.running) < self._places
 
     def _is_due(self, job: Job, tries: list[Try], now: Now) -> bool:
-        """Return whether the pause after the last failure is over, and the video is not about to expire."""
+        """Return whether this node may try to encode a video now.
+
+        The pause after the last failed try must be over, and the video must not be about to expire.
+        """
         if self._ledger.left_s(job, now.wall_ms) < LIFE_S_MIN:
             return False
         if any(claim.node == self._node and end and end.code == "no-room" for claim, end in tries):
@@ -303,7 +345,7 @@ class JobRule:
         return now.wall_ms >= last.time_stamp + pause_s * 1000
 
     def _repair(self, job: Job, standing: Standing, timers: _Timers, now: Now) -> None:
-        """Let a job go on if its result has got lost, for example with the only node that held it."""
+        """Let a video be encoded again if the result is lost, for example because its only node has left."""
         if standing.state == "encoding":
             for claim, end in standing.tries:
                 is_stale = end is None and claim.node == self._node and self.running.get(job) != claim
@@ -324,7 +366,7 @@ class JobRule:
                 self._place.withdraw(job.id_of(f"done/{standing.winner}"))
 
     def _garbage(self, job: Job) -> Iterator[str]:
-        """Yield the names of the records that nobody needs any more."""
+        """Yield the names of an encoding job's records that nobody needs, such as a failed try's output."""
         if self._ledger.is_revoked(job):
             yield from job.records
             return
@@ -358,7 +400,10 @@ def _last_number(job: Job) -> int:
 
 
 def winner_of(job: Job) -> str:
-    """Return the try that finished first, or an empty text. In a split network, both parts can finish."""
+    """Return the name of the try that first finished encoding the video, or an empty text if none has.
+
+    Several tries can finish if the network was split.
+    """
     done = [(job.records[n].time_stamp, n) for n, fact in job.facts.items() if isinstance(fact, Encoded)]
     return min(done)[1].removeprefix("done/") if done else ""
 

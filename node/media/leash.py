@@ -13,10 +13,16 @@ import trio
 
 KEPT_OUTPUT_BYTES: Final = 1024 * 1024
 KEPT_ERROR_BYTES: Final = 8 * 1024
-"""Only the end of what a program prints is kept. A damaged video causes thousands of lines."""
+"""How many bytes to keep from the end of a program's error output.
+
+A damaged video causes thousands of lines.
+"""
 
 PIPE_PAUSE_S: Final = 0.002
-"""The pause after each read, so that a program that prints without end cannot keep the node busy."""
+"""The seconds to pause after each read of a program's output.
+
+Without the pause, endless output would keep the node busy.
+"""
 
 _CONFINE: Final = Path(__file__).absolute().with_name("confine.py")
 

@@ -1,4 +1,4 @@
-"""Define the records with which nodes share the work on videos, and group the stored ones by job.
+"""Define the records with which nodes coordinate video encoding, and group the stored ones by job.
 
 A *film* is the record of an uploaded video. The ids of all records of its job begin with `.media/KEY/`:
 
@@ -33,11 +33,14 @@ from validator.manifest import FILE_TYPE, Manifest, manifest_of
 JOB_PREFIX: Final = ".media/"
 
 UNTRIED_JOBS_MAX: Final = 10_000
-"""How many jobs without any record a node remembers. Anybody who may post can announce videos that do not
-exist. The oldest such job is forgotten until a client asks for its video."""
+"""How many encoding jobs a node remembers that have no records yet, because no node has begun them.
+
+A limit is needed, because a client can post records of videos that do not exist. Above the limit, the oldest
+such job is forgotten until a client asks for its video.
+"""
 
 LOOKED_JOBS: Final = 20
-"""How many urgent, recently changed and other jobs `next_jobs` picks, per group.
+"""How many encoding jobs `next_jobs` picks from each of three groups: urgent, recently changed, and all.
 
 The limit keeps each check of the jobs short, however many videos there are.
 """
@@ -58,12 +61,15 @@ class Claim(msgspec.Struct, frozen=True, tag="try"):
 
     @property
     def attempt(self) -> str:
-        """The name of this try. The number is not enough, because two nodes can begin at the same time."""
+        """The name of this try to encode a video: its number and the node's id.
+
+        The number is not enough, because two nodes can begin at the same time.
+        """
         return f"{self.number}-{self.node}"
 
 
 class GaveUp(msgspec.Struct, frozen=True, tag="end"):
-    """Says why a try has ended without a result.
+    """Says why a try to encode a video has ended without a result.
 
     Attributes:
         code: one of the codes that `TryView` lists.
@@ -75,7 +81,7 @@ class GaveUp(msgspec.Struct, frozen=True, tag="end"):
 
     @property
     def counts(self) -> bool:
-        """Whether the try counts toward the job's limit. It does not if the node or the job was stopped."""
+        """Whether this failed try counts toward `JOB_TRIES_MAX`. Stopping the node or the job does not."""
         return self.code != "stopped"
 
     @property
@@ -124,12 +130,12 @@ class Encoded(msgspec.Struct, frozen=True, tag="done"):
 
     @property
     def names(self) -> list[str]:
-        """The names of all files."""
+        """The names of all files that the encoding has produced."""
         return [r.name for r in self.renditions] + [self.poster] * bool(self.poster)
 
 
 class Again(msgspec.Struct, frozen=True, tag="again"):
-    """Says that a person wants a new round of tries. Tries up to the number `after` no longer count."""
+    """Says that a user has asked to retry encoding a video. Tries up to number `after` no longer count."""
 
     round: int
     after: int
@@ -149,7 +155,8 @@ class Job:
     """The job of encoding one uploaded video (the *film*), with the job's records that this node holds.
 
     Attributes:
-        film_id, film_key: the id and the key of the film's record, which may not have arrived yet.
+        film_id, film_key: the id and the sort key (time stamp + hash) of the film's record. That record may
+            not have arrived yet.
         manifest, time_stamp: describe the uploaded file, as soon as its record has arrived.
         records: each record, by the end of its id, such as `try/1`.
         facts: what these records say. Files are left out.
@@ -204,7 +211,7 @@ class Ledger:
         self._ttl_ms = ttl_ms
 
     def note(self, record: Record) -> Job | None:
-        """Learn of a record that the node has stored. Return the job that it belongs to, if any."""
+        """Update the encoding jobs with a newly stored record. Return the job that it belongs to, if any."""
         if not record.id.startswith(JOB_PREFIX):
             if earlier := self._by_film.get(record.id):
                 self._touch(earlier)
@@ -237,7 +244,7 @@ class Ledger:
         return self.jobs[job.key]
 
     def next_jobs(self) -> list[Job]:
-        """Return the jobs to check now, in the order in which their videos expire.
+        """Return the encoding jobs to check now, in the order in which their videos expire.
 
         They are the most urgent open jobs, those that changed last, and a few of all jobs in turn.
         """
@@ -248,14 +255,14 @@ class Ledger:
         return sorted({*urgent, *islice(reversed(self._open), LOOKED_JOBS), *in_turn}, key=_END)
 
     def set_open(self, job: Job, is_open: bool) -> None:
-        """Note whether a job needs attention even if no new record arrives."""
+        """Note whether an encoding job must be checked regularly, even if no new record arrives for it."""
         if is_open:
             self._open[job] = None
         else:
             self._open.pop(job, None)
 
     def forget(self, job: Job) -> None:
-        """Forget a job."""
+        """Remove an encoding job from this node's memory. Its records stay in the store."""
         del self.jobs[job.key]
         self._open.pop(job, None)
         self._untried.pop(job, None)
@@ -285,7 +292,10 @@ class Ledger:
         return (int.from_bytes(job.film_key[:8]) + self._ttl_ms - wall_ms) / 1000
 
     def record(self, job: Job, name: str, fact: JobFact | Manifest, wall_ms: int) -> OwnRecord:
-        """Build a record for a job. It expires with the video, but its TTL is rounded up to a valid one."""
+        """Build a record for an encoding job.
+
+        Its TTL is the time until the video expires, rounded up to a TTL that nodes accept.
+        """
         attributes = {"series": f"{job.film_key.hex()} {quote(job.film_id)}"}
         if isinstance(fact, Manifest):
             attributes["type"] = FILE_TYPE

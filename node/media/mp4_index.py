@@ -8,7 +8,10 @@ import struct
 from typing import Final, NamedTuple
 
 INDEX_BYTES_MAX: Final = 1024 * 1024
-"""The index ends within this many bytes. It has at most 65,535 entries of 12 bytes."""
+"""How many bytes to read from the start of an MP4 file to get its whole index of segments.
+
+The index has at most 65,535 entries of 12 bytes.
+"""
 
 
 class Segment(NamedTuple):

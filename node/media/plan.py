@@ -15,10 +15,16 @@ FRAMES_PER_S_MAX: Final = 60
 """The limits for a video's longer side, in pixels, and for its frame rate. Many phones cannot play more."""
 
 KEY_FRAME_GAP_S_MAX: Final = 10.0
-"""Video is copied only if its key frames are this close, because a player can begin only at one of them."""
+"""The longest gap between key frames, in seconds, at which a video track is used without re-encoding.
+
+A player can begin only at a key frame.
+"""
 
 LEAD_S_MAX: Final = 3.0
-"""How much picture and sound may differ in length. If it is much more, a player stops at the earlier end."""
+"""How many seconds the video and audio tracks may differ in length before the shorter one is padded.
+
+If they differ much more, a player stops at the end of the shorter one.
+"""
 
 SOUND_NAME: Final = "a0.mp4"
 POSTER_NAME: Final = "poster.jpg"
@@ -177,7 +183,7 @@ def check_complete(probe: ProbedFile, made_s: float, *, had_errors: bool) -> Non
 def may_copy(probe: ProbedFile) -> bool:
     """Return whether browsers can play the video track without re-encoding.
 
-    Before copying the track, also check `has_close_key_frames`.
+    Before it copies the track, the caller must also check `has_close_key_frames`.
     """
     picture = probe.picture
     # Small videos are always encoded. So each copy has an encoded quality beside it, which reveals damage.
@@ -211,12 +217,12 @@ def has_close_key_frames(output: bytes) -> bool:
 
 
 def plan_steps(probe: ProbedFile, *, copy: bool, tone_map: bool, lead_s: float = 0) -> list[PlannedFile]:
-    """Return the files to make, the best quality first and the sound last.
+    """Return the files that ffmpeg must make of a video, the best quality first and the sound last.
 
     Args:
         copy: whether the best quality is a copy of the original picture.
         tone_map: whether to convert the colours of HDR.
-        lead_s: how much longer the picture lasts than the sound. The shorter one is filled up.
+        lead_s: how many seconds longer the picture lasts than the sound. The shorter one is padded.
     """
     steps: list[PlannedFile] = []
     if probe.picture is not None:
@@ -254,7 +260,7 @@ def poster_arguments(source: str, duration_s: float) -> list[str]:
 
 
 def _sizes(picture: ProbedStream) -> list[tuple[int, int]]:
-    """Return the size of each quality. Two are enough, because every node stores all of them."""
+    """Return the width and height of each quality to encode. Two are enough, as every node stores both."""
     width, height = picture.shown_size
     short = min(width, height)
     top = min(short, 1080, short * LONG_SIDE_MAX / max(width, height))

@@ -27,16 +27,19 @@ from validator import Record
 
 JOB_LOOK_S: Final = 1.0
 JOB_LOOK_SHARE: Final = 0.1
-"""Jobs are checked every second and after each change, using at most this share of the node's time."""
+"""The largest share of its time that a node spends on checking video encoding jobs.
+
+It checks them every second and after each change.
+"""
 
 UNTAKEN_MS: Final = 60_000
-"""After this many milliseconds, users are told that no node seems to take a job."""
+"""If a video still waits this many milliseconds after its upload, users are told that no node encodes it."""
 
 _UNSIGNED: Final = "nodes cannot sign the records of a job with --validator ed25519"
 
 
 class ReadyVideo(NamedTuple):
-    """The result of a job.
+    """The result of encoding a video.
 
     Attributes:
         tag: names this result. Two results of one job have different bytes, so a player must not mix them.
@@ -75,7 +78,10 @@ class Videos:
     # --- following the node -----------------------------------------------------------------------------
 
     def note(self, record: Record) -> None:
-        """Learn of a stored record that is a file, has replaced one, or has a reserved id."""
+        """Update the encoding jobs with a newly stored record, and wake the task that checks them.
+
+        The record describes a file, has replaced such a record, or has a reserved id.
+        """
         self._ledger.note(record)
         self.ring()
 
@@ -102,7 +108,7 @@ class Videos:
         self._rule.leave(self._clock())
 
     async def wait_for_news(self) -> None:
-        """Wait until a job may have changed, but at most a second."""
+        """Wait until the node has checked its encoding jobs again, but at most a second."""
         with trio.move_on_after(JOB_LOOK_S):
             await self._looked.park()
 
@@ -126,19 +132,25 @@ class Videos:
         return job
 
     def retry(self, job: Job) -> None:
-        """Allow three more tries if a job is dead, cancelled, or waits after a failure. Raises FileError."""
+        """Allow three more tries to encode a video. Raises FileError.
+
+        This applies only if its job has failed for good, was cancelled, or waits after a failure.
+        """
         self._check_on()
         state, tries, _ = self._rule.standing(job)
         if state in ("dead", "cancelled") or (state == "waiting" and tries):
             self._order(self._rule.retry, job)
 
     def cancel(self, job: Job) -> None:
-        """Stop a job, unless it has ended. Raises FileError."""
+        """Cancel the encoding of a video, unless it has ended. Raises FileError."""
         if self.state(job) in ("waiting", "encoding"):
             self._order(self._rule.cancel, job)
 
     def forbid(self, record: Record) -> None:
-        """Let no node encode a new upload. Call this before any other task runs, or a node may begin."""
+        """Prevent all nodes from encoding a newly uploaded video.
+
+        The caller must not await anything between storing the record and this call, or a node may begin.
+        """
         if not self._is_off and (job := self._ledger.note(record)):
             self._rule.cancel(job, self._clock())
 
@@ -154,32 +166,32 @@ class Videos:
     # --- questions --------------------------------------------------------------------------------------
 
     def job_of(self, file: File) -> Job | None:
-        """Return the job of a file. Return None if the file is not a video, or no longer exists."""
+        """Return the encoding job of a file. Return None if the file is not a video, or no longer exists."""
         key = Job(file.record.id, file.record.key).key
         if key not in self._ledger.jobs:  # it is very new, or was forgotten
             self.note(file.record)
         return self.job(key)
 
     def job(self, key: str) -> Job | None:
-        """Return the job with this key. Return None if there is none, or if its video is gone."""
+        """Return the encoding job with this name (`Job.key`), or None if it or its video does not exist."""
         job = self._ledger.jobs.get(key)
         return job if job is not None and self._ledger.film(job) is not None else None
 
     def newest_keys(self) -> list[str]:
-        """Return the keys of all jobs, beginning with that of the newest video."""
+        """Return the names (`Job.key`) of all encoding jobs, beginning with that of the newest video."""
         jobs = self._ledger.jobs
         return sorted(jobs, key=lambda key: jobs[key].time_stamp, reverse=True)
 
     def state(self, job: Job) -> str:
-        """Return the state of a job, such as `waiting`."""
+        """Return the state of a video's encoding job, such as `waiting`."""
         return "off" if self._is_off else self._rule.standing(job).state
 
     def ready(self, job: Job) -> ReadyVideo | None:
-        """Return the result of a job, or None if it has none yet."""
+        """Return the result of a video's encoding job, or None if it has none yet."""
         return _result(job, self._rule.standing(job))
 
     def view(self) -> MediaView:
-        """Return what this node does about videos, to be shown to users."""
+        """Return the state of video encoding on this node, to be shown to users."""
         jobs, programs = self._ledger.jobs.values(), self.worker.programs
         states = Counter("off" if self._is_off else job.state for job in jobs if job.state)
         ffmpeg = programs.ffmpeg if programs else ""

@@ -70,7 +70,7 @@ class VideoView(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def is_settled(self) -> bool:
-        """Whether the job has ended, well or badly."""
+        """Whether the encoding job has ended, with or without success."""
         return self.state not in ("waiting", "encoding")
 
 

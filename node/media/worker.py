@@ -117,7 +117,10 @@ class Worker:
         return (file := self._files.get(id)) is not None and self._files.path(file) is not None
 
     def is_lost(self, id: str) -> bool:
-        """See `Workplace.is_lost`. A record that is missing here proves nothing: the store may be full."""
+        """See `Workplace.is_lost`.
+
+        A file whose record is missing here does not count as lost, because this node's store may be full.
+        """
         return (file := self._files.get(id)) is not None and self._files.chunks(file)[1] > 0
 
     def fetch(self, id: str) -> bool:
@@ -170,7 +173,10 @@ class Worker:
         self._on_end(job, outcome)
 
     def _reuse(self, job: Job, claim: Claim) -> Encoded | None:
-        """If the same bytes were encoded before, post new records for that result. This takes no room."""
+        """If an identical video was encoded before, reuse its output files and return that result.
+
+        Only new records are posted, so the files take no more disk space.
+        """
         assert job.manifest is not None
         ours = job.manifest
         for twin in self._ledger.jobs.values():
@@ -209,7 +215,7 @@ class Worker:
         return replace(result, node_name=claim.name)
 
     async def _store(self, job: Job, claim: Claim, path: Path) -> None:
-        """Turn a file that ffmpeg has made into a file of the cluster. Raises FileError or OSError."""
+        """Store an output file of ffmpeg, and post its record to the cluster. Raises FileError or OSError."""
 
         def submit(posted: PostedRecord) -> Submission:
             manifest = parse_manifest(posted.raw)

@@ -67,7 +67,10 @@ def gather(
 def _old_variables(
     gathered: Mapping[str, Sequence[SettingText]], environment: Mapping[str, str]
 ) -> dict[str, list[SettingText]]:
-    """Return the settings that come from the variables of the old broadcaster of uploads. Flags win."""
+    """Return the settings `http` and `target` from legacy environment variables, unless flags set them.
+
+    These variables are those of an ancestor of Dayfly, which sent each upload to several servers.
+    """
     found: dict[str, list[SettingText]] = {}
     http = gathered["http"][-1]
     name = next((name for name in _OLD_PORTS if environment.get(name)), None)

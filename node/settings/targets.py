@@ -15,7 +15,7 @@ TARGETS_MAX = 16
 """How many targets a node can have. Each needs a thread, and a bucket needs about 50 MB of memory."""
 
 BUCKET_OPTIONS = {"s3": ("endpoint", "region"), "gs": ("endpoint",)}
-"""The kinds of buckets, and what the query of their URL can say."""
+"""For each kind of storage bucket, the query parameters that its `--target` URL may have."""
 
 _SCHEMES = ("http", "https", "tus+http", "tus+https", *BUCKET_OPTIONS)
 _EXAMPLES = "http://HOST/upload, tus+https://HOST/files/, s3://BUCKET/FOLDER or gs://BUCKET/FOLDER"
@@ -63,7 +63,7 @@ def _split(text: str, schemes: Sequence[str]) -> SplitResult | None:
 
 
 def named_apart(targets: Sequence[Target]) -> tuple[Target, ...]:
-    """Number the targets that have the same name, so that each result belongs to one of them."""
+    """Make the names of targets unique: add ` #2`, ` #3` and so on to a name that repeats."""
     seen, apart = Counter[str](), list[Target]()
     for name, url in targets:
         seen[name] += 1

@@ -4,7 +4,7 @@
     pages    the hashes of its chunks
     whole    exists when all chunks are safe on the disk
 
-All methods wait for the disk, so call them in threads. Several threads may use one copy.
+All methods wait for the disk, so the caller must run them in threads. Several threads may use one copy.
 """
 
 import os
@@ -23,11 +23,14 @@ BYTES_NAME, PAGES_NAME, WHOLE_NAME = "bytes", "pages", "whole"
 # One flush at the end of a large file stops the journal on the same disk for up to 170 ms. With a flush every
 # 8 MiB it stops for up to 16 ms (measured).
 FLUSH_BYTES = 8 * CHUNK_BYTES
-"""After how many written bytes to wait until the disk has saved them."""
+"""Each time the node has written this many bytes of a file, it waits until the disk has saved them."""
 
 
 class Damaged(Exception):
-    """The chunk or page with this `number` is gone from the disk, or no longer matches its hash."""
+    """Raised if a chunk of a file, or a page of chunk hashes, is gone from the disk or fails its hash check.
+
+    `number` says which chunk or page it is.
+    """
 
     def __init__(self, number: int) -> None:
         super().__init__(f"chunk {number} is damaged")
@@ -112,7 +115,7 @@ class Copy:
             sync_directory(self.folder.parent)
 
     def renew(self, source: Path) -> None:
-        """Replace all chunks by those of the whole copy in `source`. Raises OSError."""
+        """Replace this copy's data with that of the complete copy in the folder `source`. Raises OSError."""
         with self._writing:
             if not self._removed:
                 self.folder.mkdir(0o700, exist_ok=True)

@@ -19,7 +19,8 @@ from validator.manifest import FILE_BYTES_MAX
 GIB = 1024**3
 
 SHELF_BYTES_MAX = 16 * GIB
-"""The default limit for all files in a data directory, unless a quarter of the free space is less."""
+"""The default limit for all files in a data directory is this many bytes or a quarter of the free disk space,
+whichever is less."""
 
 TEMPORARY_BYTES_MAX = GIB
 """The default limit for all files of a node without a data directory."""
@@ -115,8 +116,8 @@ class Shelf:
     def open(self) -> list[tuple[str, Path]]:
         """Return the folders that an earlier run has left, each with the prefix of its name.
 
-        Without a data directory, delete the temporary folders of killed nodes instead. Call this method
-        before any other, in a thread.
+        Without a data directory, delete the temporary folders of killed nodes instead. The caller must run
+        this method before any other, in a thread.
         """
         if self._folder is not None:
             return [(path.name.partition("-")[0], path) for path in self._folder.glob("*-" + "[0-9a-f]" * 32)]

@@ -1,6 +1,6 @@
 """Write an upload to the disk as it arrives. When it is complete, its folder becomes the copy of a file.
 
-All methods wait for the disk, so call them in a thread, one at a time.
+All methods wait for the disk, so the caller must run them in a thread, one at a time.
 """
 
 import os
@@ -53,7 +53,7 @@ class Spool:
         self.size += len(data)
 
     def hash_more(self) -> bool:
-        """Hash the next chunk of a recovered upload. Return False if all bytes are hashed."""
+        """Hash the next chunk of an upload that was resumed after a restart. Return False if none is left."""
         done = self._hasher.size
         with opened(self.folder / BYTES_NAME, os.O_RDONLY) as fd:
             data = os.pread(fd, min(self.size - done, CHUNK_BYTES), done)
@@ -61,7 +61,10 @@ class Spool:
         return bool(data)
 
     def manifest(self, name: str, type: str) -> Manifest:
-        """Return the manifest of the upload. First call `hash_more` until it returns False."""
+        """Return the manifest of the uploaded file: its name, size, type and hashes.
+
+        The caller must first call `hash_more` until that returns False.
+        """
         return self._hasher.manifest(name, type)
 
     def finish(self, folder: Path) -> None:

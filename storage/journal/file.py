@@ -109,7 +109,7 @@ class JournalFile:
 
     def count(self, bound: bytes) -> tuple[int, int]:
         """Count the records in the file: how many have expired, and how many have not. Expired records have a
-        key smaller than `bound`."""
+        sort key (time stamp + hash) smaller than `bound`."""
         counts = self._connection.execute(
             "SELECT count(*) FILTER (WHERE key < ?1), count(*) FILTER (WHERE key >= ?1) FROM record", (bound,)
         ).fetchone()
@@ -118,8 +118,8 @@ class JournalFile:
     def records(
         self, begin: bytes, end: bytes = b"\xff", newest_first: bool = False
     ) -> Generator[Record | None]:
-        """Yield the records with a key from `begin` up to but not including `end`, oldest first. For a
-        damaged record, yield None.
+        """Yield the records with a sort key (time stamp + hash) from `begin` up to but not including `end`,
+        oldest first. For a damaged record, yield None.
 
         A caller that stops before the last record must close this generator.
         """
@@ -134,7 +134,7 @@ class JournalFile:
         """Save some records and remove others. When this method returns, the changes are safe on the disk.
 
         Args:
-            removed: the row keys of the records to remove; see `row_key`.
+            removed: the row keys (time stamp + hash) of the records to remove; see `row_key`.
 
         Raises:
             sqlite3.Error, OSError: the changes could not be written, for example because the disk is full.
@@ -152,7 +152,7 @@ class JournalFile:
         more to do.
 
         Args:
-            bound: records with a smaller key have expired.
+            bound: a sort key (time stamp + hash). Records with a smaller key have expired.
 
         Raises:
             sqlite3.Error: the file could not be changed.
@@ -293,8 +293,8 @@ def _set_version(connection: sqlite3.Connection, version: int) -> None:
 
 
 def _insert(connection: sqlite3.Connection, records: Sequence[Record]) -> None:
-    """Insert records into the SQLite table. Before the first label or withdrawal, upgrade the table to format
-    version 2."""
+    """Insert records into the SQLite table. Before the first record with attributes or without text, upgrade
+    the table to format version 2."""
     special = [record for record in records if isinstance(record, SpecialRecord)]
     if special:
         if connection.execute("PRAGMA user_version").fetchone()[0] < SCHEMA_VERSION:

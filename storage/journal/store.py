@@ -91,8 +91,7 @@ class JournalStore(MemoryStore):
         return self._writer
 
     def commit_number(self, record: Record) -> int:
-        """Return a number for this record. The record is safe on the disk when `writer.durable_seq` has
-        reached it."""
+        """Return the number that `writer.durable_seq` must reach before this record is safe on the disk."""
         seq = self._ids(record.id).get(record.id, 0)
         return seq if seq > self.writer.durable_seq else 0
 

@@ -109,11 +109,11 @@ class JournalWriter:
             self._work.notify()
 
     def remove(self, keys: Sequence[bytes]) -> None:
-        """Remove records from the disk soon. Within a second more, nobody can read their texts there. If a
-        new record replaces an old one, call `add` for the new one first.
+        """Remove records from the disk soon. At most a second after that, their texts are unreadable there.
+        If a new record replaces an old one, the caller must call `add` for the new one first.
 
         Args:
-            keys: the row keys of the records; see `row_key`.
+            keys: the row keys (time stamp + hash) of the records; see `row_key`.
         """
         with self._work:
             # After all earlier changes. Otherwise a crash could lose the old record and the new one.
@@ -121,7 +121,7 @@ class JournalWriter:
             self._work.notify()
 
     def remove_expired(self, bound: bytes) -> None:
-        """Remove all expired records from the disk soon. They have a key smaller than `bound`."""
+        """Remove expired records from the disk soon: those with a sort key (time + hash) below `bound`."""
         with self._work:
             # SQLite overwrites their texts, so that nobody can read them.
             self._expired_below, self._clean = bound, True

@@ -48,7 +48,7 @@ class DigestTable:
                 number += 1
 
     def remove(self, record: Record) -> None:
-        """Remove a record, so that `get` no longer finds it. The caller makes sure that it is in the
+        """Remove a record, so that `get` no longer finds it. The caller must ensure that it is in the
         table."""
         number = self._hash_of(record.key[8:]) & _NUMBER_MASK
         while self._shard(number)[number].key != record.key:
@@ -61,6 +61,6 @@ class DigestTable:
             number += 1
 
     def _shard(self, number: int) -> dict[int, Record]:
-        """Return the dict in which the record with this number belongs."""
+        """Return the small dict in which a record belongs. `number` is the integer made from its digest."""
         # By the high bits, because each dict itself uses the low bits.
         return self._shards[(number >> 24) % SHARDS]

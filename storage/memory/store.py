@@ -12,8 +12,8 @@ from storage.sums import TIME_BYTES
 from validator import Record, SpecialRecord
 
 RESERVE_PARTS = 16
-"""A full store still accepts withdrawals, in extra space: its limit divided by this number. Without that, a
-full node would not remember that a text was taken back."""
+"""A full store has extra space for the records that take a text back: its limit divided by this number.
+Without it, a full node would not remember that a text was taken back."""
 
 
 # The records are stored in a way that Python's garbage collector can skip. So its pauses stay short, even
@@ -147,7 +147,8 @@ class MemoryStore:
         return found
 
     def window(self, lower: bytes, upper: bytes) -> IndexWindow:
-        """Return the keys of all records from a period of time; see `Store.window`."""
+        """Return the sort keys (time stamp + hash) of all records from a period of time; see
+        `Store.window`."""
         return self._index.window(lower, upper)
 
     def statistics(self) -> StoreStatistics:
@@ -178,7 +179,7 @@ class MemoryStore:
         return over
 
     def _living_from(self, wall_ms: int) -> bytes:
-        """Return the smallest key that a record can have if it has not expired."""
+        """Return the smallest sort key (time stamp + hash) that a record can have if it has not expired."""
         return max(wall_ms - self._ttl_ms + 1, 0).to_bytes(TIME_BYTES, "big")
 
     def _records(self, keys: list[bytes]) -> list[Record]:

@@ -36,7 +36,7 @@ def send_to_bucket(url: SplitResult, parcel: Parcel) -> None:
 
 
 def object_key(id: str, name: str) -> str:
-    """Return where a file is stored in the folder of a target. No id can lead out of that folder."""
+    """Return a file's object name in a bucket. It is inside the target's folder, whatever the file's id."""
     parts = id.split("/")
     return "/".join(part if part.strip(".") else f"_{part}" for part in parts + [name] * (parts[-1] != name))
 

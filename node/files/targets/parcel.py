@@ -10,7 +10,7 @@ _BLOCK_BYTES = 256 * 1024
 
 
 class TargetError(Exception):
-    """A target did not get a file.
+    """Sending a file to a target (a server outside the cluster) has failed.
 
     Clients see the message. It never quotes a target or a library, because they may repeat a secret.
 
@@ -27,7 +27,7 @@ class TargetError(Exception):
 
 @dataclass(frozen=True)
 class Parcel:
-    """A file on its way to one target. `check` raises TargetError if the file must no longer be sent."""
+    """A file to send to one outside server. `check` raises TargetError if it must no longer be sent."""
 
     id: str
     manifest: Manifest

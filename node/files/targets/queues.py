@@ -17,7 +17,7 @@ from node.files.views import TargetView
 from node.settings.targets import BUCKET_OPTIONS, Target
 
 TARGET_QUEUE_MAX = 1000
-"""How many files can wait for one target."""
+"""How many files can wait to be sent to one target (a server outside the cluster)."""
 
 _STOP_S = 1.0
 """How many seconds to wait at shutdown, so that an unfinished upload to a bucket can delete its parts."""
@@ -41,7 +41,7 @@ class Targets:
         return [result for queue in self._queues if (result := queue.results.get(file.record.key))]
 
     def latest(self) -> list[TargetView]:
-        """Return the latest result of each target."""
+        """Return, for each target server, the result of the latest attempt to send it a file."""
         return [queue.latest for queue in self._queues]
 
     async def wait(self, files: Sequence[File]) -> list[TargetView]:

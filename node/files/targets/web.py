@@ -21,7 +21,7 @@ TARGET_SILENCE_S = 30.0
 """The timeout, in seconds, for a target server that neither accepts bytes nor answers."""
 
 _PAUSES_S = (0.5, 1.5)
-"""The pauses before the second and the third attempt without progress."""
+"""The seconds to wait before the second and the third attempt to send a file, if no attempt made progress."""
 
 _BUSY = (423, 429, 503)
 
