@@ -65,7 +65,7 @@ class LoopLag(trio.abc.Instrument):
         self._woke_s = self._clock()
 
     def before_io_wait(self, timeout: float) -> None:
-        """Measure how long the tasks have run. trio calls this method."""
+        """Measure how long this pass of the event loop has taken. trio calls this method."""
         if self._woke_s is None:
             return
         now_s = self._clock()

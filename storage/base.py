@@ -18,7 +18,7 @@ STORE_RECORDS_MAX = 1_000_000
 # new records a second a node reaches this number in 24 hours.
 
 STORE_BYTES_MAX = 512 * 1024 * 1024
-"""The largest length of the texts of all records in a node, in bytes, unless its settings say otherwise."""
+"""How many bytes the texts of all records in a node may take together, unless its settings say otherwise."""
 # Even a small machine has that much memory to spare.
 
 

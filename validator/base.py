@@ -62,7 +62,7 @@ class Validator(Protocol):
 
     @property
     def name(self) -> str:
-        """A short name for this check. Two nodes stay connected only if these names are the same on both."""
+        """A short name for this check. Two nodes connect only if all their checks have the same names."""
         ...
 
     def check(self, record: Record, wall_ms: int) -> Verdict:

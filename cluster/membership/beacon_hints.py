@@ -87,7 +87,7 @@ class Hints:
         return hint
 
     def dialled(self, hint: Candidate, now_s: float) -> None:
-        """Note that this node is now connecting to an address, so that other hosts come first next time."""
+        """Remember that this node has just tried an address, so that it tries other machines next."""
         self._dialled_s[hint.host] = now_s
 
     def rank(self, hint: Candidate) -> tuple[float, int, float]:

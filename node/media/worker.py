@@ -96,35 +96,35 @@ class Worker:
     # --- for the rule -----------------------------------------------------------------------------------
 
     def post(self, record: OwnRecord) -> bool:
-        """See `Workplace.post`."""
+        """Store a record of an encoding job, and return whether that worked."""
         return self._submit(record).result is PostResult.STORED
 
     def withdraw(self, id: str) -> None:
-        """See `Workplace.withdraw`."""
+        """Take back a record of an encoding job on all nodes."""
         if record := self._admission.retract(id, None, self._clock().wall_ms, own=True).record:
             self._ledger.note(record)
 
     def can_encode(self, job: Job) -> bool:
-        """See `Workplace.can_encode`."""
+        """Return whether this node has ffmpeg, and disk space for the video."""
         return job.manifest is not None and not self.trouble(job.manifest.size)
 
     def is_tight(self, job: Job) -> bool:
-        """See `Workplace.is_tight`."""
+        """Return whether the video takes more than half of the space for files."""
         return job.manifest is not None and 2 * job.manifest.size > self._files.copies.shelf.bytes_max
 
     def holds(self, id: str) -> bool:
-        """See `Workplace.holds`."""
+        """Return whether this node has the whole file."""
         return (file := self._files.get(id)) is not None and self._files.path(file) is not None
 
     def is_lost(self, id: str) -> bool:
-        """See `Workplace.is_lost`.
+        """Return whether a part of the file is on no node.
 
         A file whose record is missing here does not count as lost, because this node's store may be full.
         """
         return (file := self._files.get(id)) is not None and self._files.chunks(file)[1] > 0
 
     def fetch(self, id: str) -> bool:
-        """See `Workplace.fetch`."""
+        """Begin to download a file from peers. Return False if none offers it."""
         file = self._files.get(id)
         if file is None or self.is_lost(id):
             return False
@@ -132,12 +132,12 @@ class Worker:
         return True
 
     def start(self, job: Job, claim: Claim) -> None:
-        """See `Workplace.start`."""
+        """Begin to encode a video."""
         self.encodings[job] = RunningEncoder()
         self.nursery.start_soon(self._work, job, claim)
 
     def stop(self, job: Job) -> None:
-        """See `Workplace.stop`."""
+        """Kill the encoder of a video."""
         self.encodings[job].scope.cancel()
 
     # --- one try ----------------------------------------------------------------------------------------
@@ -175,7 +175,7 @@ class Worker:
     def _reuse(self, job: Job, claim: Claim) -> Encoded | None:
         """If an identical video was encoded before, reuse its output files and return that result.
 
-        Only new records are posted, so the files take no more disk space.
+        The new records point to the existing files, so no more disk space is needed.
         """
         assert job.manifest is not None
         ours = job.manifest
