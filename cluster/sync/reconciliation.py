@@ -284,12 +284,14 @@ class Reconciliation:
         # records of the last two seconds, because these may still be on their way. Both would always look
         # like differences. After a new link, include both. Perhaps no other node is sending the newest
         # records. And without withdrawals that expire soon, this node would list texts that were taken back.
-        lower_ms = max(now.wall_ms - self._ttl_ms + (0 if joining else self._margin_ms), 0)
+        # If the last comparison did not help, a record that expires soon may have won a conflict on one side.
+        repeated = peer in self._history and self._history[peer].retry_s > RETRY_S_MIN
+        lower_ms = max(now.wall_ms - self._ttl_ms + (0 if joining or repeated else self._margin_ms), 0)
         peer_records = self._joins.pop(peer, 0)
         upper_ms = max(now.wall_ms + (FUTURE_MS_MAX if joining else -STABLE_AGE_MS), 0)
         session = Session(peer, lower_ms, upper_ms, now.s, joining, peer_records)
         self._session = session
-        session.fetched = peer in self._history and self._history[peer].retry_s > RETRY_S_MIN
+        session.fetched = repeated
         # This saves 64 bytes for each record, because its id is neither listed nor requested.
         if joining and peer_records > 2 * len(self._holdings):
             return [self._fetch(session, b"")]

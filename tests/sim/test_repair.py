@@ -4,6 +4,7 @@ import pytest
 
 from tests.sim.glomers import glomers
 from tests.sim.host import Host
+from tests.sim.plan import LOST_TYPES
 from tests.sim.scale import Cluster, Setup
 
 
@@ -79,3 +80,15 @@ def test_the_broadcast_task_of_gossip_glomers(cut_s: int) -> None:
         assert 0 < report.healed_s <= 1
     else:
         assert report.later_last_p50_ms <= 105
+
+
+def test_a_conflict_is_settled_although_the_winner_ends_soon() -> None:
+    """Pings leave the winner out, and see only that one node lacks the loser."""
+    cluster, (first, second) = settled(2)
+    world = cluster.world
+    world.loss = dict.fromkeys(LOST_TYPES, 1.0)
+    first.submit("id", "winner", 100)
+    world.run(0.01)
+    second.submit("id", "loser")
+    world.loss = {}
+    assert world.run_until(lambda: [record.raw for record in second.listing()] == ["winner"], 20)
