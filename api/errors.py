@@ -177,7 +177,7 @@ def render(problem: Problem, path: str, ntfy_paths: Container[str] = ()) -> tupl
     """Make the HTTP answer for an error, in the format that the route at `path` uses.
 
     Args:
-        ntfy_paths: the paths at which clients of ntfy expect the format of ntfy.
+        ntfy_paths: the paths that use the error format of the notification service ntfy.
 
     Returns:
         the status, the headers (without content-length), and the body.

@@ -1,4 +1,4 @@
-"""Report the records that clients post or take back on this node to the engine, which tells peers."""
+"""Tell the cluster code when a client posts or deletes a record on this node, so that peers learn of it."""
 
 from collections.abc import Callable, Sequence, Sized
 
@@ -17,11 +17,12 @@ GATHERED_MAX = 1_024
 
 
 class OwnPosts:
-    """Pass locally posted records to the cluster protocol engine in batches. The caller must run `pacer.run`
-    in a task.
+    """Collect the records that clients post to this node, so that peers get them in batches.
+
+    The caller must run `pacer.run` in a task.
 
     Args:
-        links: a live view of the connections to all peers.
+        links: the current connections to peers. While there are none, no records are collected.
     """
 
     def __init__(self, feed: Callable[[Input], None], links: Sized) -> None:
@@ -31,9 +32,9 @@ class OwnPosts:
         self.pacer = Pacer(self.send)
 
     def hear(self, events: Sequence[Event]) -> None:
-        """Pass the posts and deletions of local clients from the event bus to the cluster protocol engine.
+        """Handle the events that say that a client has posted or deleted a record on this node.
 
-        Skip records from peers, because the engine already knows them.
+        Skip records that came from peers, because the cluster code already knows them.
         """
         for event in events:
             if type(event) is RecordStored:
@@ -47,7 +48,7 @@ class OwnPosts:
             self.pacer.ring()
 
     def send(self) -> float:
-        """Pass all queued records to the cluster protocol. Return the seconds to wait for the next batch."""
+        """Hand over the collected records to be sent to peers. Return the seconds until the next batch."""
         records, self._records = self._records, []
         if records:
             digests, large = [record.key[8:] for record in records], large_among(records)

@@ -1,6 +1,7 @@
-"""Run this node's part in the cluster. The engine makes the decisions, and this file carries them out.
+"""Run the network connections and timers with which this node takes part in the cluster.
 
-The engine is told what peers and clients of this node have done, and answers with a list of things to do.
+This module passes events from peers and clients to the class `Engine`, which makes all decisions. It then
+performs the actions that `Engine` returns, such as sending a message.
 """
 
 import itertools
@@ -62,7 +63,7 @@ class ClusterService:
 
     Attributes:
         http: this node's HTTP address. The caller must set it once the node listens for clients.
-        finished: set when `run` has ended all links.
+        finished: an event that is set when `run` has closed all connections to peers.
     """
 
     def __init__(
@@ -178,24 +179,26 @@ class ClusterService:
     # --- confirmations: how many nodes hold a record ----------------------------------------------------
 
     def ask(self, digests: Sequence[bytes], timeout_s: float) -> int:
-        """Ask all nodes whether they hold these records, because a client waits until enough nodes do.
+        """Ask all nodes to confirm that they hold the records with these hashes.
 
-        Returns a number that identifies this question.
+        Return a query id. Pass it to `counts` to see how many nodes have confirmed so far.
         """
         number = next(self._questions)
         self.feed(io.WaitStarted(number, digests, timeout_s))
         return number
 
     def counts(self, number: int) -> tuple[list[int], int]:
-        """Return how many nodes hold each record that was passed to `ask`, and how many nodes the cluster
-        has. `number` is the result of `ask`."""
+        """Return how many nodes hold each record that a client is waiting for, and the size of the cluster.
+
+        `number` is the query id that `ask` returned for these records.
+        """
         return self.engine.confirmations.counts(number)
 
     def holders(self, number: int) -> list[tuple[str, float]] | None:
-        """Return the peers that hold all the records that were passed to `ask`, each with the time of its
-        answer (monotonic seconds). In a large cluster, return None.
+        """Return the peers that have confirmed all records of a query. `number` is the query id from `ask`.
 
-        `number` is the result of `ask`.
+        Each entry is a peer's name and the time of its answer (monotonic seconds). Return None in a large
+        cluster, where answers are only counts of nodes.
         """
         held_s = self.engine.confirmations.arrivals(number)
         peers = self.engine.membership.peers
@@ -203,7 +206,10 @@ class ClusterService:
         return None if held_s is None else [(peers[peer].hello.name, s) for peer, s in held_s.items()]
 
     def recount(self, content: bytes) -> None:
-        """Tell the nodes that wait for a file that it is now complete here, or no longer complete."""
+        """Report that this node has completed or lost its copy of the file with the hash `content`.
+
+        The report goes to the nodes that are counting the copies of that file.
+        """
         self.feed(io.FileChanged(content))
 
     def forget(self, number: int) -> None:
@@ -214,7 +220,7 @@ class ClusterService:
     # --- lifetime ---------------------------------------------------------------------------------------
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Take part in the cluster until the node stops. Then send what is left, and end all links.
+        """Exchange records with peers until the node stops. Then send the queued records and disconnect.
 
         Raises:
             OSError: the node cannot listen on its peer port. Nothing was started.
@@ -245,7 +251,7 @@ class ClusterService:
         self.finished.set()
 
     async def _timer(self) -> None:
-        """Wake the engine whenever something is due, for example a ping."""
+        """Send a `Tick` event to the cluster's decision logic whenever timed work, such as a ping, is due."""
         while True:
             self._due_s = max(self.engine.deadline_s, trio.current_time())
             # `feed` changes this time if the engine needs another one.
@@ -256,7 +262,8 @@ class ClusterService:
     # --- the engine -------------------------------------------------------------------------------------
 
     def feed(self, event: Input) -> None:
-        """Tell the engine what has happened, and do what it decides."""
+        """Pass an event to the cluster's decision logic (`Engine`), and perform the actions that it
+        returns."""
         self._inbox.append(event)
         # This event was caused by what the engine has decided. The loop below handles it next.
         if self._feeding:
@@ -334,7 +341,7 @@ class ClusterService:
                     self._inbox.append(io.OutboxFull(peer, [r.digest for r in batch], effect.origin))
 
     def _drop(self, peer: bytes, code: str, reason: str) -> None:
-        """Close the link to a peer, because the engine has decided so, and log the reason."""
+        """Close the connection to a peer, and log the reason."""
         link = self.links.pop(peer, None)
         if link is not None:
             link.close(code, reason)

@@ -15,7 +15,7 @@ OPEN = "open"
 # Code outside `cluster` uses only what this file describes, and never reads the state of the engine.
 @dataclass(frozen=True, slots=True)
 class PeerView:
-    """What users see about another node of the cluster, or about an address at which a link is missing."""
+    """What users see about another node, or about an address that this node cannot connect to."""
 
     id: str  # the node id in hex
     name: str
@@ -38,7 +38,8 @@ class PeerView:
 
 @dataclass(frozen=True, slots=True)
 class LinkedPeer:
-    """A linked peer, for code that sends clients to it. `http` is empty if they cannot reach it."""
+    """A connected peer to which clients can be directed. `http` is its URL, or empty if clients cannot reach
+    it."""
 
     id: bytes
     name: str
@@ -102,8 +103,10 @@ class ClusterStatus:
 def peer_views(
     engine: Engine, keys: Mapping[bytes, str], refusals: Mapping[str, tuple[str, str]], now: Now
 ) -> list[PeerView]:
-    """List all other nodes for users: linked peers first, then other members, then addresses where a link is
-    missing.
+    """List the other nodes, to show them to users.
+
+    Connected nodes come first, then nodes that need no direct connection, then addresses that this node
+    cannot connect to.
 
     Args:
         keys: the fingerprint of the cluster key that each peer uses, or an empty text if its link is not

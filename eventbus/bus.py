@@ -1,7 +1,7 @@
 """Pass messages (events) between the parts of one node.
 
-The bus calls its listeners at once, in the task that publishes. So a new record reaches peers and readers
-without a queue and without a second task. A listener cannot wait, so the publisher never waits either.
+`publish` calls each listener directly, so a new record reaches peers and clients without a queue or a task
+switch. Listeners are not async functions, so publishing never waits.
 """
 
 from collections.abc import Callable, Sequence

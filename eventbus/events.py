@@ -35,7 +35,7 @@ class RecordRetracted(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         withdrawal: the record without text that the node now has instead of the original.
-        loser: the digest of the text that this node had; empty if it had none.
+        loser: the hash of the deleted record; empty if this node did not have that record.
         source: the id of the node that sent the withdrawal; empty if the client asked this node.
     """
 

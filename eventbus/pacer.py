@@ -25,8 +25,8 @@ class Pacer:
         self._bell = trio.Event()
 
     def ring(self) -> None:
-        """Signal that there are records to send. The `work` callback sends them immediately, or later if it
-        has run very recently."""
+        """Call `work`, the callback that sends waiting records. If the last call was very recent, schedule
+        the call for later."""
         if self._bell.is_set():
             return
         if self._clock() < self._next_s + CROWDED_S:
@@ -35,7 +35,7 @@ class Pacer:
             self._next_s = self._work() + self._clock()
 
     async def run(self) -> None:
-        """Make the calls of the `work` callback that `ring` has postponed, until this task is cancelled."""
+        """Send the records whose sending was delayed to form a batch. Run until this task is cancelled."""
         # The same time as `trio.current_time`, in one call instead of three.
         self._clock = trio.lowlevel.current_clock().current_time
         while True:

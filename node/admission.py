@@ -1,7 +1,7 @@
 """Check each record that arrives from a client or from another node. Store it, or say why it is refused.
 
-This is the *desk* of a node: no record is stored unless it has passed the checks here. Nothing in this file
-waits, so no other task can change the store between the check of a record and its storage.
+No record is stored without these checks. (Other files call this code the *desk*.) Nothing here uses `await`,
+so no other task can change the store between checking a record and storing it.
 """
 
 from collections import Counter
@@ -74,17 +74,17 @@ class PostedRecord(msgspec.Struct, frozen=True, gc=False):
 
 
 class OwnRecord(PostedRecord, frozen=True, gc=False):
-    """A record that the node itself posts. Only such a record can have a reserved id."""
+    """A record that the node itself posts. Unlike a client's record, its id may begin with a dot."""
 
 
 class Submission(msgspec.Struct, frozen=True, gc=False):
-    """The answer to a client that posted a record or took one back: whether this was done, and if not, why.
+    """The result of a client's request to post or delete a record.
 
     Attributes:
-        result: what happened to the posted record or to the withdrawal.
+        result: whether the request succeeded, or how it failed.
         record: the record that the node now has with this id; None if it has none.
         verdict: why the record was refused; None if it was not.
-        held: whether the node had a record with this id before. Only a withdrawal sets this.
+        held: for a deletion, whether the node had a record with this id. Always False for a post.
     """
 
     result: PostResult
@@ -112,8 +112,8 @@ def is_reserved(record: Record) -> bool:
 
 
 def is_hidden(record: Record) -> bool:
-    """Return whether to leave this record out of lists, because it is a withdrawal or only for internal
-    use."""
+    """Return whether lists for clients leave out this record: it is a withdrawal or an internal
+    record."""
     return not record.raw or is_reserved(record)
 
 
@@ -121,8 +121,8 @@ class Admission:
     """Checks records, stores those that pass, and tells the rest of the node about the new ones.
 
     Args:
-        old_peer: returns the name of a linked node that understands neither labels nor withdrawals, or an
-            empty text if all do.
+        old_peer: returns the name of a peer whose Dayfly version is too old to support attributes or the
+            deletion of records. Returns "" if there is no such peer.
 
     Attributes:
         totals: how many records have arrived since the node started, by result, for example `accepted`.
@@ -179,7 +179,10 @@ class Admission:
         return submissions
 
     def foresee(self, posted: PostedRecord, wall_ms: int) -> Submission | None:
-        """Check a post whose text is not known yet. Return the refusal, or None. Nothing is stored."""
+        """Check whether a post would be refused, before its text is known (for example before an upload).
+
+        Return the refusal, or None if the check finds no problem. Nothing is stored.
+        """
         (judged,) = self._make((posted,), (wall_ms,), wall_ms)
         if isinstance(judged, Submission):
             return judged
@@ -196,13 +199,14 @@ class Admission:
         return None
 
     def retract(self, id: str, signature: str | None, wall_ms: int, *, own: bool = False) -> Submission:
-        """Take back every text with this id, here and on all other nodes. This node need not have the text.
+        """Delete the record with this id on all nodes. This works even if this node does not have the record.
 
         The id then cannot be used again for as long as a record lives (`--ttl`).
 
         Args:
             signature: the signature of the id and an empty text; None if the node must sign.
-            own: whether the node itself asks. Only then can the id be reserved.
+            own: True if the request comes from the node itself. Clients cannot delete internal records, whose
+                ids begin with a dot.
         """
         if old_peer := self._old_peer():
             return self._refused(_too_old(old_peer))
@@ -240,8 +244,7 @@ class Admission:
         return [m if isinstance(m, Submission) else self._look(*next(looked), wall_ms) for m in made]
 
     def _look(self, record: Record, verdict: Verdict, wall_ms: int) -> Record | Submission:
-        """Decide whether the node can store a posted record. Return the record, or the answer that refuses
-        it.
+        """Return a posted record if the node can store it. Otherwise return the answer for the client.
 
         Args:
             verdict: whether the record is valid.
@@ -261,7 +264,7 @@ class Admission:
         """Add a time stamp to each posted record. Add an id and a signature if the client sent none.
 
         Args:
-            withdraw: whether the records are withdrawals. Only then can a text be empty.
+            withdraw: True to make withdrawals. These are the only records whose text may be empty.
         """
         made: list[Record | Submission] = []
         for posted, time_stamp in zip(posts, stamps, strict=True):
@@ -406,8 +409,7 @@ class Admission:
         self.totals["duplicate"] += 1
 
     def _held(self, held: Record, offered: Record) -> Submission:
-        """Answer a client that posted a record with an id that is taken. The answer contains the record that
-        the node has, and not the posted one."""
+        """Answer a client that posted the record `offered`, whose id the stored record `held` already has."""
         if held.raw == offered.raw and offered.label in ("", held.label):
             self.totals["duplicate"] += 1
             return Submission(PostResult.EXISTS, held)
@@ -469,8 +471,10 @@ _BAD_UNICODE = Verdict(
 
 
 def _not_before(held: Record | None, own_ms: int) -> int:
-    """Return the time stamp for a withdrawal. It is never earlier than that of the withdrawn text, so the
-    withdrawal does not expire first."""
+    """Return the time stamp for the marker that deletes the record `held`.
+
+    The marker must not expire before the record, so its time stamp is never earlier than the record's.
+    """
     return own_ms if held is None else max(own_ms, held.time_stamp)
 
 

@@ -88,8 +88,9 @@ class Node:
         store: where to keep records; None to keep them only in memory. The caller has to close it.
 
     Attributes:
-        name: the name of the node. If the settings have none, Dayfly has chosen two words.
-        boot: an id that changes at each start. Cursors contain it, because a restart makes them invalid.
+        name: the name of the node. If the settings have none, Dayfly generates a name of two words.
+        boot: an id that changes at each start. With it, the node detects that a client's reading position
+            (cursor) is from before a restart.
         wall_ms: returns the current time in Unix milliseconds.
         started: when this object was created.
         lag: measures how long tasks have to wait until they can run.
@@ -235,13 +236,13 @@ class Node:
         return self.admission.submit_many(posts, self.wall_ms())
 
     def retract(self, id: str, signature: str | None = None) -> Submission:
-        """Take back every text with this id, here and on all other nodes. See `Admission.retract`."""
+        """Delete the record with this id on all nodes. See `Admission.retract`."""
         return self.admission.retract(id, signature, self.wall_ms())
 
     def commit_number(self, records: Iterable[Record]) -> int:
-        """Return a number for `wait_until_saved`, to wait until these records are on the disk.
+        """Return the sequence number up to which the node must save records, so that these are on the disk.
 
-        The number is 0 if there is nothing to wait for.
+        Pass the number to `wait_until_saved`. It is 0 if there is nothing to wait for.
         """
         if not isinstance(self._store, JournalStore):
             return 0
@@ -281,8 +282,10 @@ class Node:
         return None if record is None or is_hidden(record) else record
 
     def withdrawal(self, id: str) -> Record | None:
-        """Return the record without text with which a client has taken back this id, or None if nobody has.
-        The id can be used again when this record ends."""
+        """Return the empty record that marks this id as deleted, or None if there is no such record.
+
+        The id can be used again when that record expires.
+        """
         record = self._store.get(id, self.wall_ms())
         return record if record is not None and record.withdrawn and not is_reserved(record) else None
 
@@ -307,11 +310,14 @@ class Node:
     def arrivals(
         self, seq: int, count_max: int, *, backwards: bool = False, withdrawals: bool = False
     ) -> list[tuple[int, Record | None]]:
-        """Return up to `count_max` records in the order in which they arrived at this node, with their
-        numbers. Instead of a record that clients must not see, return None.
+        """Return up to `count_max` pairs (sequence number, record), in the order of arrival at this node.
 
-        The result begins after the record with the number `seq`. With `backwards`, it begins before that
-        record and goes back in time. Withdrawals are included only with `withdrawals`.
+        The record in a pair is None if it is hidden from clients.
+
+        Args:
+            seq: begin after the record with this sequence number.
+            backwards: begin before `seq` instead, and return the newest record first.
+            withdrawals: do not hide the records that mark an id as deleted.
         """
         arrived = self._store.arrivals(seq, self.wall_ms(), count_max, backwards=backwards)
         leave_out = is_reserved if withdrawals else is_hidden
@@ -353,21 +359,25 @@ class Node:
         return [record for d in digests if (record := by_digest(d, wall_ms)) is not None]
 
     def page(self, after: bytes, count_max: int) -> list[Record]:
-        """Return a page of all records, also of those that clients must not see. See `Store.page`."""
+        """Return the next `count_max` records at most, including internal ones. See `Store.page`."""
         return self._store.page(after, self.wall_ms(), count_max)
 
     def __len__(self) -> int:
         return self._store.statistics().records
 
     def has(self, digest: bytes) -> bool:
-        """Return whether this node has the record with this hash (`Record.digest`), or all bytes of a file
-        (`Manifest.content`)."""
+        """Return whether this node has a record or a complete file with this hash.
+
+        The hash is `Record.digest` for a record, and `Manifest.content` for a file.
+        """
         return self._store.has(digest) or self.files.is_whole(digest)
 
     @property
     def has_labels(self) -> bool:
-        """Whether this node holds a record that release 0.1.0 cannot read: one with a label, or a
-        withdrawal."""
+        """Whether this node holds a record that Dayfly 0.1.0 cannot read.
+
+        Such a record has attributes (a title, for example), or marks another record as deleted.
+        """
         return self._store.statistics().special > 0
 
     def window(self, lower_ms: int, upper_ms: int) -> Items:

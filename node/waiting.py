@@ -146,9 +146,9 @@ class Waiter:
         self._settled.set()
 
     def reaches(self, *, timed: bool = True) -> dict[bytes, Reach]:
-        """Return how many nodes hold each record now, by the hash of the record.
+        """Return a dict that maps the hash of each record to how many nodes hold the record now.
 
-        `timed` says whether to add the time waited to the statistics on how fast records travel.
+        If `timed` is true and all nodes hold the records, also add the waiting time to the statistics.
         """
         took_s = self._waiters.clock().s - self._start_s
         found: dict[bytes, Reach] = {}

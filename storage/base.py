@@ -27,7 +27,7 @@ class Inserted(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         seq: the number of the new record. Records are numbered from 1 as they arrive.
-        loser: the older record with the same id that the new record has replaced, or None.
+        loser: the record with the same id that the new record has replaced, or None.
     """
 
     seq: int
@@ -122,9 +122,10 @@ class Store(Protocol):
     # All nodes keep the same one of two records, whichever reaches a node first. For a new record of a
     # client, use `first_stays`: no other node has seen the record yet, so it can still be refused.
     def add(self, record: Record, wall_ms: int, first_stays: bool = False) -> Inserted | IdTaken:
-        """Insert a record. If the store already holds a record with the same id, it keeps only one of the
-        two. A withdrawal (a record without text) wins over every text. Of two texts the older one stays, and
-        of two withdrawals the newer one.
+        """Insert a record. Of two records with the same id, the store keeps only one.
+
+        A withdrawal (a record without text, which cancels a post) is preferred to a normal record. Of two
+        normal records, the older one is kept. Of two withdrawals, the newer one is kept.
 
         Args:
             first_stays: whether to always keep the record that is already in the store.

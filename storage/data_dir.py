@@ -111,7 +111,9 @@ class DataDir:
 
     # If the node is killed in between, it completes the replacement at the next start.
     def swap(self, wall_ms: int) -> Path | None:
-        """Replace a damaged journal if a new one is ready. Return the new path of the damaged file, or None.
+        """Replace the damaged database of records with the restored database, if one is ready.
+
+        The damaged file is renamed. Return its new path, or None if no file was replaced.
 
         `wall_ms` is the current time in Unix milliseconds. It becomes part of the damaged file's new name.
         """
@@ -144,8 +146,7 @@ class DataDir:
 
 
 def partial_of(path: Path) -> Path:
-    """Return the name of a file while it is still being written. When it is complete, the caller renames it
-    to `path`."""
+    """Return the temporary path under which a file is written before it is renamed to `path`."""
     return path.with_name(path.name + PARTIAL_SUFFIX)
 
 
@@ -172,8 +173,7 @@ def _make_private(path: str) -> None:
 
 
 def sync_directory(path: Path) -> None:
-    """Wait until the disk has saved the names of all files in a folder."""
-    # Otherwise a new or renamed file could be lost in a power cut.
+    """Call `fsync` on a folder, so that new or renamed files in it survive a power cut."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(fd)

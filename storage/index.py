@@ -57,7 +57,7 @@ class Index:
         return self._len
 
     def extend(self, keys: Sequence[bytes]) -> None:
-        """Add the sort keys of new records (time stamp + hash, 40 bytes). They must not be in the set yet."""
+        """Add the sort keys of new records (time stamp + hash, 40 bytes). They must not be in the index."""
         last = self._chunks[-1] if self._chunks else ()
         if len(keys) == 1 and type(last) is list and len(last) < self._chunk_keys_max and last[-1] < keys[0]:
             last.append(keys[0])  # a single post is usually the newest record
@@ -163,8 +163,7 @@ class Index:
             self._settled = i
 
     def _open(self, i: int) -> list[bytes]:
-        """Return chunk `i` of the keys as a list that the caller can change. If it is a tuple, convert it
-        first."""
+        """Make chunk `i` of the sorted keys editable (a list instead of a tuple), and return it."""
         chunk = self._chunks[i]
         if isinstance(chunk, tuple):
             self._count_open()
@@ -172,8 +171,7 @@ class Index:
         return chunk
 
     def _count_open(self) -> None:
-        """Note that one more chunk of the index is now a Python list. If too many are, convert them all back
-        to tuples."""
+        """Count one more editable chunk (a list of keys). At the limit, first turn all chunks into tuples."""
         if self._open_count >= self._open_chunks_max:
             self._chunks = [tuple(chunk) for chunk in self._chunks]  # does not copy chunks that are tuples
             self._open_count = 0
@@ -240,7 +238,10 @@ class Index:
         del self._chunks[i], self._lows[i], self._sums[i]
 
     def _settle(self) -> None:
-        """Recompute the running counts and sums of the chunks, from the first chunk that has changed."""
+        """Update two cached values for each chunk: how many keys come before it, and the sum of their hashes.
+
+        Start at the first chunk that has changed.
+        """
         i = self._settled
         if i == len(self._chunks) and len(self._ranks) == i + 1:
             return

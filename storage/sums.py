@@ -17,7 +17,7 @@ _digest_of = itemgetter(slice(TIME_BYTES, None))
 
 
 def digest_int(key: bytes) -> int:
-    """Return the digest in a record's sort key (time stamp + digest) as an integer that can be summed."""
+    """Return a record's hash as an integer. `key` is the record's time stamp followed by that hash."""
     return int.from_bytes(key[TIME_BYTES:], "little")
 
 

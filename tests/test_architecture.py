@@ -47,9 +47,9 @@ IMPURE_MODULES = {
 }
 """Pure files import none of these modules. They may import the class `Random` from `random`."""
 
-PURE = re.compile(r"\bPure(?:, except (?P<drivers>(?:`\w+`(?:, | and )?)+))?\.")
-"""A folder is pure if the docstring of its `__init__` says `Pure.` It may name files that are not:
-``Pure, except `hub`.``"""
+PURE = re.compile(r"This code does no I/O(?:, except in (?P<drivers>(?:`\w+`(?:, | and )?)+))?\.")
+"""A folder is pure if the docstring of its `__init__` says `This code does no I/O.` It may name files that
+are not: ``This code does no I/O, except in `hub`.``"""
 
 WALL_CLOCK = {
     *("time.time", "time.time_ns", "time.localtime", "time.gmtime"),

@@ -1,6 +1,7 @@
 """Define what a record is, and check whether a node may store it.
 
-Pure. This package does not decide which record a node keeps if two have the same id. `storage` does that.
+This code does no I/O. This package does not decide which record a node keeps if two have the same id.
+`storage` does that.
 """
 
 from validator.base import (

@@ -53,7 +53,7 @@ class Ed25519Signature:
         self.name = f"ed25519:{hashlib.sha256(lines.encode()).hexdigest()[:16]}"
 
     def sign(self, id: str, raw: str, label: str = "") -> Verdict:
-        """Refuse to sign a record for a client, because only publishers have private keys."""
+        """Always return a refusal. The node cannot sign records, because it has only public keys."""
         return _UNSIGNED
 
     def check(self, record: Record, wall_ms: int) -> Verdict:

@@ -1,9 +1,10 @@
-"""Define the manifest: the text of a record that stands for a file.
+"""Define the manifest: the name, size, type and hashes of a file, stored as the text of a record.
 
 A file is cut into *chunks* of 1 MiB. A *page* is the list of the SHA-256 hashes of 32,768 chunks. The
-manifest names each page by its hash. So the manifest is small, and a node can still check every chunk.
+manifest contains only the hash of each page. So the manifest is small, and a node can still check every
+chunk.
 
-Pages travel between nodes like chunks. They have the numbers after the last chunk.
+Nodes transfer pages in the same way as chunks. If a file has chunks 0 to 9, its page has the number 10.
 """
 
 import hashlib
@@ -42,7 +43,10 @@ _Hash = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 
 
 class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Describes a file. `sha256` is what `sha256sum` prints. A file of one chunk needs no `pages`."""
+    """Describes a file. `sha256` is the hash of the whole file.
+
+    `pages` has one hash for each group of 32,768 chunk hashes. It is empty if the file has only one chunk.
+    """
 
     name: Annotated[str, Meta(pattern=r"\A[^\x00-\x1f\x7f-\x9f]+\Z", max_length=FILE_NAME_BYTES_MAX)]
     size: Annotated[int, Meta(ge=0, le=FILE_BYTES_MAX)]
@@ -59,7 +63,7 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     # by `sha256` alone, that manifest would block the real file.
     @property
     def content(self) -> bytes:
-        """The hash that identifies this file's content between nodes. Files with the same bytes share it."""
+        """The hash by which nodes request this file. Files with identical bytes have the same hash."""
         return hashlib.sha256(" ".join(("file", str(self.size), self.sha256, *self.pages)).encode()).digest()
 
     def text(self) -> str:
@@ -83,7 +87,7 @@ def parse_manifest(text: str) -> Manifest | None:
 
 
 def manifest_of(record: Record) -> Manifest | None:
-    """Return the manifest in a record. Return None if the record does not stand for a file."""
+    """Return the file description in a record, or None if the record does not describe a file."""
     is_marked = FILE_TYPE in record.label and record.attributes.get("type") == FILE_TYPE
     return parse_manifest(record.raw) if is_marked else None
 
@@ -114,7 +118,7 @@ class FileHasher:
                 self._chunk = hashlib.sha256()
 
     def pages(self) -> list[bytes]:
-        """Return the hashes of the 1 MiB chunks that were added so far, joined into pages of 32,768 hashes.
+        """Return the hashes of the file's 1 MiB chunks so far, in groups ("pages") of up to 32,768 hashes.
 
         A file of one chunk has no pages.
         """

@@ -1,7 +1,8 @@
 """Define what a record is, and the key by which records are sorted and compared.
 
 The *key* of a record is a time followed by the SHA-256 of the whole record. For most records the time is the
-time stamp. A record with a shorter life has an earlier time there, so that records sort by when they expire.
+time stamp. If a record expires earlier than usual, the time is earlier by the same amount. So keys sort by
+expiry.
 
 A record without a text is a *withdrawal*: it takes back every text that was posted under its id.
 """
@@ -31,7 +32,7 @@ class Record(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         id: the name that the client chose: 1 to 256 bytes in UTF-8, no control characters.
-        raw: the text: up to 1 MiB in UTF-8. It is empty if the record is a withdrawal.
+        raw: the text: up to 1 MiB in UTF-8. An empty text takes back all texts with the same id.
         signature: the signature, as given by the client.
         key: a time and the SHA-256 of the whole record. Records are sorted and compared by their keys. A
             record expires one default lifetime (`--ttl`) after this time.
@@ -52,10 +53,10 @@ class Record(msgspec.Struct, frozen=True, gc=False):
 
     @staticmethod
     def of(id: str, raw: str, signature: str, time_stamp: int, label: str = "", ttl_ms: int = 0) -> "Record":
-        """Make a record from its id, text, signature, time stamp and label.
+        """Make a record from its id, text, signature, time stamp and attributes (`label`).
 
         Args:
-            ttl_ms: how long most records live. It is needed only if the label gives this one a shorter life.
+            ttl_ms: the default lifetime of records. It is needed only if `label` sets a shorter lifetime.
 
         Raises:
             ValueError: a text cannot be written as UTF-8, or `time_stamp` is not in 0 to 2^63 - 1.
@@ -107,8 +108,10 @@ class Record(msgspec.Struct, frozen=True, gc=False):
 
 
 class SpecialRecord(Record, frozen=True, gc=False):
-    """A record that has attributes (a label) or no text. Release 0.1.0 of Dayfly does not know such records.
-    They have a class of their own, so that all others need no more memory and time than before."""
+    """A record that has attributes or an empty text. Dayfly 0.1.0 does not support such records.
+
+    This is a separate class so that its extra fields do not make ordinary records larger or slower.
+    """
 
     label: str
     cut_ms: int
@@ -125,8 +128,8 @@ class SpecialRecord(Record, frozen=True, gc=False):
 
 
 def canonical_bytes(id: str, raw: str, signature: str, time_stamp: int) -> bytes:
-    """Return the bytes from which the SHA-256 of a record is computed. They are the same on every node. If
-    the record has a label, it follows these bytes.
+    """Return the bytes from which the SHA-256 of a record is computed. They are the same on every node. The
+    caller must append the record's attributes, if there are any.
 
     Raises:
         ValueError: a text cannot be written as UTF-8, because it contains half of a surrogate pair.
@@ -137,6 +140,8 @@ def canonical_bytes(id: str, raw: str, signature: str, time_stamp: int) -> bytes
 
 
 def key_bound(time_stamp: int) -> bytes:
-    """Return the smallest possible sort key (time stamp + hash) for a record with this time stamp. With it, a
-    caller finds all records before or after a certain time."""
+    """Return the smallest possible sort key (time + hash) whose time is `time_stamp`.
+
+    Use the result to find all keys before or after that time.
+    """
     return _TIME.pack(min(max(time_stamp, 0), TIME_STAMP_MAX)) + bytes(32)

@@ -30,8 +30,11 @@ FUTURE_MS_MAX = 60_000
 
 @dataclass(frozen=True, slots=True)
 class SizeLimits:
-    """Check the size of a record: its id and signature must not be empty, and nothing may be too long. Also
-    check the form of its id and its label. Only a withdrawal has no text, and it has no label."""
+    """Check the length of a record's fields, and the format of its id and attributes.
+
+    The id and the signature must not be empty. An empty text marks a deletion, and is allowed only in a
+    record without attributes.
+    """
 
     id_bytes_max: int = ID_BYTES_MAX
     raw_bytes_max: int = RAW_BYTES_MAX
@@ -67,8 +70,10 @@ class SizeLimits:
         return self._all_plain(records) or all(self.check(record, wall_ms) is ACCEPT for record in records)
 
     def _all_plain(self, records: Sequence[Record]) -> bool:
-        """Return True if all records are within the limits and contain only ASCII characters. Others need the
-        complete check."""
+        """Check quickly that all records are within the size limits, are ASCII and have no attributes.
+
+        False does not mean that a record is invalid, only that the slower, full check is needed.
+        """
         id_bytes_max, raw_bytes_max = self.id_bytes_max, self.raw_bytes_max
         for record in records:
             id, raw, signature = record.id, record.raw, record.signature

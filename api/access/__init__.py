@@ -1,4 +1,4 @@
-"""Decide whether a node allows a client's HTTP request. Pure.
+"""Decide whether a node allows a client's HTTP request. This code does no I/O.
 
 The HTTP server asks this before it reads the request body.
 """

@@ -84,11 +84,10 @@ def check_host_and_origin(
 def check_posting_get(
     headers: Iterable[tuple[bytes, bytes]], origins_allowed: frozenset[str]
 ) -> Problem | None:
-    """Check that a GET request that posts was not sent by a web page of another site.
+    """Refuse a GET request that posts a record, if a web page of another site may have sent the request.
 
-    A page can send one by showing an image. The browser then sends no `Origin`. If the node has HTTPS or runs
-    on the same machine, the browser says in `Sec-Fetch-Site` who caused the request. Otherwise nobody can
-    know, and browsers are refused.
+    Any page can cause a GET request, for example with an `<img>` tag. So a browser must show in the header
+    `Sec-Fetch-Site` or `Origin` that the request comes from an allowed source.
 
     Source:
         W3C Fetch Metadata Request Headers, section 2.3 and 3.
@@ -101,6 +100,8 @@ def check_posting_get(
     agent = sent.get(b"user-agent", b"")
     is_browser = agent.startswith(b"Mozilla/5.0 (") and not agent.startswith(b"Mozilla/5.0 (compatible")
     is_browser = is_browser and b"PowerShell/" not in agent
+    # For an image, a browser sends no `Origin`. It sends `Sec-Fetch-Site` only over HTTPS or to its own
+    # machine. Without that header the source is unknown, so the browser is refused.
     site = sent.get(b"sec-fetch-site", b"cross-site" if is_browser else b"none")
     if site in (b"none", b"same-origin"):
         return None

@@ -49,7 +49,7 @@ class AddressRates:
         self._buckets[counted_address(address)] = self._left(address, now_s) - count, now_s
 
     def __len__(self) -> int:
-        """Return the number of client addresses that have a token bucket now."""
+        """Return how many client addresses this rate limiter tracks now."""
         return len(self._buckets)
 
     def _left(self, address: str, now_s: float) -> float:

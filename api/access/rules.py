@@ -211,10 +211,10 @@ class Access:
         return cors_headers(headers, self._origins_allowed) if self._origins_allowed else []
 
     def check_retract(self, headers: Headers, address: str) -> Problem | None:
-        """Decide whether a client that may post may also take records back. Return an error if not.
+        """Return an error if this client is not allowed to delete records, or None if it is.
 
-        If the node requires no credentials for posting, everybody may add records. But only clients on the
-        node's own machine may remove them.
+        If posting needs a password or token, every client that can post can also delete. Otherwise only
+        clients on the node's own machine can delete, unless `--open-retract` is set.
         """
         if self.credentials.protect_writing or self._open_retract:
             return None

@@ -1,4 +1,5 @@
-"""Send each new record of a node to the clients that follow it. Pure, except `hub`.
+"""Send each new record of a node to the subscribed clients.
 
-The HTTP and WebSocket connections are handled in api/routes and api/websockets.
+This code does no I/O, except in `hub`. The HTTP and WebSocket connections are handled in api/routes and
+api/websockets.
 """

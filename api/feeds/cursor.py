@@ -40,8 +40,8 @@ class Position:
         reset: bool, True if the client's cursor was not valid. The client is then sent all records again.
         before_seq: int, a record number. The client reads the records before it, newest first. It is None if
             the client reads the oldest first.
-        quiet_until: int, the number of a record. The client is not told about texts that were taken back up
-            to that number, because it never saw those texts. This is 0 if the client has sent a cursor.
+        quiet_until: int, the number of the newest record when the client began to read. Earlier deletions are
+            not reported, because the client never saw the deleted records. 0 if the client sent a cursor.
     """
 
     after_seq: int = 0

@@ -209,8 +209,10 @@ class JsonFrameEncoding:
 
 
 class Encoding(Protocol):
-    """A format in which events are sent to clients. Clients with equal encodings share cached bytes, so equal
-    encodings must give the same bytes."""
+    """A format in which events are sent to clients.
+
+    Two `Encoding` objects that compare equal must produce the same bytes, because their output is cached.
+    """
 
     def encode(self, events: Sequence[FeedEvent]) -> bytes:
         """Encode events. The result is empty if none of them belongs into this format."""

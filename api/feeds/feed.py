@@ -1,7 +1,7 @@
 """Decide which records and other events a client is sent next.
 
-A feed only remembers how far its client has read, and reads on from there in the store. So a slow client
-reads later, and misses no record that has not expired yet.
+Each client has a `Feed`, which remembers the client's position among the stored records. A slow client gets
+its records later, and misses only the records that expire in the meantime.
 """
 
 from collections import deque
@@ -114,8 +114,8 @@ class Notices:
         """Return the events to send to a client that has read up to event `number`.
 
         Returns:
-            at most `count_max` events, the number of events that the client has missed, and the number of the
-            last event in the list.
+            the events (at most `count_max`), how many unread events were already discarded, and the `number`
+            to pass to the next call.
         """
         if number == self.newest:
             return [], 0, number
@@ -139,8 +139,12 @@ class ChunkCache:
         )
 
     def add_sources(self, sources: list[tuple[int, str]]) -> None:
-        """Remember which peers sent the newest records, so that clients can be told. Each pair has the number
-        of a record and the peer, which is empty if a client posted the record here."""
+        """Remember which peer sent each new record, to show this to clients.
+
+        Args:
+            sources: pairs of a record's sequence number and a peer id. The id is empty if a client posted the
+                record to this node.
+        """
         self._sources.extend(sources)
         if sources:
             self.newest_seq = sources[-1][0]
@@ -247,7 +251,8 @@ class Feed:
 
 
 def _notice(event: Event) -> Notice | None:
-    """Convert an event of the node to the format for clients. Return None for a new record."""
+    """Convert an event, such as "a record has expired", to the format for clients. Return None for the event
+    "a record was stored", because new records are read from the store instead."""
     # The cursor stays empty here, because each client has a different one.
     if isinstance(event, PeerUp):
         return PeerEvent(event.peer, event.name, "up", "")

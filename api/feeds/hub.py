@@ -73,7 +73,7 @@ class FeedLimits:
 
     @classmethod
     def within(cls, http: HttpLimits) -> Self:
-        """Calculate the limits for feeds from the HTTP server's limits for connections."""
+        """Return limits that let feeds (streams of new records) use at most 3/4 of the HTTP connections."""
         return cls(max(http.connections_max * 3 // 4, 1), max(http.connections_per_address_max * 3 // 4, 1))
 
 
@@ -129,8 +129,9 @@ class Reader:
             self._bell = trio.Event()
 
     async def wait_for_bell(self, send_now: Callable[[], bool] | None = None) -> None:
-        """Wait until there may be something new to send to this client. Return at once if `ring` was called
-        since the last `reset_bell`.
+        """Wait until there may be something new to send to this client.
+
+        A call of `ring` ends the wait. An earlier call counts too, unless `reset_bell` was called after it.
 
         Args:
             send_now: a function with which other tasks send new events to the client during the wait. If it
@@ -198,7 +199,7 @@ class Feeds:
         node.bus.listen(self._hear)
 
     async def run(self) -> None:
-        """Deliver the records that arrive too fast to be sent one by one. Return when the node stops."""
+        """Send new records to clients in batches whenever many arrive quickly. Return when the node stops."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._pacer.run)
             await self.node.bus.closed.wait()
@@ -282,10 +283,8 @@ class Feeds:
             reader.ring()
 
     def _hear(self, events: Sequence[Event]) -> None:
-        """Take events from the node's event bus, and schedule their delivery to clients.
-
-        Feeds read new records from the store, so only other events are kept.
-        """
+        """Receive the node's events, such as "record stored", and schedule their delivery to clients."""
+        # Feeds read new records from the store, so only other events are kept here.
         sources = [(event.seq, event.source) for event in events if type(event) is RecordStored]
         self._chunks.add_sources(sources)
         if len(sources) < len(events):

@@ -49,22 +49,21 @@ _video = operation(*DOWNLOAD_ANSWERS, problems=DOWNLOAD_PROBLEMS, parameters=(ID
 
 
 def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
-    """Make the compatibility routes for clients of the file broadcaster and video site that Dayfly
-    replaces."""
+    """Make the routes for clients of two older projects that Dayfly replaces."""
     routes = Blueprint("ancestors", __name__)
     broadcasts = Slots("broadcasts", BROADCASTS_MAX, BROADCASTS_PER_ADDRESS_MAX)
 
     @routes.post("/broadcast")
     @_broadcast
     async def broadcast() -> Response:
-        """Store the files in a form, and wait until the node has sent them to its outside targets."""
+        """Upload files as an HTML form, and wait until the node has forwarded them to external servers."""
         with broadcasts.one(client_address(request.scope)):
             return await _answer_broadcast(receiver)
 
     @routes.post("/upload")
     @_upload
     async def upload() -> Response:
-        """Store the files in a form, as a reader of the old broadcaster did."""
+        """Upload files as an HTML form. For clients of the file broadcaster that Dayfly replaces."""
         began_s = trio.current_time()
         await _receive_form(receiver, None)
         data = {"duration": round((trio.current_time() - began_s) * 1000)}
@@ -75,7 +74,10 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     @routes.post("/upload/<any_id:id>")
     @_upload_video
     async def upload_video(id: str) -> Response:
-        """Store the file in a form under this id, as the old streaming site did."""
+        """Upload a file as an HTML form. For clients of the video site that Dayfly replaces.
+
+        The file is stored under the id in the path.
+        """
         file, is_new = (await _receive_form(receiver, id))[0]
         # Clients of the old site often send neither a type nor a useful name.
         if is_new and file.manifest.type == OCTETS and request.args.get("encode") != "no":
@@ -86,7 +88,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     @routes.get("/videos/<any_id:id>")
     @_video
     async def video(id: str) -> Response:
-        """Download a file or a range of it, as from the old streaming site."""
+        """Download a file or a part of it. For clients of the video site that Dayfly replaces."""
         return await downloads.answer(visible_file(receiver.node, id))
 
     @routes.get("/testpage")

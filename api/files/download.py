@@ -98,9 +98,10 @@ class Downloads:
 
     # Once the headers are sent, the only way to report an error is to cut the connection.
     async def wait_for_byte(self, file: File, start: int) -> Response | None:
-        """Wait until this node has the file's byte at offset `start`, then return None.
+        """Wait until the file's byte at offset `start` has arrived at this node.
 
-        If this node cannot store the file, return a redirect to another node.
+        Return None when it has arrived. If this node cannot store the file, return an HTTP redirect that
+        sends the client to another node.
         """
         try:
             async with aclosing(

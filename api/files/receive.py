@@ -86,8 +86,8 @@ class Receiver:
 
     @contextmanager
     def body(self) -> Generator[Read]:
-        """Yield a function that reads the request body. The block counts against the limit on concurrent
-        uploads."""
+        """Yield a function that reads the request body. The node limits how many uploads run at once, and
+        this request counts as one until the `with` block ends."""
         if request.headers.get("content-encoding", "identity").lower() != "identity":
             raise Problem("coded", "a node does not unpack uploads; send the file without Content-Encoding")
         if "content-range" in request.headers:  # RFC 9110 section 14.5
@@ -181,7 +181,10 @@ def _goes_to_targets() -> bool:
 
 
 def told_digest(*names: str) -> str:
-    """Return the SHA-256 from the named request headers (RFC 9530) in hex, or "" if there is none."""
+    """Return the SHA-256 checksum that the client sent in one of the headers `names` (RFC 9530).
+
+    The result is in hex, or empty if the client sent no checksum.
+    """
     headers = ",".join(value for name in names for value in request.headers.getlist(name))
     told = set(re.findall(r"sha-256=([^,; ]*)", headers))
     if not told:

@@ -30,7 +30,7 @@ from validator.manifest import manifest_of
 
 
 class FilePageView(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A page of files. The other fields are those of a page of records (`PageView`)."""
+    """One page of the list of files. `PageView` explains all fields except `files`."""
 
     files: list[FileView]
     next: str

@@ -25,7 +25,10 @@ class Slots:
 
     @contextmanager
     def one(self, address: str) -> Generator[None]:
-        """Hold a slot during the block. Raises Problem if none is free."""
+        """Count one transfer for this client address while the `with` block runs.
+
+        Raises Problem if too many transfers are already running.
+        """
         host = counted_address(address)
         for taken, most, where in (
             (self._taken.total(), self._total_max, f"this node{self._setting}"),

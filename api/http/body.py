@@ -29,8 +29,8 @@ class Live(NamedTuple):
 
     Attributes:
         pieces: yields the data to send. A piece may be empty.
-        over: called when the answer has ended. The argument is True if the server disconnected the client
-            because it stopped reading.
+        over: called when the answer has ended. The argument is True if the server closed the connection to a
+            client that had stopped reading.
     """
 
     pieces: AsyncGenerator[bytes]
@@ -195,8 +195,8 @@ async def watching(
     The caller must leave the block before it sends the last part of the answer.
 
     Args:
-        on_hang_up: a function with one argument. The argument is True if the server disconnected the client
-            because it stopped reading.
+        on_hang_up: called with True if the server closed the connection to a client that had stopped reading,
+            otherwise with False.
     """
 
     # After the last part of an answer, the client may send its next request on the same connection.

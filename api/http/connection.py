@@ -104,8 +104,7 @@ class ClientConnection:
         self._count_cut(self._life.cancelled_caught)
 
     async def _handle(self, event: Event) -> None:
-        """Carry out an order from the HTTP/1.1 layer: send data, close the connection, or change its time
-        limit."""
+        """Do what the HTTP code asks: send data, close the connection, or start or stop the idle timer."""
         if isinstance(event, RawData):
             await self._write(event.data)
         elif isinstance(event, Closed):
@@ -167,7 +166,10 @@ class ClientConnection:
             del data  # while we wait for more, do not keep a text that may be taken back
 
     async def _answer_posts(self, data: bytes) -> bytes:
-        """Answer the small POST requests at the start of `data`. Return the rest for the full HTTP parser."""
+        """Answer the small POST requests at the start of `data` without the slower, general HTTP parser.
+
+        Return the remaining bytes, which that parser must handle.
+        """
         while data and not self._http.finished and (post := parse_post(self._guard, data)):
             self._set_idle(False)
             if len(data) < post.end:

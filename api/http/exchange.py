@@ -198,7 +198,7 @@ def log_failure(event: str, error: BaseException) -> None:
 
 
 class GuardedHTTPStream(HTTPStream):
-    """Handles one HTTP request and its answer. Corrects errors of its base class in hypercorn."""
+    """Handles one HTTP request and its answer. Works around bugs in the server library hypercorn."""
 
     app_put: Callable[[ASGIReceiveEvent], Awaitable[None]]
 
@@ -237,7 +237,7 @@ class GuardedHTTPStream(HTTPStream):
 
 
 class GuardedWSStream(WSStream):
-    """Handles one WebSocket. Corrects errors of its base class in hypercorn."""
+    """Handles one WebSocket. Works around bugs in the server library hypercorn."""
 
     app_put: Callable[[ASGIReceiveEvent], Awaitable[None]] | None
     _over: trio.Event

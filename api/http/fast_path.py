@@ -1,7 +1,7 @@
-"""The fast path: answer small, ordinary posts in the task that reads the connection.
+"""Answer small, ordinary POST requests quickly, without the web framework.
 
-The parser is llhttp, which is written in C. A request that is unusual or malformed goes to hypercorn
-unchanged, so all such requests are handled in one place (docs/decisions/0018).
+The task that reads the connection parses them with the C library llhttp. Unusual or malformed requests go
+unchanged to the full HTTP server, hypercorn (docs/decisions/0018).
 """
 
 from functools import lru_cache

@@ -20,7 +20,7 @@ class Guard:
 
     Attributes:
         fast_routes: functions that answer the most frequent requests, by URL path.
-        fast_lines: the same paths, by the first line of a request.
+        fast_lines: maps the request line `POST PATH HTTP/1.1` to PATH, for each path in `fast_routes`.
         idle: the connections that are between two requests. They are closed when the server stops.
         connections_by_address: how many connections each client address has open.
         config, context: settings for the classes that come from hypercorn, another HTTP server.
@@ -88,7 +88,7 @@ class Guard:
         self.statistics.body_bytes -= size
 
     def refuse(self, problem: Problem, path: str) -> Reply:
-        """Make the answer for an error, in the format that clients expect at this path."""
+        """Make the HTTP error response for `problem`. Its format depends on the requested `path`."""
         return Reply.refusing(problem, path, self.access.ntfy_paths)
 
     def close_idle(self) -> None:

@@ -13,7 +13,8 @@ _UPLOAD_PATH = re.compile(rb"/(v1/files|v1/uploads|upload|broadcast)([/?]|$)")
 
 
 def is_upload(method: bytes, target: bytes) -> bool:
-    """Return whether a request brings a file. Such a body can have any size, and its route reads it."""
+    """Return whether a request uploads a file. The usual size limit for bodies does not apply to uploads."""
+    # The route of an upload reads the body itself.
     return method in (b"POST", b"PUT", b"PATCH") and _UPLOAD_PATH.match(unquote_to_bytes(target)) is not None
 
 

@@ -1,6 +1,6 @@
 """Handle HTTP/1.1 on one connection, with the parser h11.
 
-The class `GuardedH11` corrects errors of its base class in the HTTP server hypercorn.
+`GuardedH11` extends a class of the HTTP server hypercorn, and works around that class's bugs.
 """
 
 from collections.abc import Awaitable, Callable
@@ -57,9 +57,10 @@ _REASONS: Final = {status.value: status.phrase.encode() for status in HTTPStatus
 def _checked(
     status: int, headers: tuple[tuple[bytes, bytes], ...], config: Config, second: int
 ) -> h11.Response:
-    """Return the status line and the headers of an answer, in the form that h11 needs.
+    """Return the status line and the headers of an answer, as an object of the HTTP library h11.
 
-    `config` adds the date. `second` only makes the cache renew that date every second."""
+    The result is cached. Pass the current time as `second`, so that the `Date` header stays up to date.
+    """
     dated = [*headers, *config.response_headers("h11")]
     return h11.Response(headers=dated, status_code=status, reason=_REASONS.get(status, b""))
 

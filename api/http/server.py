@@ -1,4 +1,4 @@
-"""The HTTP server: listen, accept connections, and stop in time.
+"""The HTTP server: listen, accept connections, and shut down within a time limit.
 
 A request passes through these files, in this order:
 
@@ -8,7 +8,7 @@ A request passes through these files, in this order:
     exchange     start a task that handles the request or WebSocket
     body         read the whole body, then call the function of the route
 
-docs/decisions/0004 says why this is not left to the HTTP server hypercorn.
+docs/decisions/0004 says why Dayfly has its own server instead of running hypercorn.
 """
 
 import resource
@@ -114,7 +114,7 @@ def listen_for_clients(bind: str, limits: HttpLimits) -> socket.socket:
 async def accept_clients(
     listener: socket.socket, serve_one: Callable[[trio.SocketStream], Awaitable[None]], nursery: trio.Nursery
 ) -> None:
-    """Accept all waiting connections, again and again, and serve each in a task of `nursery`."""
+    """Accept connections until this task is cancelled. Serve each one in a new task of `nursery`."""
 
     async def serve_and_close(connection: socket.socket) -> None:
         with trio.socket.from_stdlib_socket(connection) as wrapped:
@@ -139,7 +139,7 @@ def _url(listener: socket.socket, is_https: bool) -> str:
 
 
 def fit_to_files(limits: HttpLimits) -> HttpLimits:
-    """Lower the limit for connections if the process cannot open that many files. Return the new limits."""
+    """Return `limits`, with fewer connections if the process has too few file descriptors (`ulimit -n`)."""
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     if files_max == resource.RLIM_INFINITY:
         return limits

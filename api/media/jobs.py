@@ -25,8 +25,10 @@ _OUTSIDE: Final = re.compile(r"\A/|\A[a-z][a-z0-9+.-]*:/|(\A|/)\.\.(/|\Z)", re.I
 
 
 class PostedJob(msgspec.Struct, frozen=True):
-    """Asks the cluster to encode a file that it holds. `file_path` is the id or the name of that file. The
-    answer repeats `resource_id`. This is the message of the encoder that Dayfly descends from."""
+    """A request to encode an uploaded file. `file_path` is the id or the name of the file. `resource_id` is
+    returned unchanged in the answer. The format is compatible with the older video encoder on which Dayfly is
+    based.
+    """
 
     file_path: Annotated[str, msgspec.Meta(min_length=1, max_length=256)]
     resource_id: Annotated[str, msgspec.Meta(max_length=256)] = ""

@@ -27,7 +27,7 @@ def make_blueprint(node: Node) -> Blueprint:
     async def play(id: str) -> Response:
         """Open a page that plays a video.
 
-        It plays the uploaded file until the qualities are ready."""
+        Until encoding has finished, the page plays the original file."""
         nodes = " ".join(["'self'", *other_nodes(node)])
         policy = f"{HEADERS['content-security-policy']}; connect-src {nodes}; media-src blob: {nodes}"
         return answer_file(_read(FOLDER / "play.html"), {"content-security-policy": policy})

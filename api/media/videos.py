@@ -30,8 +30,10 @@ _DASH, _HLS = "application/dash+xml", "application/vnd.apple.mpegurl"
 
 
 class VideoPartConverter(BaseConverter):
-    """Matches a file name such as `manifest.mpd` in a video URL, so that the id before it can have
-    slashes."""
+    """Matches the file name at the end of a video URL, such as `manifest.mpd`.
+
+    Video ids can contain slashes, so the router needs the known file names to find where the id ends.
+    """
 
     regex = r"(?:manifest\.mpd|master\.m3u8|poster\.jpg|[av][0-9]\.(?:mp4|m3u8))"
 
@@ -82,7 +84,7 @@ def make_blueprint(feeds: Feeds, downloads: Downloads) -> Blueprint:
     @routes.get("/v1/videos/<any_id:id>/<video_part:name>")
     @_part
     async def get_video_part(id: str, name: str) -> Response:
-        """Get a manifest, a quality or the poster of a video that is ready."""
+        """Get one file of an encoded video: a playlist, a video or audio track, or the preview image."""
         if request.scope["raw_path"].lower().endswith(f"%2f{name}".encode()):
             return await show_video(f"{id}/{name}")  # this slash belongs to the id
         video, asked = _ready(node, id), request.args.get("result")

@@ -1,6 +1,7 @@
-"""Let the ntfy phone app, and programs that speak ntfy, post records and receive them. Pure, except `routes`,
-`reading` and `place`.
+"""Let clients of the notification service ntfy, such as its phone app, post and receive records.
 
-A topic of ntfy is the part of a record's id before its last slash. Accounts, e-mail, phone calls and files of
-ntfy do not exist here.
+The record `alerts/1` has the ntfy topic `alerts`: the part of its id before the last slash. Dayfly does not
+support ntfy's accounts, e-mail, phone calls or files.
+
+This code does no I/O, except in `routes`, `reading` and `place`.
 """

@@ -20,7 +20,9 @@ class HealthView(msgspec.Struct, frozen=True):
 
 
 class AccountStatsView(msgspec.Struct, frozen=True):
-    """Counters of an account. They are always 0, but Home Assistant needs all of them."""
+    """The usage counters of an ntfy account. They are always 0, and exist only because the client Home
+    Assistant requires these fields.
+    """
 
     messages: int = 0
     messages_remaining: int = 0
@@ -62,13 +64,13 @@ def make_blueprint(node: Node, credentials: Credentials) -> Blueprint:
     @routes.get("/v1/health")
     @operation(ResponseDoc(200, "The node runs.", {JSON: HealthView}), refusal=NtfyProblemView)
     async def health() -> Response:
-        """Check that the node is running, as clients of ntfy do."""
+        """Check that the node is running. This route is for clients of the notification service ntfy."""
         return json_answer(HealthView())
 
     @routes.get("/v1/stats")
     @operation(ResponseDoc(200, "The counters.", {JSON: StatisticsView}), refusal=NtfyProblemView)
     async def stats() -> Response:
-        """Count the posted records, as clients of ntfy do."""
+        """Count the posted records. This route is for clients of the notification service ntfy."""
         count = node.admission.totals["accepted"]
         age_s = max((node.wall_ms() - node.started.wall_ms) / 1000, 1.0)
         return json_answer(StatisticsView(count, count / age_s))
@@ -76,7 +78,7 @@ def make_blueprint(node: Node, credentials: Credentials) -> Blueprint:
     @routes.get("/v1/account")
     @operation(ResponseDoc(200, "The user.", {JSON: AccountView}), refusal=NtfyProblemView)
     async def account() -> Response:
-        """Show who is logged in. Home Assistant needs this route."""
+        """Show who is logged in. The ntfy client in Home Assistant needs this route."""
         user = request.authorization.username if request.authorization else None
         return json_answer(AccountView((user or "dayfly") if _given(credentials) else ANONYMOUS))
 

@@ -51,10 +51,11 @@ _DECODER = msgspec.json.Decoder(list[Action])
 
 
 def parse_actions(text: str) -> list[Action]:
-    """Return the buttons that a client has written as JSON or in the short form.
+    """Parse notification buttons, written as JSON or in a short form such as `view, Open, https://…`.
 
-    Raises Problem if a part of the text makes no sense. A guess could send a request to the wrong address.
+    Raises Problem if any part of the text is invalid.
     """
+    # Do not guess what invalid text means: the button could then send a request to the wrong address.
     try:
         is_json = text.lstrip().startswith("[")
         actions = _DECODER.decode(text) if is_json else _parse_short(text)
@@ -68,7 +69,7 @@ def parse_actions(text: str) -> list[Action]:
 
 
 def read_actions(text: str) -> Sequence[Action]:
-    """Return the buttons in the attribute `actions` of a record, or none if it has another form."""
+    """Parse the notification buttons in a record's attribute `actions`. Invalid text gives no buttons."""
     try:
         return parse_actions(text) if text else ()
     except Problem:
@@ -109,8 +110,10 @@ def _parse_short(text: str) -> list[Action]:
 
 
 def _key_at(place: int, kind: str) -> str:
-    """Return the field name for a value that has only a position. In `view, Open, https://…`, the second
-    value is the label and the third is the URL."""
+    """Return the name of the field at position `place` in the definition of a notification button.
+
+    For example, `view, Open, https://…` has the fields `action`, `label` and `url`.
+    """
     if place < 2:
         return ("action", "label")[place]
     return {"view": "url", "http": "url", "copy": "value"}.get(kind, "") if place == 2 else ""

@@ -1,7 +1,7 @@
-"""The ids of messages. Clients of ntfy expect twelve letters and digits, and continue after the last id that
-they have seen, on any node.
+"""Make the message ids for clients of the notification service ntfy. An id has twelve letters and digits.
 
-So an id contains the time of its record, and every node calculates the same id for the same record.
+A client that reconnects, possibly to another node, asks for all messages after the last id that it saw. To
+make this work, an id contains the time of its record and is the same on every node.
 """
 
 import re
@@ -27,7 +27,10 @@ If the record's id ends with a message id that differs more, the node calculates
 
 
 def make_id(time_ms: int, chance: int) -> str:
-    """Make an ntfy message id from Unix milliseconds and the low 29 bits of `chance`. Ids sort by time."""
+    """Make an ntfy message id. Ids sort by `time_ms` (Unix milliseconds).
+
+    `chance` is a random number or a hash. Its low 29 bits distinguish ids of the same millisecond.
+    """
     number = (time_ms & _TIME_MASK) << CHANCE_BITS | chance & ((1 << CHANCE_BITS) - 1)
     digits = ""
     for _ in range(12):
@@ -50,10 +53,10 @@ def time_of(id: str) -> int:
 
 
 def id_of(record_id: str, time_stamp: int, digest: str) -> str:
-    """Return the id under which clients of ntfy see a record.
+    """Return the ntfy message id for a record.
 
-    If a client of ntfy has posted the record, this is the last part of the record's id. So people can find
-    the record. Otherwise, it is made from the time stamp and the digest.
+    A record posted by an ntfy client has the id `TOPIC/MESSAGE_ID`, so users can find it by its message id.
+    For other records, the message id is computed from the time stamp and the hash.
     """
     last = record_id.rpartition("/")[2]
     if is_id(last) and abs(time_of(last) - time_stamp) <= CHOSEN_MS_MAX:

@@ -39,9 +39,12 @@ class ActionView(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Message(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An event, as clients of ntfy know it. `time` and `expires` are Unix seconds. `event` is `message`, or
-    `message_clear` or `message_delete` if the notification `sequence_id` should go, or `open` or
-    `keepalive`."""
+    """An event in the format of the notification service ntfy. `time` and `expires` are Unix seconds.
+
+    Attributes:
+        event: `message` is a notification. `message_clear` and `message_delete` remove the notification that
+            `sequence_id` names. `open` and `keepalive` only show that the connection works.
+    """
 
     id: str
     time: int
@@ -130,7 +133,8 @@ class Filter:
 
 @dataclass(frozen=True, slots=True)
 class MessageEncoding:
-    """Encodes the messages of some topics for clients of ntfy."""
+    """Encodes records as messages for clients of the notification service ntfy. Only `topics` are
+    included."""
 
     form: Form
     topics: tuple[str, ...]
@@ -138,7 +142,7 @@ class MessageEncoding:
 
     @property
     def prefixes(self) -> tuple[str, ...]:
-        """The record id prefix (`<topic>/`) of each subscribed topic."""
+        """For each topic that the client subscribed to, the text with which its ids begin: `<topic>/`."""
         return tuple(f"{topic}/" for topic in self.topics)
 
     def encode(self, events: Iterable[FeedEvent]) -> bytes:

@@ -27,9 +27,9 @@ SCAN_RECORDS: Final = 250
 
 
 class Places:
-    """An index from times to record numbers, used to find where a client continues.
+    """Find records by their time, so that an ntfy client can continue reading where it stopped.
 
-    It reads each record once, and only if a client asks.
+    The index for this search is updated only when a client needs it. Each record is indexed once.
     """
 
     def __init__(self, node: Node) -> None:
@@ -39,11 +39,13 @@ class Places:
         self._read = 0
 
     async def after(self, message_id: str, *, exact: bool) -> Position:
-        """Return the position from which to continue after a message.
+        """Return where a client continues reading, if the last message that it saw was `message_id`.
+
+        Normally, the client gets the few seconds before that message again.
 
         Args:
-            exact: if this node has the message, resume directly after it and resend nothing. The client
-                can then miss messages that its previous node received in a different order.
+            exact: if this node has the message, resume directly after it and resend nothing. The client can
+                then miss messages that its previous node received in a different order.
         """
         time_ms = time_of(message_id)
         if time_ms > self._node.wall_ms() + FUTURE_MS_MAX:  # no node has made this id
@@ -63,8 +65,7 @@ class Places:
         return Position(min(found.values(), default=number + 1) - 1)
 
     async def _before(self, time_ms: int) -> int:
-        """Return the record number after which to read, to get all records that were posted since a given
-        time."""
+        """Return a sequence number such that all records posted since `time_ms` have higher numbers."""
         await self._mark()
         # A mark has a later time than all records that arrived before it. So no record that arrived earlier
         # than the last mark before `time_ms` was posted after that time.
@@ -72,8 +73,7 @@ class Places:
         return self._numbers[index - 1] if index else 0
 
     async def _mark(self) -> None:
-        """Add the records that have arrived since the last call to the index of times. Remove expired
-        entries."""
+        """Update the index that finds records by time: add new records and remove expired entries."""
         while arrived := self._node.arrivals(self._read, SCAN_RECORDS, withdrawals=True):
             for number, record in arrived:
                 if record is None or (self._times and record.time_stamp < self._times[-1] + STEP_MS):
@@ -86,7 +86,10 @@ class Places:
         del self._times[:over], self._numbers[:over]
 
     async def _number_of(self, message_id: str, number: int) -> int:
-        """Return the record number of an ntfy message, or 0 if no record after `number` is that message."""
+        """Search the records after sequence number `number` for the ntfy message `message_id`.
+
+        Return the sequence number of the matching record, or 0 if there is none.
+        """
         time_ms = time_of(message_id)
         while arrived := self._node.arrivals(number, SCAN_RECORDS):
             for number, record in arrived:

@@ -96,7 +96,7 @@ class JsonMessage(msgspec.Struct, frozen=True):
     sequence_id: str | None = None
 
     def values(self) -> dict[str, str]:
-        """Return all values of this message as texts."""
+        """Return the fields of this message, such as its title, as a dict of strings."""
         listed = {
             "tags": ",".join(self.tags or ()),
             "actions": msgspec.json.encode(self.actions).decode() if self.actions else "",
@@ -122,7 +122,7 @@ class Sent:
         self._json = json or {}
 
     def text(self, *names: str) -> str:
-        """Return the first non-empty value under one of `names`. Search the headers, then the URL's query."""
+        """Return the first non-empty header or URL parameter with one of these names. Headers come first."""
         for name in names:
             text = decode_text(self._headers.get(name, "")).strip()
             if text and not (name == "priority" and _TRAFFIC_PRIORITY.fullmatch(text)):
@@ -194,7 +194,7 @@ def record_of(id: str, sent: Sent, body: bytes, content_type: str, series: str =
 
 
 def end_of(id: str, series: str, ends: str) -> PostedRecord:
-    """Return the record that takes a notification off all phones.
+    """Return a record that tells all phones to dismiss a notification.
 
     Args:
         series: the name of the notification.

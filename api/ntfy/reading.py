@@ -48,10 +48,11 @@ class WantedMessages(NamedTuple):
 
 
 class TopicFeeds:
-    """Sends messages to clients of ntfy. It uses the same feeds as all other routes of the node.
+    """Send records as messages to the ntfy clients that have subscribed to topics.
 
     Args:
-        paths: says which names cannot be topics.
+        feeds: the source of new records, shared with the other HTTP routes.
+        paths: knows the reserved names, which cannot be used as topics.
     """
 
     def __init__(self, feeds: Feeds, paths: TopicPaths) -> None:
@@ -161,7 +162,8 @@ class TopicFeeds:
             raise Problem(problem.code, detail, ntfy=40008) from None
 
     async def _pieces(self, reader: Reader, wanted: WantedMessages) -> AsyncGenerator[bytes]:
-        """Yield the data to send to a client, until the node stops."""
+        """Yield the bytes to stream to an ntfy client: an `open` event, then messages and keep-alive events,
+        until the node stops."""
         node, sign = self._feeds.node, wanted.encoding.sign
         yield sign("open", node.wall_ms())
         async with aclosing(reader.chunks(wanted.feed, KEEP_ALIVE_S)) as chunks:

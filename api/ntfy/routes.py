@@ -1,4 +1,4 @@
-"""The routes of topics: post messages as clients of ntfy do, and receive them.
+"""The HTTP routes with which clients of the notification service ntfy post and receive messages.
 
 docs.ntfy.sh describes these routes. docs/notifications.md says what does not work here.
 """
@@ -67,10 +67,10 @@ class PushView(msgspec.Struct, frozen=True):
 
 
 def topic_converter(paths: TopicPaths) -> type[BaseConverter]:
-    """Make the class that recognises topics in URLs. It does not match the names of other routes."""
+    """Return a URL converter that matches ntfy topic names, except names that other routes use."""
 
     class TopicConverter(BaseConverter):
-        """Matches the first part of a path, if no other route begins with it."""
+        """Matches a topic name in a URL. Names that other routes use, such as `v1`, do not match."""
 
         regex = rf"(?!(?:{'|'.join(map(re.escape, paths.own_names))})\Z)[^/]+"
         part_isolating = True
@@ -200,7 +200,7 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
 
 
 def _new_id(topics: TopicFeeds, node: Node, topic: str) -> str:
-    """Return the id of a new record in a topic. Raises Problem if there can be no such topic."""
+    """Return an id for a new record in an ntfy topic. Raises Problem if the topic name is not allowed."""
     message_id = make_id(node.wall_ms(), secrets.randbits(CHANCE_BITS))
     return f"{topics.check_topic(topic)}/{message_id}"
 

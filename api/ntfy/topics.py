@@ -27,7 +27,9 @@ does not implement the path."""
 
 
 class TopicPaths:
-    """Knows which URL paths belong to ntfy: those whose first part is used by no other route.
+    """Decides whether a URL path belongs to the ntfy notification API.
+
+    A path such as `/alerts/json` belongs to that API if no other route begins with `/alerts`.
 
     Args:
         routes: the paths of all other routes.

@@ -91,7 +91,7 @@ def _operation(path: str, method: str, shown: JsonObject) -> str:
 
 
 def _errors(problems: JsonObject, special: set[str]) -> str:
-    """Return the tables of all error codes: first those of every route, then the `special` ones."""
+    """Return two HTML tables of error codes: codes of all routes, and codes of only some (`special`)."""
     parts = [
         '<h2 id="errors">Errors</h2><p>An error is a <a href="#ProblemView">ProblemView</a>. Programs read '
         "<code>code</code>, and people read <code>detail</code>.</p>"

@@ -1,4 +1,5 @@
 """Let Redis clients publish records and subscribe to them (Redis Pub/Sub), on a separate port.
 
-Pure, except `session` and `server`. There are no keys, lists or streams here.
+Other features of Redis, such as keys, lists and streams, are not supported.
+This code does no I/O, except in `session` and `server`.
 """

@@ -83,7 +83,10 @@ class Listening:
                 self.remove(name, is_pattern)
 
     def heads(self, seq: int, id: str) -> Iterator[tuple[bytes, ...]]:
-        """For each subscription that matches a record, yield the Redis message fields before the payload."""
+        """Yield the start of a Redis message, such as its type and channel, for each matching subscription.
+
+        `seq` and `id` are the sequence number and the id of the record to deliver.
+        """
         channel = id.rpartition("/")[0].encode()
         if "/" in id and self._channels.get(channel, seq) < seq:
             yield b"message", channel

@@ -30,8 +30,10 @@ class RespError(Exception):
 
 
 class CommandReader:
-    """Parses Redis commands from a client's byte stream. Checks each declared length before it waits for the
-    data."""
+    """Parses Redis commands from the bytes that a client sends.
+
+    A command that declares too large a size is refused before its data arrives.
+    """
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -111,7 +113,7 @@ def _typed(line: bytes) -> Words:
 
 
 def value(item: Value) -> bytes:
-    """Encode a string, an integer or None as a Redis reply. The null form works in both RESP2 and RESP3."""
+    """Encode a string, an integer or None as a Redis reply, for both protocol versions (2 and 3)."""
     if item is None:
         return b"$-1\r\n"
     if isinstance(item, int):
@@ -121,7 +123,10 @@ def value(item: Value) -> bytes:
 
 
 def array(items: Sequence[Value], mark: bytes = b"*") -> bytes:
-    """Encode a list as a Redis array. With `mark` set to `>`, encode a RESP3 push message instead."""
+    """Encode a list as a Redis array.
+
+    If `mark` is `>`, the result is a push message, which version 3 of the protocol uses for subscriptions.
+    """
     return b"%b%d\r\n%b" % (mark, len(items), b"".join(map(value, items)))
 
 

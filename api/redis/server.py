@@ -1,4 +1,4 @@
-"""Accept the connections of Redis clients. They count against the same limits as those of HTTP clients."""
+"""Accept the connections of Redis clients. Redis and HTTP clients share the same connection limits."""
 
 import math
 import socket
@@ -31,7 +31,10 @@ _GONE = (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, 
 async def serve_redis(
     feeds: Feeds, guard: Guard, bind: str, tls: ssl.SSLContext | None, task_status: trio.TaskStatus[int]
 ) -> None:
-    """Serve Redis clients until this task is cancelled. `task_status` gets the port. Raises OSError."""
+    """Serve Redis clients until this task is cancelled.
+
+    Report the listening port through `task_status`. Raises OSError if the port cannot be opened.
+    """
     audience = Audience()
 
     async def accept(stream: trio.SocketStream) -> None:
@@ -131,7 +134,8 @@ class _Connection:
     async def _refuse(self, why: str) -> None:
         """Send a final error, then discard the client's input for up to a second.
 
-        Closing a socket with unread input resets the connection, and the client could lose the error.
+        If we closed the socket with unread input, TCP would reset the connection, and the client might
+        never see the error message.
         """
         async with self._turn:
             await self._write(error(why))

@@ -34,8 +34,8 @@ class RedisSession:
     """The state of one Redis connection: its permissions, subscriptions and queued commands.
 
     Attributes:
-        reader: registers the client as one of the node's streaming readers. None until it first subscribes.
-        ended: whether the client has said QUIT.
+        reader: wakes this connection when new records arrive. None until the client first subscribes.
+        ended: whether the client has sent QUIT.
     """
 
     def __init__(self, feeds: Feeds, access: Access, audience: Audience, address: str) -> None:
@@ -60,9 +60,9 @@ class RedisSession:
         return self._may_read or self._may_post
 
     def held_bytes(self, unparsed: int) -> int:
-        """Return how many bytes the unparsed input and the commands queued by MULTI take.
+        """Return how many bytes are buffered for this client: `unparsed` input, plus queued commands.
 
-        Raises RespError if a client without write access exceeds `READER_BYTES_MAX`.
+        Raises RespError if `unparsed` exceeds `READER_BYTES_MAX` and the client has no write access.
         """
         if unparsed > READER_BYTES_MAX and not self._may_post:
             raise RespError(f"too-large a command of over {READER_BYTES_MAX} bytes needs the write token")

@@ -67,7 +67,8 @@ class ListKind(NamedTuple):
     """Says whether a route lists all records or only files, and how it converts them to JSON objects.
 
     Attributes:
-        view: describes one record. It gets the node, the record, its cursor and its source.
+        view: makes the JSON object for one record. Its arguments are the node, the record, the record's
+            position in the list (cursor), and where the record came from.
         page: makes a page from the fields of `PageView`.
     """
 
@@ -147,9 +148,9 @@ async def answer_list(feeds: Feeds, turn: trio.Lock, of: ListKind) -> Response:
 
 
 def _selection(feeds: Feeds, *, withdrawals: bool) -> Selection:
-    """Read from the query which records the client wants. Raise Problem if a parameter is not valid.
+    """Build a record filter from the URL parameters. Raises Problem if a parameter is not valid.
 
-    `withdrawals` says whether the client also wants to know which texts were taken back.
+    If `withdrawals` is true, also select the markers that say that a client has deleted a record.
     """
     position = feeds.position(request.args.get("since"), request.args.get("before"))
     prefix, search = request.args.get("prefix", ""), request.args.get("search", "")
@@ -162,7 +163,7 @@ def _selection(feeds: Feeds, *, withdrawals: bool) -> Selection:
 
 
 def _headers(node: Node, position: Position, kind: str) -> dict[str, str]:
-    """Return the headers of a list of records. They allow the client to cache the list."""
+    """Return the HTTP headers for a list of records, including the `ETag` that clients use for caching."""
     # The tag changes when the node restarts, because the cursors in the list change too.
     tag = f"{node.arrivals_tag()}-{position.floor_ms}-{kind}"
     return {**listing_headers(tag), "content-type": kind, "vary": "Accept"}

@@ -111,8 +111,8 @@ async def answer_post(node: Node, body: bytes, content_type: str, wait: Wait | N
 
 
 def posted_text(body: bytes, id: str | None = None) -> PostedRecord:
-    """Return the record that a client posts if the request body is only its text. Everything else comes from
-    the headers and the query of the current request.
+    """Make a record from the current request, with `body` as its text. The signature and the attributes come
+    from the headers, and `ttl` comes from the URL query.
 
     Raises Problem if a part of the request is not valid.
     """
@@ -136,11 +136,9 @@ async def retract_one(node: Node, id: str, signature: str | None, wait: Wait | N
 
 
 async def _settle(node: Node, act: Callable[[], Submission], wait: Wait | None) -> ReceiptView:
-    """Post one record or take it back, wait until this is on the disk and on other nodes, and return the
-    receipt.
+    """Call `act`, which posts a record or takes one back, and return the receipt for the client.
 
-    Args:
-        act: a function that posts the record or takes it back, and returns the answer of the node.
+    Before returning, wait until the change is saved and has reached as many nodes as `wait` asks for.
     """
     with begin_wait(node, 1, wait) as waiter:
         view, record = _receipt(node, act())
@@ -191,9 +189,9 @@ def _not_saved(trouble: str) -> Problem:
 
 
 def begin_wait(node: Node, records_max: int, wait: Wait | None) -> AbstractContextManager[Waiter | None]:
-    """Prepare to wait until other nodes hold the records that will be stored next.
+    """Register a client that wants to wait until other nodes hold its records.
 
-    Raises Problem if too many clients are waiting already. Nothing is stored then.
+    Call this before storing the records, because it raises Problem if too many clients are waiting already.
     """
     if wait is None:
         return nullcontext()

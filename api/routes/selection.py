@@ -1,6 +1,6 @@
 """Choose the records that a client asked for.
 
-To search all records can take long. So look at a few at a time, and let other tasks run in between.
+A search can take a long time, so it pauses after every few records to let other tasks run.
 """
 
 from collections.abc import AsyncGenerator
@@ -30,9 +30,9 @@ class Selection:
         prefix: the ids of the records begin with this text.
         search: the records contain this text, in upper or lower case. The caller has to pass the result of
             `str.casefold`.
-        withdrawals: whether the client also wants withdrawals, the records that take a text back. It gets
-            those that can be new to it, even if they do not match `search`.
-        only_files: whether the client wants only records that stand for files.
+        withdrawals: whether the client also wants the notices that a record was deleted. `search` does not
+            filter these notices.
+        only_files: whether the client wants only records that describe files.
     """
 
     position: Position
@@ -42,14 +42,14 @@ class Selection:
     only_files: bool = False
 
     async def records(self, node: Node, turn: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
-        """Yield the records that the client wants, with their numbers.
+        """Yield the records that the client wants, each with its sequence number.
 
         After every few records, also yield `(number of the last record examined, None)`. This tells the
         caller how far the search has come.
 
         Args:
-            turn: a shared lock that lets only one request at a time search the records. So many searches
-                delay the node's other tasks no more than one search does.
+            turn: a shared lock that lets only one request at a time search the records. This keeps
+                parallel searches from delaying the node's other tasks more than a single search does.
         """
         position = self.position
         seq: int | None = position.after_seq if position.before_seq is None else position.before_seq
@@ -62,8 +62,10 @@ class Selection:
                 yield seq, None
 
     async def _next_piece(self, node: Node, seq: int) -> tuple[list[tuple[int, Record]], int | None]:
-        """Look at the next few records. Return those that the client wants, and the number of the last one
-        that was looked at. That number is None if there are no more records."""
+        """Search the next few records after the sequence number `seq`.
+
+        Return the matching records, and the `seq` for the next call (None if the search is finished).
+        """
         position, prefix, search = self.position, self.prefix, self.search
         found: list[tuple[int, Record]] = []
         floor_ms, backwards = position.floor_ms, position.before_seq is not None
@@ -77,7 +79,7 @@ class Selection:
             if floor_ms and record.time_stamp < floor_ms:
                 continue
             if record.withdrawn:
-                if last_seq > position.quiet_until:
+                if last_seq > position.quiet_until:  # the client never saw records deleted earlier
                     found.append((last_seq, record))
                 continue
             title = record.attributes.get("title", "") if record.label else ""
@@ -92,7 +94,7 @@ class Selection:
 
 
 async def _is_in(search: str, text: str) -> bool:
-    """Return whether a long text contains another. Let other tasks run in between."""
+    """Return whether `text` contains `search`. Pause regularly, so that other tasks can run."""
     for start in range(0, len(text), PIECE_CHARS):
         # The pieces overlap, or a text at the end of a piece would not be found.
         if search in text[start : start + PIECE_CHARS + len(search)].casefold():

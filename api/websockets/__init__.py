@@ -1,4 +1,4 @@
-"""The WebSocket routes: `/v1/ws` with JSON messages, and `/websocket` for clients of Dayfly's predecessor.
+"""The WebSocket routes, which send clients the records from `api/feeds`.
 
-The records that they send come from `api/feeds`.
+`/v1/ws` uses JSON messages. `/websocket` is for clients of the older program that Dayfly replaces.
 """

@@ -137,7 +137,7 @@ class Conversation:
 
     @property
     def cursors(self) -> str:
-        """The cursors of all feeds that the client follows. With them, the client can continue later."""
+        """The client's position in each subscription, so that it can resume there after reconnecting."""
         return " ".join(feed.cursor for feed in self._followed.values())
 
     async def read(self) -> None:
@@ -185,15 +185,15 @@ class Conversation:
         raise Closed(GOING_AWAY, self.cursors if len(self._followed) == 1 else "")
 
     def _send_news_now(self) -> bool:
-        """Send the new events of the client's only subscription, without waiting.
+        """Send new events to a client that has exactly one subscription. This call does not block.
 
-        Return False if some data is left, which the task that runs `answer` must send.
+        Return False if not everything was sent. The method `answer` must then send the rest.
         """
         (feed,) = self._followed.values()
         return self._socket.send_now(self._news(feed)) and not feed.is_behind
 
     def _news(self, feed: Feed) -> bytes:
-        """Return the frames with the next records and other events of a feed."""
+        """Return the next records and other events of a subscription, encoded as WebSocket frames."""
         chunk = feed.next_chunk()
         if chunk is None:
             return b""
@@ -239,7 +239,7 @@ class Conversation:
         return [_post_answer(message, view) for message, (view, _) in zip(messages, receipts, strict=True)]
 
     def _retract(self, message: ClientMessage) -> Receipt:
-        """Take back the text with the id in a message."""
+        """Handle a client's `retract` message: withdraw the record that has the id `message.id`."""
         if message.id is None:
             return refusal("", Problem("bad-request", "retract needs the id of a record")), None
         return receipt_or_refusal(self._node, self._node.retract(message.id, message.signature), message.id)

@@ -1,4 +1,4 @@
-"""Send a feed over a WebSocket, until the client closes it or the node stops."""
+"""Send new records to a client over a WebSocket, until the client closes it or the node stops."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
@@ -24,7 +24,7 @@ async def send_feed(
         greeting: frames to send first.
 
     Raises:
-        Closed: the node is stopping, or `wait_for_end` has raised this.
+        Closed: the node is stopping, or `wait_for_end` has raised `Closed`.
     """
     try:
         await socket.accept()

@@ -3,5 +3,5 @@ that it has the record (an announcement). A node that lacks an announced record 
 
 If a record is missing and no peer announced it, `cluster/sync` finds it.
 
-Pure. This code uses no sockets, clocks or tasks.
+This code does no I/O.
 """

@@ -126,8 +126,10 @@ class Confirmations:
         return [min(c, question.of) * h for c, h in zip(counts, held, strict=True)], question.of
 
     def arrivals(self, number: int) -> dict[bytes, float] | None:
-        """Return the peers that hold all the records for which a client waits, and when each said so
-        (monotonic seconds). In a large cluster, return None."""
+        """Return when each peer confirmed that it holds all the records of the client request `number`.
+
+        Times are in monotonic seconds. Return None in a large cluster, where peers report only totals.
+        """
         question = self._questions[self._node_id, number]
         # There the answer of a peer also counts other nodes.
         return None if question.onward else dict(question.whole_s)
@@ -143,8 +145,10 @@ class Confirmations:
         return [effect for question in touched for effect in self._answer(question)]
 
     def confirm(self, peer: bytes, message: Confirm, now: Now) -> list[Effect]:
-        """Handle the question of a peer: how many nodes hold these records? The answer is sent as soon as a
-        node holds one of them."""
+        """Handle a peer's question "how many nodes hold these records?".
+
+        Answer as soon as the count for any of the records is above 0.
+        """
         key = message.origin, message.number
         known = self._questions.get(key)
         if known is not None:

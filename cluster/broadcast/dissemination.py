@@ -1,8 +1,8 @@
 """Bring new records to every node.
 
-The node that accepted a record from a client pushes it to its peers. Usually that is all. But if this node
-lacks a link, or seems to have died (`origin_watch.py`), each peer announces the record to a few others. In a
-large cluster, records travel along trees (`plumtree.py`).
+In a small cluster, the node that accepts a record from a client sends it directly to all other nodes. If the
+sender is not connected to all of them, or seems to have crashed (`origin_watch.py`), each receiver offers the
+record to a few others. In a large cluster, nodes forward records along spanning trees (`plumtree.py`).
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -61,8 +61,7 @@ RANDOM_NEIGHBOURS = 2
 
 
 def large_among(records: Iterable[Record]) -> list[bytes]:
-    """Return the digests (hashes) of the large records among these. A large record is not pushed to peers,
-    but only announced."""
+    """Return the hashes of the records that are so large that peers get them only on request."""
     # Compare the number of characters first. It is known, while the number of bytes must be computed.
     return [r.digest for r in records if len(r.raw) > _SHORT and r.size_bytes > PUSHED_RECORD_BYTES_MAX]
 
@@ -99,10 +98,11 @@ class Dissemination:
         return earliest(self._announce_s, self._facts_s, self._alive_s, self._origins.deadline_s)
 
     def set_partial(self, *, partial: bool) -> None:
-        """Change how new records travel, because the cluster has grown or shrunk past a limit.
+        """Switch between the broadcast methods for small and for large clusters.
 
         Args:
-            partial: whether records travel along trees. Otherwise each node sends its records to all others.
+            partial: True in a large cluster, where nodes forward records along spanning trees. False in a
+                small cluster, where each node sends its records directly to all others.
         """
         self.partial = partial
         self._trees.clear()
@@ -153,7 +153,7 @@ class Dissemination:
         return effects
 
     def _spread(self, event: RecordsReceived, expected: dict[bytes, bytes], now: Now) -> list[Effect]:
-        """Pass new records of a peer on to other peers: push them, or plan to announce them."""
+        """Forward new records from one peer to other peers: send the records now, or their hashes later."""
         effects: list[Effect] = []
         stored, large = event.admitted.stored, event.admitted.large
         if event.origin and not (expected or large or self._members.among(stored)):
@@ -212,7 +212,10 @@ class Dissemination:
         return self._trees.split(origin, others)  # a full mesh has no trees: push to all
 
     def _received_twice(self, event: RecordsReceived, now: Now) -> list[Effect]:
-        """Handle duplicates: adjust how this node gets records, so that fewer of them arrive twice."""
+        """Handle records that arrived twice, and try to prevent further duplicates.
+
+        Either wait longer before requesting missing records, or ask the sender to send only hashes.
+        """
         self.duplicate_total += len(event.admitted.known)
         if not (self.partial and event.origin):
             self._pull.received_twice()
@@ -242,7 +245,7 @@ class Dissemination:
             self._pull.announced(peer, origin, missing, now.s, at_once=at_once, pusher=pusher)
 
     def alive(self, peer: bytes) -> None:
-        """Note that a peer is still alive, although it sends no more records."""
+        """Handle the message `Alive`: the peer has no more records to send, but it has not crashed."""
         self._origins.stop_waiting(peer)
 
     def want(self, peer: bytes, message: Want) -> list[Effect]:
@@ -250,14 +253,19 @@ class Dissemination:
         return [SendRecords(peer, split_digests(message.digests))]
 
     def prune(self, peer: bytes, message: Prune, now: Now) -> None:
-        """Handle `Prune`: the peer gets one node's records from elsewhere. From now on, we send it only their
-        hashes."""
+        """Handle `Prune`, a peer's request to get only hashes from now on instead of whole records.
+
+        The request applies to records that clients post to the node `message.origin`. The peer already gets
+        those records from another node.
+        """
         if self.partial:
             self._trees.pruned(message.origin, peer, now.s)
 
     def graft(self, peer: bytes, message: Graft) -> list[Effect]:
-        """Handle `Graft`: the peer wants the full records of certain nodes from now on, not only their
-        hashes."""
+        """Handle `Graft`, a peer's request to get whole records from now on instead of only their hashes.
+
+        The request applies to records that clients post to the nodes in `message.origins`.
+        """
         effects: list[Effect] = []
         grafted = {o for o in split_node_ids(message.origins) if self._trees.grafted(o, peer)}
         # The peer gets no more announcements of these records, so send the waiting ones now.
@@ -297,8 +305,10 @@ class Dissemination:
     # --- time -------------------------------------------------------------------------------------------
 
     def check_origins(self, now: Now) -> list[Effect]:
-        """Announce the latest records of peers that seem to be dead. If this node has stopped sending
-        records, tell its peers that it is still alive."""
+        """Detect peers that may have crashed while sending records, and offer those records to other peers.
+
+        After sending its own records, this node sends `Alive`, so that its peers do not suspect a crash.
+        """
         for origin in self._origins.silent(now.s):
             self._rescue(origin, now)
         if self._alive_s is None or now.s < self._alive_s:
@@ -333,10 +343,10 @@ class Dissemination:
         return effects
 
     def _plan(self, origin: bytes, sender: bytes, digests: Sequence[bytes], now: Now) -> None:
-        """Plan to announce records to peers in the next round. Member facts (messages in which nodes publish
-        their addresses) are announced separately."""
+        """Queue the hashes of new records, so that `tick` soon announces them to peers."""
         records = digests
         if facts := self._members.among(digests):
+            # Messages in which nodes publish their addresses are announced separately.
             records = [d for d in digests if not self._members.has(d)]
             self._facts += facts
             self._facts_s = self._facts_s or now.s + FACT_ANNOUNCE_DELAY_S
@@ -346,7 +356,7 @@ class Dissemination:
             self._announce_s = self._announce_s or due_s
 
     def _audience(self, origin: bytes, sender: bytes) -> list[bytes]:
-        """Return the peers to which a record is announced."""
+        """Choose which peers to tell that this node has a new record."""
         if not self.partial:
             return self._neighbours({origin, sender})
         # All peers to which this node does not push the record.

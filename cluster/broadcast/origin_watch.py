@@ -19,7 +19,7 @@ ORIGIN_SILENCE_S = 0.6
 
 
 class OriginWatch:
-    """Remember the latest records from each peer, and notice if a peer falls silent after sending one."""
+    """Remember the latest records from each peer, and detect a peer that may have died while sending them."""
 
     def __init__(self) -> None:
         self._digests: dict[bytes, deque[bytes]] = {}
@@ -36,7 +36,10 @@ class OriginWatch:
         self.deadline_s = min(self._due_s.values())
 
     def stop_waiting(self, origin: bytes) -> None:
-        """Expect no further sign of life from a peer. Keep its hashes, because it may still die later."""
+        """Cancel the timeout for the next message from the peer `origin`.
+
+        Keep the hashes of its latest records. If the peer dies later, we announce them to other nodes.
+        """
         self._due_s.pop(origin, None)
         self.deadline_s = min(self._due_s.values(), default=None)
 
@@ -46,5 +49,8 @@ class OriginWatch:
         return self._digests.pop(origin, ())
 
     def silent(self, now_s: float) -> list[bytes]:
-        """Return the peers whose sign of life is overdue. The caller must `pop` them."""
+        """Return the peers that sent a record and then stayed silent for too long. They may have died.
+
+        The caller must call `pop` for each of them.
+        """
         return [origin for origin, due_s in self._due_s.items() if due_s <= now_s]

@@ -22,7 +22,8 @@ PRUNE_AGAIN_S = 0.2
 
 @dataclass(slots=True)
 class _Tree:
-    """Remember which peers push the records of one node to us, and which peers get them from us."""
+    """The routes for records posted to one particular node: which peer sends them to us, and which peers get
+    only their hashes from us."""
 
     # The peers to which we only announce the records, and since when.
     lazy: dict[bytes, float] = field(default_factory=dict[bytes, float])
@@ -48,8 +49,11 @@ class Trees:
         return [p for p in peers if p not in lazy], [p for p in peers if p in lazy]
 
     def plant(self, origin: bytes, sender: bytes, peers: Iterable[bytes]) -> None:
-        """Create the broadcast tree with the id `origin`, unless it exists. At first, this node pushes the
-        tree's records only to the peer `sender`. The other peers get only their hashes."""
+        """Set up how this node forwards records from `origin`, unless that is already set up.
+
+        At first, only the peer `sender` is marked to get whole records. The other peers get only their
+        hashes.
+        """
         # The other peers can ask for the records with `Graft`.
         if origin not in self._trees:
             self._tree(origin).lazy = {peer: 0.0 for peer in peers if peer != sender}
@@ -68,9 +72,10 @@ class Trees:
         tree.lazy.pop(peer, None)
 
     def received_again(self, origin: bytes, peer: bytes, now_s: float) -> bool:
-        """Handle a record of the node `origin` that `peer` sent although we already had it.
+        """Handle a duplicate record from `peer`. `origin` is the node to which the record was posted.
 
-        Returns whether to ask the peer to only announce such records from now on (`Prune`).
+        Return True if we should ask `peer` to send only the hashes of future records from `origin` (a `Prune`
+        message).
         """
         tree = self._tree(origin)
         lazy_s = tree.lazy.get(peer)
@@ -94,8 +99,10 @@ class Trees:
         self._tree(origin).lazy[peer] = now_s
 
     def grafted(self, origin: bytes, peer: bytes) -> bool:
-        """Push records of the node `origin` to `peer` from now on. Return whether the peer only got
-        announcements before."""
+        """From now on, send `peer` the whole records posted to the node `origin`, not only their hashes.
+
+        Return False if the peer already gets whole records.
+        """
         tree = self._trees.get(origin)  # without a tree all peers are eager
         return tree is not None and tree.lazy.pop(peer, None) is not None
 
@@ -120,9 +127,9 @@ class Trees:
                 self._orphans[origin] = None
 
     def replace_parents(self) -> dict[bytes, list[bytes]]:
-        """Choose new peers to push records to us, because we have lost the link to a peer that did.
+        """Choose replacements for disconnected peers that used to forward new records to this node.
 
-        Returns the chosen peers, and for each the nodes whose records it must push.
+        Return a dict that maps each chosen peer to the nodes whose records it must forward.
         """
         grafts: dict[bytes, list[bytes]] = {}
         for origin in self._orphans:

@@ -1,7 +1,7 @@
 """Decide when to request a missing record, and from which peer.
 
-Usually another peer is about to push the record. So this node first waits a short time, which adapts to the
-speed of the network.
+A missing record is often already on its way. So this node waits a short time before it sends a request. The
+waiting time adapts to the speed of the network.
 """
 
 from collections import Counter, OrderedDict
@@ -122,7 +122,7 @@ class Pull:
 
     @property
     def graft_s(self) -> float:
-        """How many seconds to wait for an announced record to arrive by itself, before we request it."""
+        """How many seconds to wait before requesting a missing record, which may already be on its way."""
         return min(max(self._gap_s * GRAFT_FACTOR, GRAFT_S_MIN), GRAFT_S_MAX)
 
     @property
@@ -148,8 +148,8 @@ class Pull:
         Args:
             origin: the node that accepted the records from a client, or empty if unknown.
             at_once: whether to request the records without delay.
-            pusher: the peer that should push the records, or empty if unknown.
-            found: whether a reconciliation found the records.
+            pusher: the peer that is expected to send the records without a request, or empty if unknown.
+            found: whether this node found the records by comparing its own records with the peer's.
         """
         due_s = now_s if at_once else now_s + self.graft_s
         share = b"" if found else peer
@@ -177,10 +177,10 @@ class Pull:
         self._wake(due_s)
 
     def arrived(self, digests: Iterable[bytes], now_s: float) -> dict[bytes, bytes]:
-        """Note that records have arrived, so that they are no longer requested.
+        """Remove records that have arrived from the table of missing records.
 
         Returns:
-            for each record that was missing, the node that accepted it from a client.
+            a dict from the hash of each removed record to the id of the node where a client posted it.
         """
         origins: dict[bytes, bytes] = {}
         if not self._missing:
@@ -212,8 +212,10 @@ class Pull:
         self._gap_s = graft_s / GRAFT_FACTOR
 
     def pushed_before_announced(self, count: int) -> None:
-        """Wait less before requesting missing records, because `count` records arrived even before a peer
-        announced them."""
+        """Shorten the wait before missing records are requested, because records are arriving quickly.
+
+        `count` is the number of records that arrived before any peer had announced them.
+        """
         self._gap_s *= GAP_FADE ** min(count, 1_000)
 
     def received_twice(self) -> None:
@@ -241,8 +243,7 @@ class Pull:
         return now_s < self._paused_until_s
 
     def resume(self) -> None:
-        """Allow many requests at a time again. This node has just accepted a record, so it has space for
-        more."""
+        """Request missing records at full speed again, because this node's store is no longer full."""
         self._cautious = False
 
     def link_down(self, peer: bytes, now_s: float) -> None:
@@ -339,8 +340,11 @@ class Pull:
         return entry
 
     def _free_places(self, share: bytes) -> int:
-        """Return how many more records the peer with the id `share` may add to our table of missing records.
-        If `share` is empty, return the space that is left for records that this node finds itself."""
+        """Return how many more entries one source may add to the table of missing records.
+
+        `share` names the source: the id of a peer that announces records, or b"" for records that this node
+        found by comparing its records with a peer's.
+        """
         if not share:
             return FOUND_MAX - self.found
         announced = len(self._missing) - self.found

@@ -70,10 +70,10 @@ class BeaconCodec:
         return _content(body)
 
     def decode_other(self, datagram: bytes) -> tuple[bytes, Beacon] | None:
-        """Read a beacon that seems to come from another cluster. Anybody can forge such a beacon.
+        """Decode a beacon (a discovery packet) of another cluster. It cannot be verified, and may be forged.
 
-        Return the mark that is the same in all beacons of that cluster, and the beacon. Return None for all
-        other packets."""
+        Return the 8 bytes that identify that cluster, and the beacon. Return None for all other packets.
+        """
         if len(datagram) != BEACON_BYTES or datagram[:4] != _MAGIC:
             return None
         mark, beacon = datagram[4:12], _content(datagram[:-_TAG_BYTES])

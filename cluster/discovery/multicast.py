@@ -68,11 +68,12 @@ class Discovery:
         heard_other: Callable[[bytes, Beacon, str], None] = lambda mark, beacon, source: None,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Receive the beacons of other nodes until cancelled.
+        """Receive beacons (the packets with which nodes announce themselves) until cancelled.
 
         Args:
             heard: called for each beacon of our cluster, with the beacon and the IP address of its sender.
-            heard_other: called for each beacon of another cluster. It also gets the mark of that cluster.
+            heard_other: called for each beacon of another cluster. Its extra first argument is the 8 bytes
+                that identify that cluster.
         """
         receiver = self._receiver = self._open_receiver()
         if receiver is not None:

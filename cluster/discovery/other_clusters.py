@@ -1,7 +1,7 @@
 """Remember which other clusters are on the same network, to explain to users why two nodes do not connect.
 
-A node cannot read what nodes of other clusters say in their beacons, and anybody can forge a beacon. So
-nothing but the explanation depends on this.
+The information comes from multicast discovery packets, which this node cannot fully read and anybody can
+forge. So the node only shows the information, and bases no decisions on it.
 """
 
 from dataclasses import dataclass

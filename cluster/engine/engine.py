@@ -32,10 +32,10 @@ class EngineConfig:
 
     Attributes:
         ttl_ms: the lifetime of a record.
-        sync_interval_s: how many seconds pass between two reconciliations with a peer whose records differ.
+        sync_interval_s: the seconds between two synchronisations with a peer whose records differ from ours.
         join: the addresses of other nodes that the user gave with `--join`.
-        mesh_max: the largest number of nodes in a cluster in which every node is linked with every other.
-        mesh_back: the number of nodes below which a larger cluster returns to links between all nodes.
+        mesh_max: up to this cluster size, every node connects to every other node.
+        mesh_back: if a larger cluster shrinks below this size, all nodes connect to each other again.
         saved: addresses of peers from an earlier run.
         join_timeout_s: how long a new node waits for an answer from a `--join` address before it is ready.
     """
@@ -153,7 +153,10 @@ class Engine:
         return effects + self._dissemination.tick(now) + self._readiness.tick(now)
 
     def _forget_closed(self, effects: list[Effect], now: Now) -> list[Effect]:
-        """Remove the planned actions for links that the engine has just decided to close."""
+        """Forget the peers that the planned actions in `effects` disconnect.
+
+        Return the updated actions, which send nothing to a peer after its connection is closed.
+        """
         closed: dict[bytes, str] = {}
         kept: list[Effect] = []
         for e in effects:
@@ -328,15 +331,17 @@ class Engine:
         return effects
 
     def _publish(self, now: Now, *, leaving: bool = False) -> list[Effect]:
-        """Tell all nodes the address of this node, if the cluster is large."""
+        """Tell all nodes the address of this node.
+
+        Small clusters skip this step, because all their nodes are connected to each other.
+        """
         if not (self.views.publishes and self.members.own_address):
             return []
         digest = self.members.publish(now, self._rng.uniform(0.9, 1.1), leaving=leaving)
         return self._dissemination.publish_fact(digest, now)
 
     def _links_changed(self) -> None:
-        """Adapt to new or lost links: compute when the engine must be called next, and how new records
-        travel."""
+        """Update the timers and the way new records are forwarded, after a peer connects or disconnects."""
         self._membership_s = self.views.deadline_s
         self._pings.plan()
         self._old_peers = {

@@ -1,8 +1,8 @@
 """Decide when a new node is ready to serve clients.
 
-When nodes without a disk are replaced one after another, each new node must copy the records before the next
-old one stops. The program that replaces them sees only whether the new node is ready. So a node with `--join`
-must not believe too early that there is nobody to copy from.
+In a rolling update, the next old node is stopped as soon as the new node reports that it is ready. If the
+nodes have no disk, records that were not copied by then can be lost. So a node with `--join` first waits for
+its peers and copies their records.
 """
 
 from cluster.membership.candidates import Candidates
@@ -32,11 +32,11 @@ class Readiness:
         candidates.joining = True
 
     def link_up(self, records: int) -> None:
-        """Note that there is a new link to a peer with this many records."""
+        """Note that a peer has connected. `records` is the number of records that the peer holds."""
         self._met_records |= records > 0  # a peer without records may have just started too
 
     def tick(self, now: Now) -> list[Effect]:
-        """Check whether the node has become ready for clients. The engine must call this after each input."""
+        """Check whether the node has become ready for clients. Call this after every cluster event."""
         if self.ready:
             return []
         if self._start_s is None:

@@ -1,4 +1,4 @@
-"""Move the chunks of files between nodes. `swarm` plans the requests, and `lines` does the network I/O.
+"""Move the chunks of files between nodes. `node/files` decides which files to download.
 
-Pure, except `lines`. This package does not decide which files a node fetches. `node/files` does that.
+This code does no I/O, except in `lines`. The module `swarm` plans the requests.
 """

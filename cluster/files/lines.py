@@ -1,9 +1,11 @@
 """Transfer file chunks between nodes. The `Swarm` class decides which chunks to request.
 
-A *line* is a second connection to a linked peer, with the same handshake and encryption. One side asks for
-chunks, and the other side answers. So a record never waits behind a chunk.
+Chunks use extra connections, called *lines*, so that they never delay records on the main connection. A line
+has the same handshake and encryption as the main connection. One side requests chunks, and the other side
+sends them.
 
-The node that opened the main connection also opens the lines, because its own port may not be reachable.
+If node A opened the main connection to node B, then A also opens the lines. B may be unable to connect to A,
+for example because of a firewall.
 """
 
 import math
@@ -75,7 +77,8 @@ class Lines:
 
     Args:
         send: sends a message over the main connection to a peer.
-        dial: opens a line to an address, and passes it to `run_line`. It gets `ASKS` or `ANSWERS`.
+        dial: opens a line to an address, and passes it to `run_line`. The second argument says whether
+            this node will request chunks (`ASKS`) or send them (`ANSWERS`).
         rate: how many bytes a second all lines together may send.
     """
 
@@ -128,7 +131,7 @@ class Lines:
                 line.cancel()
 
     def received(self, peer: bytes, message: Have | OpenLine) -> None:
-        """Handle a message about files that has arrived on a link."""
+        """Handle a peer's report of which chunks it has, or its request for a file transfer connection."""
         partner = self._partners.get(peer)
         if partner is not None and isinstance(message, Have):
             self.swarm.heard(peer, message)
@@ -214,7 +217,10 @@ class Lines:
         number = answer.number if ask.number == NEXT_CHUNK else ask.number
         self.totals["bytes_in"] += len(answer.data or b"")
         if answer.data is not None and not await self._desk.write_chunk(ask.content, number, answer.data):
-            _log.warning("a peer sent a wrong chunk; it is not asked for a minute", peer=ask.peer.hex()[:8])
+            _log.warning(
+                "a peer sent a corrupt file chunk; pausing downloads from that peer for a minute",
+                peer=ask.peer.hex()[:8],
+            )
             self._give_up(partner, lied=True)
         if not partner.asks:  # the peer has lied, or its link has ended
             return False

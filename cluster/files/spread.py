@@ -26,7 +26,7 @@ RARE_COPIES_MAX: Final = 4
 
 
 class Holding(NamedTuple):
-    """Which chunks of a file one node has, and its download state. The `Have` message explains the fields."""
+    """Which chunks of a file one node has, and its download state. The class `Have` documents the fields."""
 
     state: str
     bits: int = 0
@@ -56,8 +56,8 @@ class Spread:
     def missing(self) -> int:
         """The bit mask of the chunks and pages (lists of chunk hashes) that this node lacks.
 
-        The caller must use it only after disk space is reserved for the file, because the mask grows with the
-        claimed file size.
+        Use this only after disk space is reserved for the file. Otherwise, a false, huge file size could make
+        the mask use too much memory.
         """
         return ((1 << self.chunks + self.pages) - 1) & ~self.bits
 
@@ -109,11 +109,11 @@ class Spread:
         return bits.bit_count() - (bits >> self.chunks).bit_count()
 
     def choose(self, holding: Holding, unasked: int, rng: Random) -> int | None:
-        """Choose which of the `unasked` chunks to ask a peer for. Return None if it holds none of them.
+        """Choose the next chunk to request from a peer. Return None if the peer has no chunk in `unasked`.
 
-        1. A chunk for which a client waits comes first.
-        2. The node that accepted the upload sends each chunk once before it sends any twice. That node
-           chooses the chunk itself (`NEXT_CHUNK`), so that no two nodes get the same one.
+        1. Prefer the lists of chunk hashes, then the chunks that a client is waiting for.
+        2. If the file was uploaded to this peer, and some chunks were never sent, return `NEXT_CHUNK`. The
+           peer then picks an unsent chunk, so that each node gets a different one.
         3. Otherwise, choose a chunk that the fewest peers hold.
         """
         useful = holding.bits & unasked

@@ -1,7 +1,7 @@
-"""Decide which peer to ask for which chunk, and when to tell peers what this node holds.
+"""Decide which peer to ask for which file chunk, and when to tell peers which chunks this node has.
 
 The caller must report each event to `Swarm`, then call `decide` and carry out what it returns. It must call
-`decide` again at `deadline_s`. docs/decisions/0015 has the reasons for the rule.
+`decide` again at `deadline_s`. docs/decisions/0015 explains the design.
 """
 
 import math
@@ -80,9 +80,9 @@ class _Peer:
 
 @dataclass(slots=True)
 class _News:
-    """Which peers still need a report of the chunks that we have, and for which files. The inner dicts are
-    used as ordered sets."""
+    """Tracks the reports that we still have to send. A report tells a peer which chunks of a file we have."""
 
+    # Each `dict[Spread, None]` is used as an ordered set.
     untold: dict[bytes, dict[Spread, None]] = field(default_factory=dict[bytes, dict[Spread, None]])
     progressed: dict[Spread, None] = field(default_factory=dict[Spread, None])
     untold_s: float = -math.inf
@@ -126,7 +126,11 @@ class Swarm:
         self._requeue(spread)
 
     def hold(self, spread: Spread, state: str, bits: int, *, keeps: bool) -> None:
-        """Set this node's download state for a file, and the bit mask of the chunks that it has."""
+        """Set the download state of a file on this node.
+
+        `bits` is a bit mask of the chunks that the node has. `keeps` says whether the node keeps its copy
+        until the file expires.
+        """
         spread.state, spread.bits, spread.keeps = state, bits, keeps
         spread.unsent &= bits
         spread.began, spread.rate = None, 0
@@ -150,7 +154,7 @@ class Swarm:
         self.hold(spread, FETCHING, spread.bits & every & ~(1 << number), keeps=spread.keeps)
 
     def ask_everywhere(self, spread: Spread) -> None:
-        """Ask all nodes to fetch a file, also those that fetch only on demand."""
+        """Ask all nodes to download a file, even nodes that normally wait until a client requests it."""
         if not spread.everywhere:
             spread.everywhere = True
             self._changed(spread, self._peers)
@@ -200,7 +204,10 @@ class Swarm:
         self._changed(spread, [peer] if have.asks else ())
 
     def serve(self, content: bytes, number: int) -> int | None:
-        """Return which chunk to send to a peer that asks for `number`. None if this node has none to send."""
+        """Return the number of the chunk to send for a peer's request, or None if we have no such chunk.
+
+        The peer can request a specific chunk, or `NEXT_CHUNK`: the first chunk that no peer has received yet.
+        """
         spread = self.spreads.get(content)
         if spread is None:
             return None
@@ -288,7 +295,10 @@ class Swarm:
     def _late(
         self, spread: Spread, peer: bytes, requests: list[_Request], unasked: int, now_s: float
     ) -> int | None:
-        """If all missing chunks are already requested, choose an overdue one to request from `peer` too."""
+        """Choose a chunk that another peer is slow to deliver, so that we can also request it from `peer`.
+
+        Return None if there is no such chunk, or if some missing chunks have not been requested yet.
+        """
         if unasked.bit_count() > sum(request.number == NEXT_CHUNK for request in requests):
             return None
         useful = spread.peers[peer].bits & spread.wanted
@@ -324,7 +334,7 @@ class Swarm:
         return request
 
     def _sent(self, spread: Spread, bits: int) -> None:
-        """Note that a peer has the chunks in the bit mask `bits`, so they no longer count as unsent."""
+        """Remove the chunks in the bit mask `bits` from the set of chunks that no peer has received yet."""
         if spread.unsent:
             spread.unsent &= ~bits
             if not spread.unsent:

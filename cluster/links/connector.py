@@ -1,6 +1,6 @@
-"""Make links: connect to a peer or accept its connection, shake hands, and run the link.
+"""Connect to peers or accept their connections, do the handshake, and then exchange messages.
 
-If a connection does not become a link, users see the reason.
+If connecting or the handshake fails, the reason is reported to the user.
 """
 
 from collections import Counter
@@ -72,10 +72,10 @@ class Connector:
         )
 
     async def dial(self, address: str, line: str = "") -> DialFailed | None:
-        """Connect to the node at `address` and run the link to it until the link ends.
+        """Connect to the node at `address`, and exchange messages with it until the connection ends.
 
-        Returns None when the link has ended, or the reason why no link could be opened. If `line` is not
-        empty, the connection carries only file chunks (see `Hello`).
+        Return None after that. If connecting or the handshake fails, return the reason. Set `line` to open an
+        extra connection that only transfers files (see `Hello`).
         """
         try:
             with trio.fail_after(HANDSHAKE_TIMEOUT_S):
@@ -159,7 +159,7 @@ class Connector:
         return Link(connection, theirs, ours, address, dialled=dialled, desk=self._desk, key=key)
 
     def _refused(self, address: str, refused: Refused, ours: Hello) -> DialFailed:
-        """Log and remember why a handshake failed, and return the event for the engine."""
+        """Turn a failed handshake into a `DialFailed` event. Log and save reasons that matter to users."""
         if refused.code == "self" and refused.node_id == ours.node_id:
             return DialFailed(address, refused.reason, is_self=True)
         if refused.code == "duplicate":

@@ -265,8 +265,7 @@ def make_context(
 
 @contextlib.contextmanager
 def _readable(text: bytes) -> Generator[str]:
-    """Provide a path from which `text` can be read like a file, but only once. The text is never written to a
-    disk."""
+    """Put `text` into a pipe and yield the pipe's path. It can be read once, and never reaches the disk."""
     # Python loads certificates and private keys only from files. A pipe has a path and stays in memory. It
     # holds at least 4 KiB, and our texts have at most 1 KiB.
     read_end, write_end = os.pipe()

@@ -1,7 +1,7 @@
-"""Slow down large batches of posts while peers cannot process the records as fast (flow control).
+"""Slow down clients that post large batches faster than peers can process them (flow control).
 
-Without this, records would wait in the sockets of slow peers, until the peers miss them and request them
-again. A single post never waits.
+Otherwise, records would queue up in the socket of a slow peer. The peer would think that they are lost, and
+request them again. A post of a single record is never delayed.
 """
 
 from collections import deque

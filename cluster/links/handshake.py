@@ -37,8 +37,7 @@ Kind = TypeVar("Kind", Hello, Ready)
 
 
 class Refused(Exception):
-    """Two nodes have connected, but there is no link between them: one refused the other, or an error
-    occurred.
+    """The handshake with a peer has failed: one node refused the other, or an error occurred.
 
     Attributes:
         code: the kind of reason in one word, such as `cluster`, `clock` or `failed`.
@@ -152,8 +151,10 @@ encrypt."""
 
 
 def _not_encrypted(arrived: bytes) -> TlsError:
-    """Return the error for a peer that does not encrypt although this node does. The first bytes show what
-    kind of program the peer probably is."""
+    """Return the error for a peer that does not use TLS although this node requires it.
+
+    `arrived` holds the peer's first bytes, which are used to guess the cause.
+    """
     # A message of Dayfly begins with 0, the highest byte of its length.
     if arrived[0] == 0:
         return TlsError(

@@ -93,8 +93,7 @@ class Link:
         return True
 
     def count_admitted(self, records: Sequence[WireRecord]) -> None:
-        """Count new records from the peer that this node has processed, and report the number to the peer now
-        and then."""
+        """Count these records from the peer as processed. When enough have accumulated, send an `Ack`."""
         if pushed := self._received.admitted(records):
             self.send(Ack(pushed))
 
@@ -104,8 +103,10 @@ class Link:
         self._wake_writer()
 
     def serve_page(self, after: bytes) -> None:
-        """Send a page of our records to a peer that copies all of them. The page begins after the sort key
-        `after` (time stamp + hash)."""
+        """Send the next batch of records to a peer that is downloading all our records.
+
+        `after` is the sort key (time stamp + hash) at which the previous batch ended.
+        """
         self.outbox.serve_page(after)
         self._wake_writer()
 
@@ -123,11 +124,11 @@ class Link:
             self._until_closed.cancel()
 
     def leave(self, code: str, reason: str, last: Ping) -> None:
-        """End the link because this node stops, but first send everything that waits.
+        """End the link because this node stops, but first send all queued messages.
 
         Args:
-            last: a ping to send if we have just announced records. The link then stays open until the peer
-                has answered.
+            last: a final ping, sent only if we have just offered records to the peer. The link stays open
+                until the peer answers, so that the peer can still request those records.
         """
         if self._bye is not None:
             return  # the link is already being closed

@@ -39,7 +39,7 @@ class Outbox:
 
     Args:
         desk: reads the requested records from the store.
-        page_bytes: the approximate size of a page, for a peer that copies all our records.
+        page_bytes: roughly how many bytes to send in one message when the peer copies all our records.
     """
 
     def __init__(self, desk: Desk, page_bytes: int = BATCH_BYTES) -> None:
@@ -139,8 +139,7 @@ class Outbox:
                 del self._requested[digest]
 
     def _gathered(self) -> list[bytes]:
-        """Remove the next message with requested records from its queue, and return it in a list. The list is
-        empty if no message is ready."""
+        """Take the next reply to a request for records. Return `[reply]`, or `[]` if none is ready."""
         if self._gathering:
             return []
         if self._found.records:

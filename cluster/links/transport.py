@@ -65,7 +65,7 @@ async def receive_some(stream: trio.abc.Stream, bytes_max: int, *, expected: boo
     """Wait for bytes on a connection, and return them. The errors are those of `stream.receive_some`.
 
     Args:
-        expected: whether bytes are probably there already. If they are, no other task runs first.
+        expected: try to read at once, before other tasks run. Set this if bytes have probably arrived.
     """
     # trio first tries to read, which nearly always fails, and runs through much more code.
     while isinstance(stream, trio.SocketStream) and (descriptor := stream.socket.fileno()) >= 0:
@@ -81,8 +81,10 @@ async def receive_some(stream: trio.abc.Stream, bytes_max: int, *, expected: boo
 
 
 def send_now(stream: trio.abc.Stream, data: bytes) -> int:
-    """Send as much of `data` to the peer as is possible without waiting. Return the number of bytes
-    written, which is 0 unless the stream is a plain socket."""
+    """Send as much of `data` as is possible without waiting, and return the number of bytes sent.
+
+    Send nothing if the stream is not a `trio.SocketStream`, for example if it uses TLS.
+    """
     if not isinstance(stream, trio.SocketStream):
         return 0
     try:

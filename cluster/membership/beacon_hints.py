@@ -1,8 +1,7 @@
-"""Keep the addresses that this node knows only from beacons. They may be false, because anybody on the
-network can send beacons.
+"""Keep the addresses from beacons, the multicast packets with which nodes announce themselves.
 
-Beacons can come in a flood, with thousands of false addresses. Then a new address is added only when a second
-beacon names it.
+Anybody on the network can send thousands of beacons with false addresses. So if new addresses arrive too
+fast, an address is added only after it has appeared in two beacons.
 """
 
 from collections import Counter
@@ -33,8 +32,7 @@ are remembered after the first time."""
 # A real node repeats its beacon, and most false addresses are not repeated. Each host has a limited number of
 # places, because an attacker could repeat all ports of one host.
 class Hints:
-    """Keep the addresses that this node knows only from beacons. They may be false, because anybody on the
-    network can send beacons."""
+    """The unverified addresses of nodes that have announced themselves on the local network by multicast."""
 
     def __init__(self) -> None:
         self._hints: dict[str, Candidate] = {}  # sorted by last beacon, the oldest first
@@ -55,8 +53,10 @@ class Hints:
         return self._hints.values()
 
     def hear(self, address: str, node_id: bytes, next_s: float, now_s: float) -> Candidate | None:
-        """Note that a beacon named `address`. Return the new entry, or None if the address was known already
-        or is not remembered."""
+        """Add an address that a node has announced on the local network, and return its new entry.
+
+        Return None if the address is already in the table, or if a limit on new addresses is reached.
+        """
         hint = self._hints.get(address)
         if hint is not None:
             hint.node_id, hint.heard = node_id, hint.heard + 1
@@ -87,7 +87,7 @@ class Hints:
         return hint
 
     def dialled(self, hint: Candidate, now_s: float) -> None:
-        """Remember that this node has just tried an address, so that it tries other machines next."""
+        """Record when this node tried to connect to `hint.host`, so that other hosts are tried first."""
         self._dialled_s[hint.host] = now_s
 
     def rank(self, hint: Candidate) -> tuple[float, int, float]:

@@ -93,7 +93,7 @@ class Candidates:
 
     @property
     def unlinked(self) -> bool:
-        """Whether this node knows another node, or the address of a possible one, to which it has no link."""
+        """Whether this node should be connected to at least one more address."""
         return any(True for _ in self._missing())
 
     @property
@@ -172,8 +172,8 @@ class Candidates:
 
         Args:
             hurry: whether to connect to them soon, even if earlier attempts have failed.
-            head_start: whether the node with the lower id connects first, so that there are not two
-                connections.
+            head_start: whether to let the node with the lower id connect first. Otherwise, two nodes may
+                connect to each other at the same time.
         """
         for member in members:
             ours = member.node_id == self._node_id or self._is_own(member.address, now)
@@ -339,7 +339,7 @@ class Candidates:
         return (c for c in self._all() if self._is_unlinked(c) and not (c.node_id is None and c.join in met))
 
     def _met(self) -> set[str | None]:
-        """Return the `--join` values that have led this node to a peer that is still linked."""
+        """Return the `--join` values that point to a peer to which this node is connected now."""
         at = {a for a, c in self._known.items() if c.node_id in self._linked}
         return {name for name, join in self._join.items() if not at.isdisjoint(join.addresses)}
 
@@ -353,8 +353,7 @@ class Candidates:
         return self._is_own(address, now) or (known is not None and known.port_closed)
 
     def _due_s(self, candidate: Candidate) -> float:
-        """Return the time at which to connect to an address. It is later if this node is already connecting
-        to too many."""
+        """Return when to connect to `candidate`. It is later while too many other attempts are running."""
         return max(candidate.next_s, self._held_s)
 
     def _is_unlinked(self, candidate: Candidate) -> bool:
@@ -366,8 +365,9 @@ class Candidates:
         return 0.0 if self._node_id < node_id else HIGHER_ID_WAITS_S
 
     def _join_pause_s(self, pause_s: float) -> float:
-        """Return the pause before the next attempt at a `--join` address. It is shorter while this node is
-        still joining."""
+        """Return the seconds to wait before retrying a `--join` address: `pause_s`, but at most
+        `JOINING_PAUSE_S_MAX` while this node is joining the cluster.
+        """
         return min(pause_s, JOINING_PAUSE_S_MAX) if self.joining else pause_s
 
     def _backoff_s(self, attempts: float) -> float:

@@ -1,7 +1,7 @@
 """Limit how many possible peers this node tries to connect to at the same time.
 
-There may be hundreds of addresses that do not answer, and each attempt takes three seconds. So each source of
-addresses may use only a part of all attempts.
+An attempt takes three seconds if nobody answers, so hundreds of dead addresses could delay the good ones. To
+prevent that, saved addresses, addresses from peers and addresses from multicast have separate limits.
 """
 
 from collections.abc import Collection

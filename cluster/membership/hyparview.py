@@ -168,8 +168,10 @@ class Views:
     # --- links ------------------------------------------------------------------------------------------
 
     def beacon(self, event: BeaconReceived, now: Now) -> float | None:
-        """Note the address of a node that sent a beacon. Return the time (monotonic seconds) at which to
-        connect to it, or None."""
+        """Remember the address of a node that was discovered by multicast.
+
+        Return when to connect to that node (monotonic seconds), or None if this call plans no connection.
+        """
         due_s = self._candidates.beacon(event.node_id, event.address, now)
         return None if self.partial else due_s
 
@@ -220,8 +222,10 @@ class Views:
     # --- random walks -----------------------------------------------------------------------------------
 
     def forward_join(self, peer: bytes, message: ForwardJoin, now: Now) -> list[Effect]:
-        """Forward the address of a new node to a random peer. If this is the last hop, plan to connect to the
-        new node instead. This is how a new node of a large cluster finds its first peers."""
+        """Handle `ForwardJoin`, the message that finds the first peers for a new node of a large cluster.
+
+        Pass the message on to a random peer. If it cannot travel further, plan to connect to the new node.
+        """
         newcomer = message.member
         if newcomer.node_id == self._node_id or newcomer.node_id in self._peers:
             return []
@@ -347,8 +351,8 @@ class Views:
         return {m.node_id for m in self._members.ring()}
 
     def _active(self) -> dict[bytes, Peer]:
-        """Return the randomly chosen peers: all except our two neighbours in the sorted list of node ids."""
-        # The links to the two neighbours on the ring of node ids must stay.
+        """Return all peers except the two with the next higher and the next lower node id."""
+        # The links to the two neighbours on the ring of node ids must stay. All others are random.
         ring = self._ring()
         return {i: p for i, p in self._peers.items() if i not in ring}
 

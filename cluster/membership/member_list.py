@@ -111,8 +111,10 @@ class MemberList:
         return [] if facts.keys().isdisjoint(digests) else [d for d in digests if d in facts]
 
     def tree(self, digest: bytes) -> bytes:
-        """Return which broadcast tree carries the member fact (a node's published address) with this hash.
-        Return b"" if the fact is unknown."""
+        """Return the id of the spanning tree along which nodes forward a message with a node's address.
+
+        `digest` is the hash of the message. Return b"" if the message is unknown.
+        """
         view = self._by_digest.get(digest)
         # The records of a node travel along another tree, whose name is the node id. So that tree can be
         # fast, and this one can save traffic.
@@ -129,8 +131,11 @@ class MemberList:
         return len(self._ids) + sum(i not in self for i in linked) + (self.node_id not in self)
 
     def ring(self) -> list[Member]:
-        """Return the two nodes whose ids are next to the id of this node. Links to them make sure that a
-        large cluster cannot fall apart."""
+        """Return the two nodes with the next higher and the next lower node id.
+
+        Every node connects to these two neighbours. The links form a ring that holds a large cluster
+        together.
+        """
         others = len(self._ids) - (self.node_id in self)
         if not others:
             return []
@@ -300,7 +305,7 @@ class MemberDesk:
 
     @property
     def has_labels(self) -> bool:
-        """Whether this node holds a record that older releases do not understand."""
+        """Whether this node holds a record in a format that Dayfly 0.1.0 cannot read."""
         return self._desk.has_labels
 
     def window(self, lower_ms: int, upper_ms: int) -> Items:

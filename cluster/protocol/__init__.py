@@ -1,4 +1,4 @@
-"""Define what the parts of a cluster exchange: messages between nodes, and the engine's inputs and effects.
+"""Define the messages between nodes, and the inputs and outputs of `cluster/engine`.
 
-Pure. This code uses no sockets, clocks or tasks. `cluster/engine` decides what to send.
+This code does no I/O. `cluster/engine` decides what to send.
 """

@@ -211,9 +211,9 @@ def encode_push(records: Sequence[Record], origin: bytes = b"", mesh: int = 0) -
     """Encode a message that sends these records to peers.
 
     Args:
-        records: no more than fit into one message (see `batches`).
+        records: must fit into one message (see `batches`).
         origin: the node that accepted the records from a client. Empty if the peer requested them.
-        mesh: see `Push.mesh`.
+        mesh: a checksum of the ids of all nodes that get the records, or 0; see `Push.mesh`.
     """
     # Peers always announce these records to each other. If a link fails in silence, pings would not find a
     # short-lived record, and would find a withdrawal late.

@@ -20,7 +20,7 @@ class Admitted(msgspec.Struct):
         ignored: records that the node did not store, although the peer made no mistake.
         rejected: how many records were invalid. Correct nodes never send any.
         full: whether the store had no space for a record.
-        large: stored records that are too large to push.
+        large: stored records that are so large that peers get them only on request.
         lost: records that a new one with the same id has replaced.
     """
 

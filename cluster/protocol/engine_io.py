@@ -1,7 +1,7 @@
-"""Define what the engine is told (inputs), and what it answers (effects).
+"""Define the events that the engine receives (`Input`) and the actions that it returns (`Effect`).
 
-The engine makes all decisions of a node in its cluster. `cluster/service.py` tells it what has happened and
-carries out the effects.
+The engine is the code that decides whom a node connects to and what it sends. `cluster/service.py` reports
+the events and carries out the actions.
 """
 
 from collections.abc import Mapping, Sequence
@@ -83,9 +83,9 @@ class RecordsPosted(Struct, frozen=True):
     """Clients posted new records to this node, and it stored them.
 
     Attributes:
-        digests: the hashes of the records to push to all peers.
-        large: the hashes of larger records, which are only announced.
-        lost: the hashes of texts that clients have taken back, so that this node no longer has them.
+        digests: the hashes of the records to send to all peers at once.
+        large: the hashes of large records. Peers get only the hash, and then request the record.
+        lost: the hashes of records that clients have taken back, so that this node no longer has them.
     """
 
     digests: Sequence[bytes]
@@ -167,7 +167,7 @@ class Stopping(Struct, frozen=True):
 
 
 class Tick(Struct, frozen=True):
-    """Tells the engine that its timer has fired. `late_s` is how many seconds late it fired."""
+    """The time in `Engine.deadline_s` has come. `late_s` is the delay of this event, in seconds."""
 
     late_s: float = 0.0
 
@@ -251,8 +251,7 @@ class SendBeacon(Struct, frozen=True):
 
 
 class NotifyWaiter(Struct, frozen=True):
-    """Wake a client that waits for confirmations, because the number of nodes that hold its records has
-    changed."""
+    """Tell a waiting request that the number of nodes that hold its posted records has changed."""
 
     number: int
 
@@ -261,7 +260,7 @@ class ReportReady(Struct, frozen=True):
     """This node is now ready to serve clients.
 
     Attributes:
-        join_silence: why each `--join` address has not answered. Empty if one has.
+        join_silence: the error for each `--join` address, if none of them has answered. Otherwise empty.
     """
 
     join_silence: Mapping[str, str]

@@ -1,6 +1,7 @@
 """Define how the cluster asks the node's store which records it holds.
 
 The *key* of a record is its time stamp followed by its digest (a hash). So sorted keys are in order of time.
+If a record expires earlier than usual, the time in its key is earlier by the same amount.
 """
 
 from typing import Protocol
@@ -43,11 +44,11 @@ class Holdings(Protocol):
 
     @property
     def has_labels(self) -> bool:
-        """Whether the node holds a record that older releases do not understand: one with attributes (a
-        label), or one that takes another record back."""
+        """Whether the node holds a record that has attributes or that deletes another record. Older releases
+        of Dayfly do not understand such records."""
         ...
 
     def window(self, lower_ms: int, upper_ms: int) -> Items:
-        """Return the sort keys (time stamp + hash) of the records with `lower_ms` <= time stamp < `upper_ms`.
-        The caller must not use the result after a record was added or removed."""
+        """Return the records' sort keys (time + hash) with `lower_ms` <= time < `upper_ms`. The caller must
+        not use the result after a record was added or removed."""
         ...

@@ -136,7 +136,7 @@ class Push(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Alive(msgspec.Struct, frozen=True, array_like=True):
-    """Tell a peer that the sender is still running, and only has no more records to push."""
+    """Tell a peer that the sender has no more records to send for now, but is still running."""
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True):
@@ -163,12 +163,11 @@ Nodes = Annotated[int, Meta(ge=0, le=NODES_MAX)]
 
 
 class Confirm(msgspec.Struct, frozen=True, array_like=True):
-    """Ask a peer how many nodes hold these records, because a client waits until enough nodes do. The peer
-    answers with `Held`.
+    """Ask a peer how many nodes hold the records that a client posted with `?wait=`. The answer is `Held`.
 
     Attributes:
-        origin: the node where the client waits.
-        number: the number that `origin` gave to the question.
+        origin: the node to which the client posted.
+        number: the id of this request, chosen by `origin`.
         digests: the hashes of the records, 32 bytes each, as one byte string.
         life_ms: how much longer the client waits.
         onward: whether the peer must also ask its own peers.
@@ -194,7 +193,7 @@ class IHave(msgspec.Struct, frozen=True, array_like=True):
     """Announce records to a peer, without sending them. The peer can then request the records that it lacks.
 
     Attributes:
-        origin: the node that pushes these records to others. Empty if no node does.
+        origin: the node that is broadcasting the full records. Empty if they are not being broadcast.
         digests: the hashes of the records, 32 bytes each, as one byte string.
     """
 
@@ -211,15 +210,16 @@ class Want(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Prune(msgspec.Struct, frozen=True, array_like=True):
-    """Ask a peer to only announce the records that clients post to the node `origin`, because they already
-    arrive from another peer."""
+    """Ask a peer to stop forwarding the records that were posted to `origin`, and to send only their hashes.
+
+    The sender already gets these records from another peer.
+    """
 
     origin: NodeId
 
 
 class Graft(msgspec.Struct, frozen=True, array_like=True):
-    """Ask a peer to push records to the sender from now on: all new records that clients post to certain
-    nodes."""
+    """Ask a peer to forward, from now on, every record that clients post to one of the nodes in `origins`."""
 
     origins: bytes  # the ids of these nodes, 16 bytes each
 
@@ -283,8 +283,10 @@ class Peers(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ForwardJoin(msgspec.Struct, frozen=True, array_like=True):
-    """Pass the address of a new node on through a large cluster. The last node that gets this message
-    connects to the new one (HyParView)."""
+    """Forward the address of a new node from peer to peer. The last receiver connects to the new node.
+
+    Only large clusters use this message. It is part of the membership protocol HyParView.
+    """
 
     member: Member
     hops: Hops  # each node reduces this by one; 0 means that the receiver is the last one
@@ -296,8 +298,10 @@ Swapped = Annotated[list[Member], Meta(max_length=16)]
 
 
 class Shuffle(msgspec.Struct, frozen=True, array_like=True):
-    """Exchange addresses of other nodes with a random node of a large cluster, so that both know nodes to
-    replace lost links (HyParView)."""
+    """Exchange node addresses with a random node. Both use them to find a new peer when they lose one.
+
+    Only large clusters use this message. It is part of the membership protocol HyParView.
+    """
 
     members: Swapped  # the first of them is the node that began
     path: Path  # the ids of all nodes that sent the message so far; the answer goes back the same way
@@ -332,8 +336,10 @@ class Have(msgspec.Struct, frozen=True, array_like=True):
 
 
 class OpenLine(msgspec.Struct, frozen=True, array_like=True):
-    """Ask a peer to open an extra connection, on which we can request file chunks from it. Only the node that
-    opened the link opens such connections."""
+    """Ask a peer to open an extra connection to us, so that we can download file chunks from it.
+
+    We do not connect ourselves, because the node that opened the main connection opens all extra ones.
+    """
 
 
 class AskChunk(msgspec.Struct, frozen=True, array_like=True):

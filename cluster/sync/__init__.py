@@ -1,5 +1,5 @@
-"""Compare the records of two nodes, and find those that only one of them has. The nodes use the Negentropy
-protocol for this.
+"""Compare the records of two nodes with the Negentropy protocol, to find the records that one of them lacks.
+`cluster/broadcast` then requests the missing records.
 
-Pure. This code uses no sockets, clocks or tasks. `cluster/broadcast` then requests the missing records.
+This code does no I/O.
 """

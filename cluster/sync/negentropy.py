@@ -80,15 +80,14 @@ class Step(NamedTuple):
         message: the next message to send, or None if all differences are found.
         have: the sort keys (time stamp + hash, 40 bytes) of records that only this node has.
         need: the hashes (32 bytes) of records that only the peer has.
-        beyond: from this point in time on, it is better to copy all records of the peer. None if there is no
-            such point.
+        beyond: the time after which the peer has many records and we have none, or None. Copying those
+            records is faster than comparing them.
     """
 
     message: bytes | None
     have: list[bytes]
     # If `have` reached its limit, we may have some of these too.
     need: list[bytes]
-    # We have no records after this point, and the peer has many.
     beyond: bytes | None = None
 
 
@@ -148,8 +147,9 @@ class Negentropy:
         return self._answer(message, None).message()
 
     def reconcile(self, message: bytes, have_max: int | None = None) -> Step:
-        """Handle the answer of a peer in a comparison that we started. Return the differences that it shows,
-        and the next message.
+        """Process a peer's answer while we compare our records with its records.
+
+        Return the differences found in this answer, and the next message to send.
 
         Args:
             have_max: return at most this many of the records that the peer lacks. None means no limit.
@@ -260,8 +260,7 @@ class Negentropy:
         out.fingerprint(bound, fingerprint(self._items, lower, upper))
 
     def _bound_at(self, rank: int) -> bytes:
-        """Return the shortest byte string that separates the sort keys (time stamp + hash) of the records at
-        the positions `rank - 1` and `rank`."""
+        """Return the shortest boundary between the record at sorted position `rank` and the one before."""
         before, after = self._items.keys(rank - 1, rank + 1)
         return wire.separating_bound(before, after)
 

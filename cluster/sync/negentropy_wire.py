@@ -198,7 +198,7 @@ class RangeWriter:
 
     @property
     def says_something(self) -> bool:
-        """Whether the message says anything about our records yet. Otherwise it need not be sent."""
+        """Whether the message contains more than its version byte. If not, there is nothing to send."""
         return len(self._message) > 1
 
     def message(self) -> bytes:
@@ -227,7 +227,7 @@ class RangeWriter:
         return len(self._message), self._time, self._skip, self._end
 
     def rewind(self, mark: Mark) -> None:
-        """Remove everything that was written since `mark` returned this state."""
+        """Undo all writes since an earlier call of `mark()`. Pass the value that this call returned."""
         length, self._time, self._skip, self._end = mark
         del self._message[length:]
 

@@ -50,7 +50,7 @@ pause doubles while the records differ."""
 
 @dataclass(slots=True)
 class _History:
-    """Remember when to compare our records with those of a peer again, and how long to pause after that."""
+    """The retry schedule for comparing records with one peer: the earliest next time, and a growing delay."""
 
     next_s: float = 0.0
     retry_s: float = RETRY_S_MIN
@@ -108,8 +108,10 @@ class Reconciliation:
         return earliest(self._round_s, self._session.deadline_s) if self._session else self._round_s
 
     def window_ages_ms(self, ahead_ms: int) -> tuple[int, int]:
-        """Return the ages of the oldest and the newest record to compare with a peer, in milliseconds.
-        `ahead_ms` is how far our clock is ahead of the peer's."""
+        """Return the maximum and minimum age of the records to compare with a peer, in milliseconds.
+
+        `ahead_ms` is how far our clock is ahead of the peer's.
+        """
         # Records that are new by the peer's clock are still on their way.
         return self._ttl_ms - self._margin_ms, STABLE_AGE_MS + ahead_ms
 
@@ -122,17 +124,17 @@ class Reconciliation:
     # --- inputs -----------------------------------------------------------------------------------------
 
     def join(self, peer: bytes, peer_records: int, now: Now) -> list[Effect]:
-        """Copy the records that this node lacks from a new peer, now or after the comparisons with other
-        peers. `peer_records` is how many records the peer holds."""
+        """Schedule copying the records that this node lacks from a new peer, which holds `peer_records`
+        records. Peers are handled one at a time."""
         self._joins[peer] = peer_records
         return self._next(now)
 
     def differs(self, peer: bytes, now: Now, *, ours: bool) -> list[Effect]:
-        """Note that `peer` does not hold the same records as this node, and start to compare them if
-        possible.
+        """Start to compare records with `peer`, whose records differ from ours. Do nothing if this node is
+        busy or it is too early to retry.
 
         Args:
-            ours: whether this node must start the comparison, and not the peer.
+            ours: True if this node is responsible for starting; False if the peer is.
         """
         history = self._history.setdefault(peer, _History())
         if not ours or self._session or now.s < history.next_s or self._pull.paused(now.s):
@@ -202,8 +204,8 @@ class Reconciliation:
         return effects + self.resume()
 
     def received(self, event: RecordsReceived, now: Now) -> list[Effect]:
-        """Note that a peer sent records. If this node copies all records of the peer, ask for the next page
-        or stop."""
+        """Handle records from a peer. If we are copying its records page by page, request the next page when
+        one is needed."""
         session = self._session
         if session is None or session.peer != event.peer:
             return []

@@ -76,8 +76,10 @@ class Session:
         return now_s >= self.fruitless_s
 
     def brought(self, records: int, large: int, now_s: float) -> None:
-        """Allow more time for the comparison, because the peer sent new records. `large` of them are over 64
-        KiB."""
+        """Extend the time limit of this session, because the peer has sent new records.
+
+        `records` counts all new records, and `large` counts those over 64 KiB.
+        """
         more_s = RECORD_S * (records - large) + LARGE_S * large
         self.fruitless_s = min(self.fruitless_s + more_s, now_s + FRUITLESS_S_MAX)
 

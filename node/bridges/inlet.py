@@ -29,10 +29,11 @@ class LineReceipt(msgspec.Struct, frozen=True):
 def post_patiently(
     client: Client, batch: Callable[[], Mapping[int, NewRecord]], report: Report
 ) -> dict[int, LineReceipt]:
-    """Post records until a node has stored each of them or refused it for good. Return the receipts.
+    """Post records, and retry until each is stored or permanently refused. Return the answer for each.
 
     Args:
-        batch: returns the records, each under a number. Each attempt calls it to get current TTLs.
+        batch: returns the records as {number: record}. It is called before each attempt, so that the
+            remaining lifetimes of the records are up to date.
 
     Raises:
         NodeRefused: the request itself is wrong, for example its credentials.
@@ -58,9 +59,9 @@ def post_patiently(
 
 
 def _post(client: Client, records: Mapping[int, NewRecord], done: dict[int, LineReceipt]) -> None:
-    """Post records once. Add the receipts of those that need no retry to `done`.
+    """Try once to post the records. Add each final answer (stored or permanently refused) to `done`.
 
-    Raises NodeRefused or NodeUnreachable if any record is left without such a receipt.
+    Raises NodeRefused or NodeUnreachable if any record has no final answer.
     """
     body = msgspec.json.Encoder().encode_lines(records.values())
     with client.ask("POST", "/v1/records", body, content_type=NDJSON, repeatable=True) as response:

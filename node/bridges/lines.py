@@ -24,7 +24,7 @@ class _JsonLine(msgspec.Struct, omit_defaults=True):
 
 
 def _parse(line: bytes, is_json: bool) -> NewRecord:
-    """Return the parts of a record that a line contains. Raises ValueError."""
+    """Parse one line of input into the fields of a new record. Raises ValueError if the line is invalid."""
     if len(line) > RAW_BYTES_MAX:
         raise ValueError(f"it has more than {RAW_BYTES_MAX} bytes")
     try:
@@ -46,7 +46,7 @@ def post_lines(
     report: Report,
     is_json: bool,
 ) -> tuple[int, int]:
-    """Post lines until the input ends. Return how many were posted, and how many were refused.
+    """Post each line of the input as a record. Return the numbers of posted and of refused lines.
 
     Args:
         read: returns the input that is available, or no bytes when the input ends.

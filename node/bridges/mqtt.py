@@ -1,6 +1,6 @@
-"""Carry records to an MQTT 5 broker, and its messages to the cluster, each at least once.
+"""Forward records to an MQTT 5 broker, and MQTT messages to the cluster. Each is delivered at least once.
 
-A message is acknowledged only when a node holds it. So the broker keeps what the cluster cannot take now.
+We acknowledge an MQTT message only after a node has stored it. Until then, the broker keeps the message.
 """
 
 import math
@@ -36,7 +36,10 @@ _QUOTA_EXCEEDED = 0x97
 
 
 class Broker(NamedTuple):
-    """A broker's address and login. The broker keeps messages for `client_id` while the bridge is offline."""
+    """The address of an MQTT broker, and how to log in.
+
+    `client_id` names our session, in which the broker keeps messages while we are disconnected.
+    """
 
     host: str
     port: int
@@ -53,7 +56,7 @@ class _Arrived(NamedTuple):
 
 
 class MqttBridge:
-    """The connection to one broker. The methods that begin with `_on` run in a thread of the library."""
+    """The connection to one MQTT broker. The MQTT library calls the `_on…` methods from its own thread."""
 
     def __init__(
         self,
@@ -106,7 +109,10 @@ class MqttBridge:
         self._start = None
 
     def carry_in(self, client: Client) -> None:
-        """Post the broker's messages to a node, for ever. Raises NodeRefused if a retry cannot help."""
+        """Post each message from the MQTT broker to a node, in an endless loop.
+
+        Raises NodeRefused if the node answers with a permanent error.
+        """
         while True:
             arrived = [self._arrived.get()]
             while not self._arrived.empty() and sum(len(a.message.payload) for a in arrived) < 64 * 1024:

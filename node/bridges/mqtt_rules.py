@@ -1,7 +1,7 @@
-"""Decide which records go to an MQTT broker, and which record a message of the broker becomes.
+"""Convert MQTT messages to records, and decide which records are sent to an MQTT broker.
 
-The topic is the id up to its last slash. The id and the expiry time travel with each message. So a record
-that comes back is one that the cluster holds already, and nothing can go in circles.
+The record `a/b/c` gets the MQTT topic `a/b`. Each message includes the record's id and expiry time. So if the
+broker sends a record back, the cluster recognizes the duplicate, and no endless loop starts.
 """
 
 import math
@@ -34,10 +34,10 @@ class Incoming(NamedTuple):
 
 
 class MqttRules:
-    """Turns MQTT messages into records, and decides which records a bridge sends to its broker.
+    """Turns MQTT messages into records, and decides which records are sent to the MQTT broker.
 
     Args:
-        name: marks the ids that the bridge generates, which look like `TOPIC/NAME-…`.
+        name: becomes part of each record id that this class generates: `TOPIC/NAME-…`.
         ttl_ms: how long records live in the cluster.
     """
 
@@ -50,7 +50,7 @@ class MqttRules:
     def incoming(
         self, topic: str, payload: bytes, properties: Mapping[str, str], life_s: float, wall_ms: int
     ) -> Incoming:
-        """Turn a message into a record. Raises ValueError if it cannot become one."""
+        """Convert an MQTT message to a record. Raises ValueError if the payload is too long or not UTF-8."""
         if len(payload) > RAW_BYTES_MAX:
             raise ValueError(f"it has more than {RAW_BYTES_MAX} bytes")
         try:
@@ -70,7 +70,10 @@ class MqttRules:
         return Incoming({"id": id, "raw": raw, "attributes": attributes}, ends_ms)
 
     def living(self, batch: list[Incoming], wall_ms: int) -> dict[int, NewRecord]:
-        """Return the unexpired records by their index in `batch`. Cut each TTL to the time that is left."""
+        """Return the records in `batch` that have not expired, with their positions in `batch` as keys.
+
+        The `ttl` of each record is reduced to its remaining lifetime.
+        """
         records: dict[int, NewRecord] = {}
         for place, (record, ends_ms) in enumerate(batch):
             if ends_ms > wall_ms:
@@ -79,13 +82,16 @@ class MqttRules:
         return records
 
     def goes_out(self, record: ReceivedRecord) -> bool:
-        """Return whether to send a record to the broker. Files and records from that broker are not sent."""
+        """Return whether to publish a record over MQTT: not if it is a file or came from the same broker."""
         came_in = self._came_in.pop(record.id, False) or self._own.fullmatch(record.id)
         return not came_in and record.attributes.get("type") != FILE_TYPE
 
 
 def properties_of(record: ReceivedRecord) -> list[tuple[str, str]]:
-    """Return the user properties of the message for a record. Raises ValueError if MQTT cannot carry it."""
+    """Return a record's id, expiry time and attributes as MQTT user properties (name-value pairs).
+
+    Raises ValueError if the id or an attribute is not allowed in MQTT.
+    """
     properties = [
         (key, record.attributes[name]) for key, name in _ATTRIBUTES.items() if name in record.attributes
     ]

@@ -18,15 +18,15 @@ OUTLET_STOP_S = 5.0
 
 
 class BridgeError(Exception):
-    """A bridge cannot go on. The text tells the user why."""
+    """A fatal error while records are sent to or from another system. The message is for the user."""
 
 
 class Failure(NamedTuple):
-    """Why a record was not passed on.
+    """Why a record could not be sent to another system, such as a webhook.
 
     Attributes:
-        final: whether another attempt would not help.
-        away: whether the other system is away or busy. Such attempts do not count as retries.
+        final: True if a retry would not help.
+        away: True if the other system is unreachable or busy. Such a failure does not use up a retry.
         pause_s: how long the other system asks us to wait.
     """
 
@@ -37,10 +37,10 @@ class Failure(NamedTuple):
 
 
 class Outlet(NamedTuple):
-    """A destination for records outside the cluster, such as a command, a webhook or an MQTT broker.
+    """An external destination for records, such as a command, a webhook or an MQTT broker.
 
     Attributes:
-        send: passes one record on. It may raise BridgeError.
+        send: sends one record. It may raise BridgeError.
         parallel: how many records may be sent at the same time. With 1, they keep their order.
         retries: how often to try again before a record is skipped.
     """

@@ -1,4 +1,4 @@
-"""Post each record to a URL, with the headers and the signature of Standard Webhooks."""
+"""Post each record to a URL. Headers and signature follow the specification "Standard Webhooks"."""
 
 import hmac
 import http.client
@@ -66,7 +66,10 @@ class Webhook:
         self._wall_ms = wall_ms
 
     async def send(self, record: ReceivedRecord) -> Failure | None:
-        """Post one record. Raises BridgeError if the receiver wants no more."""
+        """Post one record to the webhook. Return None on success, or else the failure.
+
+        Raises BridgeError if the HTTP status shows that the URL or the secret is not valid.
+        """
         if record.expires_at <= self._wall_ms():
             return Failure("it has expired meanwhile", final=True)
         try:

@@ -34,7 +34,7 @@ _FILTER = re.compile(r"(([^/+#]*|\+)/)*([^/+#]*|[+#])")
     multiple=True,
     required=True,
     metavar="FILTER",
-    help="Topics to carry, such as 'alerts/#'. Repeat the option for more.",
+    help="Topics to forward, such as 'alerts/#'. Repeat the option for more.",
 )
 @click.option("--in", "only_in", is_flag=True, help="Carry only from the broker to Dayfly.")
 @click.option("--out", "only_out", is_flag=True, help="Carry only from Dayfly to the broker.")
@@ -51,13 +51,13 @@ _FILTER = re.compile(r"(([^/+#]*|\+)/)*([^/+#]*|[+#])")
     "--name",
     default="mqtt",
     metavar="WORD",
-    help="Marks what comes from this broker. Give each broker its own.  [default: mqtt]",
+    help="Name that marks records from this broker. Must differ for each broker.  [default: mqtt]",
 )
 @click.option(
     "--client-id",
     default="",
     metavar="ID",
-    help="The broker keeps messages under this id. By default, it depends on host name and options.",
+    help="MQTT client id, for which the broker keeps messages. Default: made from host name and options.",
 )
 @since_option
 @state_option

@@ -39,7 +39,7 @@ def _node_count(text: str) -> str | int:
 )
 @click.option("--id", callback=text_to_send, metavar="ID", help="Id of the file. By default, its name.")
 @click.option("--name", callback=text_to_send, metavar="NAME", help="Name under which others save the file.")
-@click.option("--type", metavar="TYPE", help="Media type, such as image/png. By default, the name tells it.")
+@click.option("--type", metavar="TYPE", help="Media type, such as image/png. Default: guessed from the name.")
 @click.option(
     "--sign", "key_file", type=click.Path(path_type=Path), help="Sign the file with the key in this file."
 )
@@ -53,7 +53,7 @@ def _node_count(text: str) -> str | int:
     is_flag=False,
     flag_value="ready",
     metavar="[all|N|ready]",
-    help="Wait until all or N nodes have the file. ready, or no value: also until videos are encoded.",
+    help="Wait until all or N nodes have the file. --wait or --wait ready also waits for encoding.",
 )
 @click.option(
     "--timeout",

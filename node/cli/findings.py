@@ -86,7 +86,7 @@ class Answers:
         trouble: why the node did not send its state; empty if it did.
         node: the JSON object at `/v1/node`: the state of the node.
         peers: the list at `/v1/peers`: the other nodes that this node knows.
-        other_clusters: from the same place: addresses of nodes that have another key or cluster name.
+        other_clusters: addresses of nodes that have another key or cluster name, also from `/v1/peers`.
         health, ready: the HTTP status of `/healthz` and `/readyz`.
         refused: the error code, if the node answered but refused the request. Otherwise empty.
     """
@@ -108,14 +108,14 @@ class Facts:
         url: the URL at which the node should answer.
         answers: what the node answered.
         version: the version of Dayfly that is installed here.
-        open_meant: whether the user allows links without a cluster key (`--open`).
+        open_meant: whether the user allows unencrypted connections between nodes (`--open`).
         settings: the values of `--cluster` and `--ttl`, if the user gave them to `dayfly doctor`.
         key_trouble: why a key file cannot be used; empty if all is well.
         group: the multicast address with which nodes find each other; empty if multicast is off.
-        sent_on: network interfaces on which a test message was sent.
+        sent_on: network interfaces on which a multicast test message was sent.
         heard_on: network interfaces on which this message came back.
         joins: for each `--join` address, whether a node answers there.
-        own: whether the node answers at its own port for other nodes.
+        own: whether the node answers at the port to which its peers connect.
         free: for each port that a new node would use, whether it is free.
     """
 

@@ -83,14 +83,13 @@ def _get(path: str, host: str, port: int, *, encrypted: bool) -> str:
 
 
 def _encrypt(connection: socket.socket) -> socket.socket:
-    """Begin TLS, and accept every certificate.
-
-    The certificate is for the name that clients use, not for this address. We send no secret, and an expired
-    certificate is no reason to restart a node. Kubernetes does the same in its own checks.
-    """
+    """Start TLS for a health check, without verifying the node's certificate."""
     import ssl
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # The certificate is for the host name that clients use, not for the local address.
     context.check_hostname = False
+    # The check sends no secret, and an expired certificate is no reason to restart a node.
+    # The health checks of Kubernetes do not verify certificates either.
     context.verify_mode = ssl.CERT_NONE
     return context.wrap_socket(connection)

@@ -51,12 +51,13 @@ def label_options(command: Command) -> Command:
 
 
 def manifest_in(record: ReceivedRecord) -> Manifest | None:
-    """Return the description of the file for which a record stands. Return None for other records."""
+    """Return the name, size, type and hashes of the file that a record describes, or None if it is no
+    file."""
     return parse_manifest(record.raw) if record.attributes.get("type") == FILE_TYPE else None
 
 
 def headline(record: ReceivedRecord) -> str:
-    """Return the beginning of a record's text or the name of its file, after its priority and title."""
+    """Summarise a record as `[priority] title: start of the text`. For a file, show its name and size."""
     title, priority = record.attributes.get("title"), record.attributes.get("priority", "default")
     parts = [f"[{priority}]" * (priority != "default"), f"{title}:" if title else ""]
     file = manifest_in(record)

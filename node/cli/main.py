@@ -46,8 +46,7 @@ def main(argv: Sequence[str] | None = None) -> NoReturn:
 
 
 def _accept_old_flags(arguments: list[str]) -> list[str]:
-    """Accept the old command line `-httpport=8080`, which starts a node. Return any other command line
-    unchanged."""
+    """Translate the old arguments `-httpport=8080` to `up --http=8080`. Leave other arguments unchanged."""
     if arguments and arguments[0].isalpha() and arguments[0] != "up":
         return arguments  # for other commands, such a text is not the old flag
     # Dayfly replaces an older program, whose users still type this.

@@ -18,7 +18,7 @@ READY_CHECK_S = 0.1
 
 
 async def notify(node: Node, stopping: trio.Event) -> None:
-    """Send `READY=1` when the node is ready, and `STOPPING=1` when it begins to stop. Then return."""
+    """Tell systemd when the node is ready (`READY=1`) and when it begins to stop (`STOPPING=1`)."""
     # The path of a socket. The service manager expects lines of text there, each in a datagram.
     path = os.environ.get("NOTIFY_SOCKET", "")
     if not path:

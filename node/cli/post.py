@@ -136,7 +136,10 @@ def _post_lines(
 
 
 def _text(words: tuple[str, ...], file: Path | None) -> bytes:
-    """Return the text to post. If it comes from a terminal, tell the user how to end it."""
+    """Return the text to post, from a file, the command line or standard input.
+
+    Before reading from a terminal, tell the user to finish with Ctrl-D.
+    """
     if file is not None and file != Path("-"):
         return file.read_bytes()
     if words and words != ("-",):

@@ -333,7 +333,7 @@ def _phone_servers(url: str, interfaces: Sequence[str]) -> list[str]:
     """Return the URLs at which a phone in the local network can reach the node.
 
     Args:
-        url: the URL of the HTTP server. It has no real address if the server listens on all interfaces.
+        url: the URL of the HTTP server. A host of `0.0.0.0` or `[::]` is replaced with each interface.
         interfaces: the addresses of the network interfaces.
     """
     wildcard = next((host for host in ("//0.0.0.0:", "//[::]:") if host in url), "")
@@ -351,7 +351,7 @@ async def _follow_signals(
 ) -> None:
     """Wait for signals that ask the process to stop, such as SIGTERM. At the first one, set `stopping`.
 
-    After SIGHUP, `nodes` read their cluster keys again, unless their terminal was closed.
+    SIGHUP stops the process only if its terminal was closed. Otherwise, `nodes` reload their cluster keys.
     """
     had_terminal, outlives = _has_terminal(), signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
     numbers = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)

@@ -44,7 +44,7 @@ def table_lines(
     """Return the lines of a table: its header, then its rows. A long cell continues on the next line.
 
     Args:
-        width: how many columns the terminal has.
+        width: the width of the terminal, in characters.
         spare: the columns to leave out if the table is too wide, the least useful first.
         cut: whether to show only the beginning of a long text in the last column.
     """

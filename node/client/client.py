@@ -44,8 +44,8 @@ class Receipt(msgspec.Struct, frozen=True):
         expires_at: when the record expires. After `retract`, when the id can be used again.
         digest: hash of the record, as hex digits.
         size: number of bytes in the text of the record, as UTF-8.
-        reach: how many nodes hold the record, or on how many the text is gone; None if the client did not ask
-            for it with `wait`.
+        reach: how many nodes hold the record. After `retract`, how many have deleted its text. None if the
+            client did not pass `wait`.
         held: after `retract`, whether the node knew the id. If not, check the id for a typing error.
     """
 
@@ -187,8 +187,8 @@ class Client:
         yield from reversed(newest_first)
 
     def _pages(self, query: dict[str, str], direction: str, limit: int) -> Iterator[RecordPage]:
-        """Yield all pages of a list. `direction` is the parameter that turns the page: `since` for newer
-        records, `before` for older ones."""
+        """Yield a list of records page by page. `direction` is the URL parameter that selects the next page:
+        `since` for newer records, `before` for older ones."""
         more, begun = True, False
         while more:
             with self.ask("GET", f"/v1/records?{urlencode({**query, 'limit': limit})}") as response:
@@ -226,18 +226,19 @@ class Client:
         on_progress: OnFileProgress | None = None,
         resume_dir: Path | None = None,
     ) -> FileView:
-        """Upload a file. After a break, continue where it stopped. If a node dies, begin again at the next.
+        """Upload a file. An interrupted upload resumes. If a node fails, the upload restarts on the next
+        node.
 
         Args:
             file: a path, or a file that is open for reading bytes.
             id: the id of the file; None to use its name.
-            name, type: what those who download it see; None to take them from the path.
+            name, type: the file name and media type for downloads; None to take them from the path.
             attributes, ttl: as for `post`.
-            key_file: a file with the key that signs; None to let the node sign.
+            key_file: a file with the signing key; None to let the node sign.
             wait: return when this many nodes hold the whole file. `reach` in the result says how many do.
             wait_s: the longest time for `wait`; None to wait as long as the nodes make progress.
-            on_progress: is called often. Raise an exception in it to stop.
-            resume_dir: a folder for small notes, with which another process can continue the upload.
+            on_progress: called regularly with the progress. It can raise an exception to stop the upload.
+            resume_dir: a folder in which to save the upload's state, so that another process can resume it.
 
         Raises:
             NodeRefused: the nodes refused the file.
@@ -263,12 +264,12 @@ class Client:
         force: bool = False,
         on_progress: OnFileProgress | None = None,
     ) -> FileView:
-        """Download a file and check its SHA-256. After a break, continue where it stopped, at any node.
+        """Download a file and check its SHA-256. An interrupted download resumes, on any node.
 
         Args:
             to: a path, a folder in which to save the file under its name, or a file that is open for writing.
             force: whether to replace a file that exists.
-            on_progress: is called often. Raise an exception in it to stop.
+            on_progress: called regularly with the progress. It can raise an exception to stop the download.
 
         Raises:
             NodeRefused: there is no such file, or the nodes refused the request.
@@ -341,8 +342,8 @@ class Client:
         """Send one request to the first node that answers. Use the response in a `with` block.
 
         Args:
-            repeatable: whether a POST request does no harm if two nodes receive it. This is so if the posted
-                record has an id.
+            repeatable: whether a POST request without an answer may be sent again to the next node. That is
+                safe if the posted record has an id.
 
         Raises:
             NodeRefused: the first node that answered refused the request.

@@ -68,7 +68,7 @@ def _check_free(path: Path, force: bool) -> None:
 
 
 def _complete(transfer: FileTransfer, file: FileView, part: IO[bytes]) -> None:
-    """Finish the partial download in `part`. If its earlier bytes prove damaged, download everything."""
+    """Continue the download in the file `part`. If a resumed download has a wrong checksum, start again."""
     while True:
         download = _Download(transfer, file, part)
         while block := part.read(BLOCK_BYTES):

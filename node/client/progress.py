@@ -70,8 +70,8 @@ class RecordPage(msgspec.Struct, frozen=True):
     Attributes:
         next: send this as `since` to get the next part, or as `before` if the newest records come first.
         more: whether there are already records for the next part.
-        reset: True if the list starts again at its beginning, because the node did not know the position.
-        retracted: the ids of texts that were taken back since the position from which this part begins.
+        reset: True if the node did not recognise the cursor in the request, and started the list again.
+        retracted: the ids of the records that clients have deleted since the cursor in the request.
     """
 
     records: list[ReceivedRecord]
@@ -98,7 +98,7 @@ class Delivery:
     """One line from a node's stream of new records, as a client has received it.
 
     Attributes:
-        record: the new record; None if the line has no record, or one that was received before.
+        record: the record in this line; None if the line has no record or only a duplicate.
         node: URL of the node.
         cursor: the position after this line, to continue there later.
         done: whether the program has processed the record.
@@ -111,7 +111,7 @@ class Delivery:
 
 
 class Seen:
-    """Remembers which records a client has received, so that it returns none of them twice.
+    """Remembers which records a client has received, so that the client can skip duplicates.
 
     Args:
         count_max: how many records to remember.
@@ -226,7 +226,7 @@ class StreamPosition:
         return not self._answered and self._failures >= len(self._nodes)
 
     def begin(self, cursor: str, held: Sequence[ReceivedRecord]) -> Delivery:
-        """Begin to receive records at the position `cursor`, so that only new records arrive.
+        """Set the start position to `cursor`, for a client that wants only records newer than that position.
 
         Args:
             held: records that existed before. If a node sends one of them later, it does not count as new.
@@ -236,7 +236,7 @@ class StreamPosition:
         return self._arrive(None, cursor)
 
     def connected(self) -> None:
-        """Note that the current node has answered. Call this method when the node begins to send records."""
+        """Note that the client has connected to a node, and that the node's stream of records has begun."""
         self._lines, self._answered = 0, True
 
     def receive(self, line: bytes) -> Delivery:
@@ -273,7 +273,7 @@ class StreamPosition:
 class Progress:
     """Remembers which records a program has processed, so that it can skip them after a restart.
 
-    For each record, the program calls `begin` before and `done` after.
+    The program calls `begin` before it processes a record, and `done` afterwards.
     """
 
     def __init__(self, resume: WatchState | None) -> None:

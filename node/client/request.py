@@ -130,7 +130,10 @@ class NodeAddress:
 
 
 def secret_option(option: str, text: str) -> str:
-    """Return the secret that an option gives, directly or as `file:PATH`. Raises BadOption."""
+    """Return a password or token: `text` itself, or the content of the file if `text` is `file:PATH`.
+
+    Raises BadOption if the secret cannot be read. The message names `option`.
+    """
     try:
         return secret_text(text)
     except ValueError as error:
@@ -264,8 +267,7 @@ def _refusal(response: http.client.HTTPResponse) -> NodeRefused:
 
 # `HTTPResponse.readline` does not report a broken connection.
 def lines(read: Callable[[int], bytes]) -> Iterator[list[bytes]]:
-    """Split a response into lines, and yield them as they arrive. Lines that arrive together are in one
-    list."""
+    """Read a response piece by piece. After each piece, yield a list of the newly completed lines."""
     rest = b""
     while piece := read(65536):
         *whole, rest = (rest + piece).split(b"\n")

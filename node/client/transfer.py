@@ -26,14 +26,14 @@ _T = TypeVar("_T")
 
 
 class FileProgress(msgspec.Struct, frozen=True):
-    """How far `Client.send` or `Client.fetch` has come.
+    """The progress of an upload (`Client.send`) or a download (`Client.fetch`).
 
     Attributes:
         step: `read` (the client computes the checksum), `upload`, `spread` (other nodes fetch the file) or
             `download`.
-        done: how many bytes this step has finished. It falls if an upload begins again at another node.
+        done: how many bytes this step has finished. It decreases if an upload restarts on another node.
         size: how many bytes the file has; None while the client reads a pipe.
-        file: only for `spread`. Its `nodes` say how much each node holds.
+        file: set only in the step `spread`. `file.nodes` says how much of the file each node holds.
     """
 
     step: Literal["read", "upload", "spread", "download"]
@@ -51,7 +51,7 @@ def file_path(id: str) -> str:
 
 
 class FileTransfer:
-    """The requests for one upload or download. If a node fails, they go to the next one.
+    """Sends the HTTP requests of one upload or download, and switches to the next node if a node fails.
 
     Attributes:
         address: the node that is in use.
@@ -94,9 +94,10 @@ class FileTransfer:
         return replace(file, nodes=own + file.nodes[1:])
 
     def persist(self, attempt: Callable[[], _T]) -> _T:
-        """Call `attempt` until it succeeds. Stay with a node while there is progress, then try the next.
+        """Call `attempt` until it succeeds. If a call fails without any progress, switch to the next node.
 
-        If no node works at the very start, give up at once. If all fail later, wait for one to come back.
+        If all nodes fail, retry for `STANDSTILL_S` seconds after the last progress. If there was never any
+        progress, raise the error at once, unless a node answered 429 (Too Many Requests).
         """
         deadline_s = 0.0
         while True:
@@ -123,7 +124,7 @@ class FileTransfer:
 
 
 def _may_pass(error: Exception) -> bool:
-    """Return whether the same request to the same node can succeed a moment later."""
+    """Return whether the error is temporary, so that a retry on the same node may succeed."""
     if not isinstance(error, NodeRefused):
         return True
     is_busy = error.status in (408, 429, 502, 503, 504) and error.code != "files-off"

@@ -60,7 +60,7 @@ class TrioClient:
         wait: Literal["all"] | int | None = None,
         wait_s: float = 2.0,
     ) -> Receipt:
-        """Take back the text with this id. See `Client.retract`."""
+        """Delete the record with this id on all nodes. See `Client.retract`."""
         return await _in_thread(
             partial(self._client.retract, id, signature=signature, wait=wait, wait_s=wait_s)
         )

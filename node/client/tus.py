@@ -1,6 +1,6 @@
-"""Upload a file with tus 1.0, an HTTP protocol with which an upload can continue after a break.
+"""Upload a file with tus 1.0, an HTTP protocol that can resume an interrupted upload.
 
-The Python client uses it to talk to a node, and a node uses it to talk to an outside target.
+The Python client uses this module to upload to a node. Nodes use it to upload to external servers.
 """
 
 import base64
@@ -32,7 +32,7 @@ class TusUpload:
     furthest: int = 0
 
     def begin(self, path: str, name: str, type: str, headers: Mapping[str, str] = {}) -> None:
-        """Tell the server which file will come. `path` is where the server accepts new uploads."""
+        """Create an empty upload on the server. `path` is the URL path that accepts new uploads."""
         about = {"filename": name, "filetype": type}
         metadata = ",".join(f"{k} {base64.b64encode(v.encode()).decode()}" for k, v in about.items() if v)
         given = {**_VERSION, **headers, "upload-length": str(self.size), "upload-metadata": metadata}

@@ -1,7 +1,7 @@
 """Do the work of `Client.send`: describe a file, upload it, and wait until other nodes have it.
 
-The client reads the file once before it uploads it. With the checksum it can sign the file, recognise an
-upload that broke off, and notice that the node already has the file.
+The client first computes the file's checksum. It uses the checksum to sign the file, to resume an interrupted
+upload, and to notice that the node already has the file.
 """
 
 import base64
@@ -39,7 +39,7 @@ _NOTES_MAX = 100
 
 @dataclass(frozen=True)
 class LocalFile:
-    """A file to upload, which can be read more than once. It begins at the position `start` of `stream`."""
+    """A file to upload. Its bytes begin at the offset `start` in `stream`, and can be read repeatedly."""
 
     stream: IO[bytes]
     start: int
@@ -77,7 +77,7 @@ def read_file(
 
 
 class FileLabel:
-    """The id and the attributes of the record for a file. Raises BadOption if they are wrong."""
+    """The id and the attributes under which a file is uploaded. Raises BadOption if they are invalid."""
 
     def __init__(
         self,
@@ -103,7 +103,8 @@ class FileLabel:
             raise BadOption(f"--id: with this key, an id must begin with {prefix!r}")
 
     def headers(self, manifest: Manifest) -> dict[str, str]:
-        """Return the HTTP headers with the attributes, the checksum and the signature."""
+        """Return the HTTP headers for the upload. They carry the file's attributes, checksum and
+        signature."""
         given = {name: text for name, text in self.attributes.items() if name != "type"}
         if self._signer is not None:
             given["signature"] = self._signer.sign(self.id, manifest.text(), self._text)
@@ -114,9 +115,9 @@ class FileLabel:
 
 
 class UploadNotes:
-    """Remembers the URL paths of unfinished uploads. Saves them in `folder`, if given, for a later process.
+    """Remembers the URL paths of the unfinished uploads of one file, so that they can be resumed.
 
-    If the folder cannot be used, uploads work all the same.
+    With `folder`, the paths are also saved there and survive a restart. Disk errors are ignored.
     """
 
     def __init__(self, folder: Path | None) -> None:
@@ -142,7 +143,7 @@ class UploadNotes:
                 old.unlink()
 
     def forget(self) -> None:
-        """Forget the uploads of this file, because a node has all of it."""
+        """Forget the remembered upload paths. Call this when a node has the whole file."""
         while self._locations:
             key, _ = self._locations.popitem()
             if self._folder is not None:
@@ -152,7 +153,7 @@ class UploadNotes:
 
 @dataclass
 class FileSender:
-    """Brings one file to the node that `transfer` uses. `wait` and `wait_s` are those of `Client.send`."""
+    """Uploads one file to a node. `Client.send` explains `wait` and `wait_s`."""
 
     transfer: FileTransfer
     file: LocalFile

@@ -165,7 +165,7 @@ class Watch(Iterator[ReceivedRecord]):
                 yield [self._position.receive(line) for line in some]
 
     def _begin(self, address: NodeAddress) -> Delivery:
-        """Return a position in a node's stream of records after which only new records come."""
+        """Find the current end of a node's list of records, so that the watch returns only later records."""
         with self._open(address, "/v1/node") as response:
             now = msgspec.json.decode(response.read(), type=_Now)
         since, held = str(now.wall_ms - BEFORE_NOW_MS), list[ReceivedRecord]()

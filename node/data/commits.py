@@ -28,7 +28,7 @@ class Commits:
         self._notify()  # the journal may have failed before this object existed
 
     async def wait_until_saved(self, number: int) -> str:
-        """Wait until records are saved on the disk. Get their `number` from `Node.commit_number`.
+        """Wait until records are saved on the disk. Pass `Node.commit_number(records)` as `number`.
 
         Returns:
             an empty text if the records are on the disk, otherwise the reason why they are not.

@@ -79,9 +79,10 @@ class NodeSnapshot:
         return f"http://{LOOPBACK}:{self.http_port}"
 
     def others(self, started: int) -> int:
-        """Return how many other nodes there should be: those of the demo, and those that the user added.
+        """Return how many other nodes this node should see in its cluster.
 
-        `started` is how many nodes the demo has."""
+        `started` is how many nodes the demo has started. The user may have added more.
+        """
         return max(started, self.members) - 1
 
 

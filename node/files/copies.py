@@ -1,6 +1,7 @@
 """Decide which files this node keeps a copy of, and move their chunks between peers and the disk.
 
-Disk space is reserved only when a peer really has some of the file. A file's record alone takes no space.
+A record that describes a file does not reserve disk space. The node reserves the space only when a peer
+offers chunks of that file.
 """
 
 import errno
@@ -32,7 +33,7 @@ _Arguments = TypeVarTuple("_Arguments")
 
 @dataclass(slots=True, eq=False)
 class Content:
-    """The content of a file, and how much of it this node holds. Records with the same bytes share it."""
+    """Tracks how much of a file this node holds. Files with identical bytes share one `Content` object."""
 
     manifest: Manifest
     spread: Spread
@@ -51,10 +52,10 @@ class Copies:
 
     Args:
         keep_all: whether to fetch every file. Otherwise, the node fetches a file when a client asks for it.
-        on_whole: is called with the hash of a content that has become complete, or is no longer complete.
+        on_whole: called with a file's hash when this node's copy becomes complete, or stops being complete.
 
     Attributes:
-        recovering: whether the node still checks the files of an earlier run. It fetches nothing then.
+        recovering: True while the node checks its disk after a restart. Meanwhile it fetches no files.
     """
 
     def __init__(
@@ -78,7 +79,10 @@ class Copies:
     # --- files come and go ------------------------------------------------------------------------------
 
     def add(self, id: str, manifest: Manifest) -> Content:
-        """Register a file under the id of its record. Return its `Content`, which identical files share."""
+        """Register the file that the record `id` describes. Return the object that tracks this node's copy.
+
+        Files with identical bytes share one such object.
+        """
         key = manifest.content
         if key not in self.contents:
             state = WAITING if self._keep_all else ON_DEMAND
@@ -116,7 +120,8 @@ class Copies:
             self._changed(content)
 
     async def recover(self, content: Content, folder: Path) -> None:
-        """After a restart, use the whole or partial file in `folder` as this node's copy, if still needed."""
+        """Reuse a copy of a file that was found in `folder` after a restart. Delete it if it is not
+        needed."""
         copy = Copy(folder, content.manifest)
         bits = await self.on_disk(copy.recover)
         if not content.ids or content.spread.state == COMPLETE:
@@ -163,9 +168,10 @@ class Copies:
             self._hold(content, FETCHING, spread.bits)
 
     def grant(self, room: Room, size: int) -> None:
-        """Set the disk reservation `room` to `size` bytes. Raises NoRoom.
+        """Reserve a total of `size` bytes of disk space for a file. Raises NoRoom if they do not fit.
 
-        If space is short, first delete copies that were fetched on demand.
+        `room` is the file's reservation. If space is short, first delete unused copies that this node fetched
+        only because a client asked for them.
         """
         lack = self.shelf.bytes + size - room.size - self.shelf.bytes_max
         if lack > 0 and not self._keep_all:
@@ -204,9 +210,9 @@ class Copies:
         return await self.read(self.contents[content], lambda copy: copy.read_chunk(number), number)
 
     async def read(self, content: Content, read: Callable[[Copy], bytes], number: int) -> bytes | None:
-        """Call `read` in a thread to read from chunk `number` of a file. Return None if that fails.
+        """Return bytes from chunk `number` of a file, or None if reading fails.
 
-        A damaged chunk is fetched from peers again.
+        The callback `read` does the reading, in a thread. A damaged chunk is fetched from peers again.
         """
         copy = content.copy
         try:

@@ -54,7 +54,7 @@ class FileError(Exception):
 
 
 class File(NamedTuple):
-    """A record that describes a file, and its parsed text: the manifest (name, size, type and hashes)."""
+    """A file: the record that describes it, and the name, size, type and hashes parsed from that record."""
 
     record: Record
     manifest: Manifest
@@ -75,8 +75,8 @@ class Files:
 
     Attributes:
         mode: which files the node keeps: `all`, `on-demand` or `off`.
-        on_record: is called with each stored record that describes a file, has replaced such a record, or
-            belongs to a video encoding job.
+        on_record: called when a new record describes a file, replaces the record of a file, or belongs to a
+            video encoding job.
         on_whole: is called when a file has become complete on this node, or is no longer complete.
     """
 
@@ -135,12 +135,15 @@ class Files:
         self.copies.remove(id, self._followed.pop(id)[1])
 
     def living(self) -> list[File]:
-        """Return all unexpired files that this node tracks, including internal ones with reserved ids."""
+        """Return all unexpired files that this node manages, including files that Dayfly itself created."""
         wall_ms = self._wall_ms()
         return [file for file, _ in self._followed.values() if file.record.ends_at(self._ttl_ms) > wall_ms]
 
     def make_space(self) -> bool:
-        """Return whether the node can track one more file. If needed, forget one whose bytes nobody has."""
+        """Return whether one more file fits in this node's list of files.
+
+        If the list is full, first try to remove a file of which neither this node nor a peer has any data.
+        """
         self._left_out |= len(self._followed) >= FILES_MAX
         while len(self._followed) >= FILES_MAX and self._unproven:
             id, _ = self._unproven.popitem(last=False)
@@ -154,7 +157,10 @@ class Files:
         return content in self._swarm.spreads and self._swarm.spreads[content].state == COMPLETE
 
     def content(self, file: File) -> Content:
-        """Return what this node holds of a file. Raises FileError if it does not track the file."""
+        """Return the state of this node's copy of a file.
+
+        Raises FileError if the file no longer exists, or if this node has too many files or stores no files.
+        """
         self.check_on()
         now = self.get(file.record.id)
         if now is None or (now is not file and now.manifest != file.manifest):
@@ -178,12 +184,13 @@ class Files:
         return None
 
     def chunks(self, file: File) -> tuple[int, int]:
-        """Return how many chunks of a file this node holds, and how many no linked node holds."""
+        """Count a file's chunks: return how many this node has, and how many neither it nor any peer has."""
         spread = self._swarm.spreads.get(file.manifest.content)
         return (0, 0) if spread is None else (spread.count(spread.bits), spread.lost)
 
     def spread(self, file: File) -> list[CopyView]:
-        """Return how much of a file each node holds: first this node, then those that are linked with it."""
+        """Return how much of a file this node and each connected peer hold. This node is first in the
+        list."""
         spread, cluster = self._swarm.spreads.get(file.manifest.content), self._cluster
 
         def view(name: str, http: str, holding: Holding) -> CopyView:
@@ -216,7 +223,7 @@ class Files:
             self.copies.fetch(self.content(file))
 
     def ask_everywhere(self, file: File) -> None:
-        """Ask all nodes to fetch a file, also those that fetch only on demand."""
+        """Ask all nodes to download a file, even nodes that normally wait until a client requests it."""
         with suppress(FileError):
             self._swarm.ask_everywhere(self.content(file).spread)
 
@@ -228,7 +235,10 @@ class Files:
 
     @contextmanager
     def using(self, file: File) -> Generator[Content]:
-        """Protect the local copy of a file from eviction during the `with` block. Raises FileError."""
+        """Prevent this node from deleting its copy of a file to free disk space, during the `with` block.
+
+        Raises FileError if the file is not available on this node.
+        """
         content = self.content(file)
         content.users += 1
         self._readers += 1
@@ -290,11 +300,11 @@ class Files:
     async def run(
         self, bus: EventBus, found: Sequence[tuple[str, Path]], task_status: trio.TaskStatus[None]
     ) -> None:
-        """Keep the files on the disk in step with the node's records, until this task is cancelled.
+        """Fetch and delete files as the records that describe them arrive and expire. Run until cancelled.
 
         Args:
-            found: the folders from before the restart, as pairs of name prefix and path. For the copy of a
-                file, the prefix is its content hash.
+            found: the folders left by the node's previous run, as (start of the folder's name, path). If a
+                folder holds a stored file, its name starts with the hash of that file.
         """
         self._found = {kind: False for kind, _ in found}
         async with trio.open_nursery() as nursery:
@@ -337,7 +347,8 @@ class Files:
         self.on_whole()
 
     def _hear(self, events: Sequence[Event]) -> None:
-        """Queue the ids of new records that concern files or video encoding, for a background task."""
+        """Find the new records about files or video encoding in `events`, and queue their ids for
+        processing."""
         for event in events:
             if type(event) is RecordStored:
                 record = event.record
@@ -346,7 +357,7 @@ class Files:
                     self._bell.set()
 
     async def _scan(self) -> None:
-        """Look for files among all records."""
+        """Search all stored records for those that describe files, and update this node's list of files."""
         self._left_out, after = False, b""
         for id in list(self._followed):
             self.get(id)

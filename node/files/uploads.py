@@ -30,8 +30,11 @@ RESUMABLE_MS = 3_600_000
 
 
 class PostedFile(msgspec.Struct, frozen=True):
-    """What a client says about a file that it uploads. `PostedRecord` explains most fields. `sha256` is the
-    hash that the bytes must have, if the client knows it. `encode` says whether a video is to be encoded.
+    """The details that a client sends with a file. `PostedRecord` explains most fields.
+
+    Attributes:
+        sha256: the expected hash of the file. Empty if the client sent none.
+        encode: whether to convert the file for browsers, if it is a video.
     """
 
     name: str
@@ -44,7 +47,7 @@ class PostedFile(msgspec.Struct, frozen=True):
     encode: bool = True
 
     def record(self, text: str) -> PostedRecord:
-        """Return the record for this file, with the manifest `text`."""
+        """Return the record that describes this file. `text` is JSON with its name, size, type and hashes."""
         attributes = (self.attributes or {}) | {"type": FILE_TYPE}
         return PostedRecord(text, self.id, self.signature, attributes, self.ttl)
 
@@ -59,10 +62,12 @@ class _Note(msgspec.Struct, frozen=True):
 
 
 class Upload:
-    """One file on its way from a client to this node. Leaving its `with` block deletes what is not published.
+    """One upload of a file from a client to this node.
+
+    In a `with` block, the received bytes are deleted at the end, unless `publish` has stored the file.
 
     Attributes:
-        length: the size of the file, if the client has told it.
+        length: the size of the file, if the client has sent it.
         token: the secret name of a resumable upload.
         details: whatever else the caller wants to remember about a resumable upload.
         ends_ms: when a resumable upload is deleted, in Unix milliseconds.
@@ -101,7 +106,7 @@ class Upload:
         self.length = length
 
     def pause(self) -> None:
-        """Release the disk space reserved for bytes that have not arrived. The client may never resume."""
+        """Pause the upload. Free the disk space reserved for the rest, because the client may not return."""
         self.is_open = False
         size = min(self.room.size, self.offset)
         self._copies.shelf.count(self.room, size, size)
@@ -128,13 +133,16 @@ class Upload:
         self._uploads.remember(self)
 
     async def publish(self, submit: Callable[[PostedRecord], Submission] | None = None) -> Submission:
-        """Save the file and post its record. If the record is refused, the upload is deleted.
+        """Save the file, and post the record that describes it.
+
+        If the record is refused, the upload is deleted. But a resumable upload is kept if the reason is that
+        the node is full.
 
         Args:
-            submit: posts the record. By default, it is posted as the record of a client.
+            submit: a function that posts the record. None to post it like any record from a client.
 
         Raises:
-            FileError: the disk refuses, or the bytes do not have the hash that the client has told.
+            FileError: the file cannot be written, or its hash differs from the hash that the client sent.
         """
         refusal = self._uploads.check(self.posted, self.offset) if self.is_open else None
         if refusal is not None and refusal.result is PostResult.FULL:
@@ -181,8 +189,8 @@ class Uploads:
     """All uploads to one node.
 
     Attributes:
-        resumable: the uploads that a client can go on with, by their tokens.
-        opened: is set when the node has found the uploads of an earlier run.
+        resumable: the uploads that a client can continue after an interruption, by `Upload.token`.
+        opened: is set when the node has loaded the unfinished uploads from before its restart.
     """
 
     def __init__(self, files: Files, admission: Admission, wall_ms: Callable[[], int]) -> None:
@@ -209,7 +217,10 @@ class Uploads:
         return upload
 
     def check(self, posted: PostedFile, length: int | None) -> Submission | None:
-        """Check a file's record without looking at the file's bytes. Return the refusal, if there is one."""
+        """Check in advance whether the node would accept the record that describes this file.
+
+        Return None if it would, otherwise the refusal. The content of the file is not checked.
+        """
         held = None if posted.id is None else self.files.get(posted.id)
         if held is not None and not is_reserved(held.record) and length in (None, held.manifest.size):
             return None  # the client may repeat an upload
@@ -225,7 +236,7 @@ class Uploads:
     def submit(
         self, posted: PostedFile, manifest: Manifest, submit: Callable[[PostedRecord], Submission] | None
     ) -> Submission:
-        """Post the record of a file. It is no conflict if a file with this id and the same bytes exists."""
+        """Post the record that describes a file. Posting the same file again with the same id is allowed."""
         held = None if posted.id is None else self.files.get(posted.id)
         if held is not None and held.manifest.content == manifest.content:
             record = posted.record(held.record.raw)
@@ -260,8 +271,11 @@ class Uploads:
         self.resumable[upload.token] = upload
 
     async def run(self, found: Sequence[Path]) -> None:
-        """Take over the uploads that an earlier run has left in these folders. Then delete uploads whose
-        clients do not return, until this task is cancelled."""
+        """Load the unfinished uploads from before the restart, then keep deleting expired uploads.
+
+        Args:
+            found: the folders of the unfinished uploads.
+        """
         copies = self.files.copies
         for spool in map(Spool, found):
             try:

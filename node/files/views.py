@@ -25,8 +25,8 @@ class CopyView(msgspec.Struct, frozen=True):
 
 
 class TargetView(msgspec.Struct, frozen=True):
-    """What happened when a node sent a file to an outside target. `status` is an HTTP status, or 0 while the
-    node is still sending."""
+    """The result of sending a file to an external server, such as S3. `status` is an HTTP status, or 0 while
+    the node is still sending."""
 
     target: str
     status: int
@@ -40,12 +40,13 @@ class FileView(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         chunks: how many chunks of 1 MiB the file has.
         chunks_here: how many of them this node holds.
-        video: only for a video. The path at which its job and its qualities are.
+        video: only for a video. The URL path that shows the progress and the results of its encoding.
         cursor: only in a list. To continue after this file, send it as the parameter `since`.
         reach: only with `?wait=`. How many nodes hold the whole file.
         nodes: only with `?spread`. This node first, then each node that is linked with it.
         chunks_lost: only with `?spread`. How many chunks none of these nodes holds.
-        targets: only with `?spread`, and only on the node that accepted the upload.
+        targets: only with `?spread`, and only on the node that accepted the upload. The results of sending
+            the file to external servers.
     """
 
     id: str
@@ -72,7 +73,7 @@ class FilesView(msgspec.Struct, frozen=True):
         mode: which files the node keeps: `all`, `on-demand` or `off`.
         trouble: why the node cannot write files; empty if it can.
         states: how many files are in each state, such as `complete` or `no-room`.
-        no_source: how many files lack chunks that no linked node holds.
+        no_source: how many files are incomplete and need a part that no connected node has.
         bytes: the size of all files that the node holds or has promised room for.
         bytes_max: the limit for `bytes`.
         totals: counters since the start.

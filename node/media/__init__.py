@@ -1,5 +1,5 @@
-"""Turn uploaded videos into qualities that every browser plays, and share this work among the nodes.
+"""Convert uploaded videos so that every browser can play them, and share this work among the nodes.
 
-It decodes nothing itself, because ffmpeg does that in a process of its own.
-Pure, except `programs`, `confine`, `leash`, `encoder`, `worker` and `videos`.
+ffmpeg does all decoding, in a separate process. The next line says which modules may do I/O:
+This code does no I/O, except in `programs`, `confine`, `leash`, `encoder`, `worker` and `videos`.
 """

@@ -2,8 +2,8 @@
 
     python confine.py PID_OF_THE_NODE FILE_BYTES_MAX PROGRAM [ARGUMENT]...
 
-It skips a limit that the system lacks or forbids. Tools such as setpriv would fail instead, for example
-under our own unit for systemd.
+If the operating system does not support or allow a limit, that limit is skipped. We do not use a tool such as
+setpriv, because it fails in that case, for example when Dayfly runs as a systemd service.
 """
 
 import os
@@ -16,7 +16,10 @@ _PR_SET_PDEATHSIG, _PR_SET_NO_NEW_PRIVS = 1, 38  # see prctl(2)
 
 
 def confine(file_bytes_max: int) -> None:
-    """Let this process die with the node, take only spare CPU time, and write no huge file."""
+    """Limit this process: give it the lowest CPU priority and a maximum file size.
+
+    On Linux, the process is also killed when its parent, the node, ends.
+    """
     with suppress(ImportError, AttributeError):  # only Linux has this
         from ctypes import CDLL, c_ulong
 

@@ -83,7 +83,10 @@ class Encoder:
         return finished.code == 0 and plan.has_close_key_frames(finished.output)
 
     async def _encode(self, probe: ProbedFile, steps: Sequence[PlannedFile]) -> tuple[list[Mp4Index], bool]:
-        """Run ffmpeg and check its MP4 files. Return their indexes, and whether the original is damaged."""
+        """Run ffmpeg and check the MP4 files that it writes.
+
+        Return the list of segments (`Mp4Index`) of each file, and whether the input video is damaged.
+        """
         arguments = plan.encode_arguments(str(self.source), steps, self.duration_s_max)
         finished = await self._run(self.programs.ffmpeg, arguments)
         if finished.code == -signal.SIGXFSZ:
@@ -99,13 +102,14 @@ class Encoder:
         return indexes, is_damaged
 
     async def _poster(self, steps: Sequence[PlannedFile], duration_s: float) -> str:
-        """Save a preview image from the smallest quality, which is already rotated upright.
+        """Save one frame of the video as a preview image.
 
         Return the name of the image file, or an empty string if there is none.
         """
         names = [step.name for step in steps if step.width]
         if not names:
             return ""
+        # Take the frame from the smallest output file, which ffmpeg has already rotated upright.
         finished = await self._run(self.programs.ffmpeg, plan.poster_arguments(names[-1], duration_s))
         return plan.POSTER_NAME if finished.code == 0 and (self.folder / plan.POSTER_NAME).exists() else ""
 

@@ -1,8 +1,8 @@
-"""The rule by which nodes decide who encodes each video (a *job*), without a queue and without a leader.
+"""Decide which node encodes each uploaded video (a *job*), without a queue and without a leader.
 
-*A node that holds the whole video, has a free slot and finds no claim, claims the job.* A claim is a record.
-If two nodes claim at once, the same record wins everywhere, and the other node stops. A claim is valid while
-its node is a member of the cluster.
+A node reserves a job by posting a record, called a *claim*. It does so if it has the whole video and a free
+encoder, and no other node has reserved the job. If two nodes post a claim at the same time, all nodes choose
+the same winner, and the loser stops. A claim is valid while its node is a member of the cluster.
 """
 
 from collections.abc import Container, Iterator
@@ -111,9 +111,10 @@ class Try(NamedTuple):
 
 
 class Standing(NamedTuple):
-    """The state of an encoding job.
+    """The state of a video encoding job.
 
-    `tries` are the tries since a user last asked for a retry. `winner` names the try whose result is used.
+    `tries` lists the attempts since the job began or a user last restarted it. `winner` is the name of the
+    attempt whose encoded files are used.
     """
 
     state: Literal["waiting", "encoding", "ready", "dead", "cancelled"]
@@ -122,10 +123,10 @@ class Standing(NamedTuple):
 
 
 class _Timers:
-    """Measures how long conditions of one encoding job have been true, such as "its node is absent".
+    """Measures how long each condition of an encoding job, such as "a node is absent", has been true.
 
-    Each check of the job creates a new instance. A condition's timer is reset if a check does not pass that
-    condition to `lasts`.
+    Create a new instance for each check of the job, and call `lasts` for every condition that is true. The
+    timers of all other conditions are reset.
     """
 
     def __init__(self, job: Job, now_s: float) -> None:
@@ -147,8 +148,8 @@ class JobRule:
     Args:
         node, name: the id and the name of this node.
         places: how many videos it may encode at once.
-        patience_s: how long it waits before it removes records that nobody needs. Give each node another
-            value, so that usually only one of them does it.
+        patience_s: how long it waits before it removes records that nobody needs. Give each node a different
+            value, so that usually only one node removes them.
 
     Attributes:
         running: the jobs for which an encoder runs on this node.
@@ -255,12 +256,12 @@ class JobRule:
         return _is_cancelled(job) or self._post(job, f"stop/{_round(job).round}", Cancel(), now)
 
     def _is_wanted(self, job: Job, claim: Claim) -> bool:
-        """Return whether to keep encoding: the video still exists, and this node's claim is still valid."""
+        """Return whether to keep encoding: the video still exists, and the job still belongs to this node."""
         state, tries, _ = self.standing(job)
         return state == "encoding" and Try(claim, None) in tries and self._ledger.film(job) is not None
 
     def _look_at(self, job: Job, members: Container[str], now: Now) -> bool:
-        """Update an encoding job's state, and take back its records that nobody needs.
+        """Update an encoding job's state, and delete the job's unneeded records on all nodes.
 
         Return whether this node could encode the video and is not doing so already.
         """
@@ -284,9 +285,9 @@ class JobRule:
         return is_work and job not in self.running
 
     def _take_work(self, work: list[Job], now: Now) -> None:
-        """Begin to encode the first waiting videos that this node holds.
+        """Begin to encode the waiting videos in `work` that are on this node, until all encoders are busy.
 
-        If the node could run more encoders, fetch one more video from its peers.
+        If an encoder is still free, fetch one missing video from the peers.
         """
         if now.s < self.sick_until_s and any(job.state == "encoding" for job in work):
             return
@@ -345,7 +346,10 @@ class JobRule:
         return now.wall_ms >= last.time_stamp + pause_s * 1000
 
     def _repair(self, job: Job, standing: Standing, timers: _Timers, now: Now) -> None:
-        """Let a video be encoded again if the result is lost, for example because its only node has left."""
+        """Let a video be encoded again if the result of its encoding is lost.
+
+        For example, the only node that had the encoded files has left the cluster.
+        """
         if standing.state == "encoding":
             for claim, end in standing.tries:
                 is_stale = end is None and claim.node == self._node and self.running.get(job) != claim
@@ -409,15 +413,14 @@ def winner_of(job: Job) -> str:
 
 
 def _nodes(job: Job) -> set[str]:
-    """Return the nodes that have begun to encode this video.
-
-    This includes a node whose claim was replaced by that of another node, if it has left output files.
-    """
+    """Return the ids of the nodes that have begun to encode this video."""
     attempts = {claim.attempt for claim in job.all(Claim)}
+    # If another node's claim has replaced a node's claim, only the output files still name that node.
     attempts |= {name.split("/")[1] for name in job.records if name.startswith("out/")}
     return {attempt.partition("-")[2] for attempt in attempts}
 
 
 def _size(job: Job) -> int:
-    """Return the video's size for estimating its encoding time, plus 1 MB for the start of ffmpeg."""
+    """Return the number of bytes from which a video's encoding time is estimated."""
+    # The extra 1 MB accounts for the time that ffmpeg needs to start.
     return 1_000_000 + (job.manifest.size if job.manifest else 0)

@@ -3,10 +3,11 @@
 A *film* is the record of an uploaded video. The ids of all records of its job begin with `.media/KEY/`:
 
     try/N              a node has begun try number N
-    end/TRY            it has given up. TRY is the number and the id of the node, such as `1-9f3a…`
-    out/TRY/NAME       a file that it has made
-    done/TRY           it has finished
-    stop/M, again/M    a person has cancelled round M, or asked for it. The first round is 0
+    end/TRY            the try has failed. TRY is N plus the id of the node, such as `1-9f3a…`
+    out/TRY/NAME       an output file of the try
+    done/TRY           the try has succeeded
+    again/M            a user has restarted the job for the Mth time
+    stop/M             a user has cancelled the job after M restarts (0 or more)
 
 These records expire with the film. Each names the film in an attribute, so any node can see whether the film
 was taken back.
@@ -81,12 +82,12 @@ class GaveUp(msgspec.Struct, frozen=True, tag="end"):
 
     @property
     def counts(self) -> bool:
-        """Whether this failed try counts toward `JOB_TRIES_MAX`. Stopping the node or the job does not."""
+        """Whether this try counts toward the limit `JOB_TRIES_MAX`. False if the node or job was stopped."""
         return self.code != "stopped"
 
     @property
     def is_final(self) -> bool:
-        """Whether the file is at fault, so that every further try would end in the same way."""
+        """Whether the uploaded file itself caused the failure, so that encoding it again would also fail."""
         return self.code in ("not-media", "too-long", "incomplete")
 
 
@@ -105,12 +106,12 @@ class Rendition(msgspec.Struct, frozen=True):
 
     @property
     def stem(self) -> str:
-        """The name without `.mp4`."""
+        """The file name without `.mp4`."""
         return self.name.removesuffix(".mp4")
 
 
 class Encoded(msgspec.Struct, frozen=True, tag="done"):
-    """Describes a finished video. `poster` is the name of a picture, if there is one."""
+    """Describes an encoded video. `poster` is the file name of its preview image, if it has one."""
 
     duration_s: float
     renditions: list[Rendition]
@@ -135,7 +136,10 @@ class Encoded(msgspec.Struct, frozen=True, tag="done"):
 
 
 class Again(msgspec.Struct, frozen=True, tag="again"):
-    """Says that a user has asked to retry encoding a video. Tries up to number `after` no longer count."""
+    """Says that a user has asked to retry encoding a video.
+
+    `after` is the number of the last try so far. Only later tries count toward the limit `JOB_TRIES_MAX`.
+    """
 
     round: int
     after: int
@@ -158,11 +162,11 @@ class Job:
         film_id, film_key: the id and the sort key (time stamp + hash) of the film's record. That record may
             not have arrived yet.
         manifest, time_stamp: describe the uploaded file, as soon as its record has arrived.
-        records: each record, by the end of its id, such as `try/1`.
-        facts: what these records say. Files are left out.
-        state: the state in which `JobRule` has last seen the job. Empty if the film was missing.
-        since_s: the conditions that were true at that check, each with the time at which it was first seen.
-        gone: the nodes whose claims are no longer valid.
+        records: the job's records. The key is the end of the record's id, such as `try/1`.
+        facts: the decoded content of these records, except those that describe output files.
+        state: the job's state when `JobRule` last checked it. Empty if the film was missing.
+        since_s: since when each condition, such as "a node is absent", has been true.
+        gone: the nodes that began this job, but have been out of the cluster for `CLAIM_GRACE_S` seconds.
     """
 
     film_id: str
@@ -177,11 +181,11 @@ class Job:
 
     @property
     def key(self) -> str:
-        """The name of the job: the beginning of the digest of the uploaded video's record."""
+        """The id of this encoding job: the first 16 bytes of the hash of the video's record, in hex."""
         return self.film_key[8:24].hex()
 
     def id_of(self, name: str) -> str:
-        """Return the whole id of the record with this name, such as `try/1`."""
+        """Turn a short name such as `try/1` into the full id of this job's record: `.media/KEY/try/1`."""
         return f"{JOB_PREFIX}{self.key}/{name}"
 
     def all(self, kind: type[_Fact]) -> list[_Fact]:
@@ -198,8 +202,8 @@ class Ledger:
     """Groups the records of a node by the video encoding job that they belong to.
 
     Args:
-        held: returns the record that the node holds under an id, even if it is reserved or a withdrawal.
-        ttl_ms: how long most records live.
+        held: returns the stored record with a given id, even if it is hidden from clients or was taken back.
+        ttl_ms: the default lifetime of a record.
     """
 
     def __init__(self, held: Callable[[str], Record | None], ttl_ms: int) -> None:
@@ -246,7 +250,8 @@ class Ledger:
     def next_jobs(self) -> list[Job]:
         """Return the encoding jobs to check now, in the order in which their videos expire.
 
-        They are the most urgent open jobs, those that changed last, and a few of all jobs in turn.
+        Of the jobs that need attention, pick those that expire first and those that changed last. Also pick a
+        few more jobs in each call, so that every job is checked sooner or later.
         """
         in_turn = list(islice(self.jobs.values(), LOOKED_JOBS))
         for job in in_turn:
@@ -292,13 +297,11 @@ class Ledger:
         return (int.from_bytes(job.film_key[:8]) + self._ttl_ms - wall_ms) / 1000
 
     def record(self, job: Job, name: str, fact: JobFact | Manifest, wall_ms: int) -> OwnRecord:
-        """Build a record for an encoding job.
-
-        Its TTL is the time until the video expires, rounded up to a TTL that nodes accept.
-        """
+        """Build a record for an encoding job. The record expires with the job's video."""
         attributes = {"series": f"{job.film_key.hex()} {quote(job.film_id)}"}
         if isinstance(fact, Manifest):
             attributes["type"] = FILE_TYPE
+        # Round up to a lifetime that nodes accept.
         life_s = max(math.ceil(self.left_s(job, wall_ms)), LIFE_S_MIN)
         ttl = life_s if life_s * 1000 < self._ttl_ms else None
         return OwnRecord(msgspec.json.encode(fact).decode(), job.id_of(name), None, attributes, ttl)

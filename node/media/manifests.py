@@ -1,6 +1,6 @@
-"""Write the texts that tell a player which qualities a video has, and where their bytes are.
+"""Generate DASH manifests and HLS playlists. They tell a video player the URL of each quality of a video.
 
-Every node writes the same texts from the result of a job, so they are neither stored nor sent between nodes.
+They are not stored or sent between nodes: every node can generate them from the encoded video's description.
 Each URL in them ends with the `query` that the caller gives.
 
 Source:
@@ -17,7 +17,10 @@ _HLS = ("#EXTM3U", "#EXT-X-VERSION:7", "#EXT-X-INDEPENDENT-SEGMENTS")
 
 
 def dash_manifest(video: Encoded, bases: Sequence[str], query: str) -> str:
-    """Write the manifest for DASH. If one of the URLs in `bases` fails, a player uses the next one."""
+    """Return the DASH manifest, the XML text that tells a player how to stream the video.
+
+    `bases` are alternative base URLs. If one fails, the player uses the next.
+    """
     lines = [
         '<?xml version="1.0" encoding="UTF-8"?>',
         '<MPD xmlns="urn:mpeg:dash:schema:mpd:2011" profiles="urn:mpeg:dash:profile:isoff-on-demand:2011"'

@@ -23,7 +23,10 @@ class Segment(NamedTuple):
 
 
 class Mp4Index(NamedTuple):
-    """The index of a file. It lies at the bytes `start` to `stop`. The bytes before it set up the decoder."""
+    """The index of an MP4 file, which lists the file's segments.
+
+    The index is at the byte positions `start` to `stop`. The bytes before `start` initialize the decoder.
+    """
 
     codecs: str
     start: int
@@ -48,7 +51,7 @@ class Mp4Index(NamedTuple):
 
     @property
     def bandwidth(self) -> int:
-        """How many bits a second a player must fetch at most. A very short last segment does not count."""
+        """The peak bit rate of the file, in bits per second. Segments shorter than a second are ignored."""
         rates = (round(8 * s.size / s.duration_s) for s in self.segments if s.duration_s >= 1)
         return max((self.average_bandwidth, *rates))
 

@@ -1,4 +1,4 @@
-"""Decide which qualities to make of a video, and write the arguments for ffprobe and ffmpeg."""
+"""Choose the resolutions in which to encode a video, and build the arguments for ffprobe and ffmpeg."""
 
 import math
 from collections.abc import Sequence
@@ -53,10 +53,10 @@ _KILOBITS_BY_SHORT_SIDE: Final = {360: 700, 480: 1400, 720: 2800, 1080: 5000}
 
 
 class EncodeError(Exception):
-    """Raised if a video could not be encoded. The text says why.
+    """Raised if a video could not be encoded. The error message says why.
 
     Attributes:
-        code: one of the codes that `TryView` lists.
+        code: a short name for the reason, such as `too-long`. The class `TryView` lists all codes.
     """
 
     def __init__(self, detail: str, code: str = "encoder-failed") -> None:
@@ -86,18 +86,19 @@ class ProbedStream(msgspec.Struct, frozen=True):
 
     @property
     def is_hdr(self) -> bool:
-        """Whether the colours must be converted, or they look pale on most screens."""
+        """Whether the video has HDR colours. Without conversion, they look pale on most screens."""
         return self.color_transfer in ("smpte2084", "arib-std-b67")
 
     @property
     def is_interlaced(self) -> bool:
-        """Whether each picture consists of two halves that were taken at different times."""
+        """Whether the video is interlaced: odd and even pixel rows were recorded at different times."""
         return self.field_order not in ("progressive", "unknown")
 
     @property
     def shown_size(self) -> tuple[float, float]:
-        """The width and height that a viewer sees. Phones store upright videos on their side."""
+        """The width and height of the video as a player shows it, after stretching and rotating it."""
         size = (self.width * _ratio(self.sample_aspect_ratio), self.height)
+        # Phones store a portrait video as landscape, together with a rotation angle.
         is_turned = any(45 < (side.rotation or 0) % 180 < 135 for side in self.side_data_list)
         return (size[1], size[0]) if is_turned else size
 
@@ -113,7 +114,10 @@ class _Answer(msgspec.Struct, frozen=True):
 
 
 class ProbedFile(NamedTuple):
-    """What a file contains. `duration_s` is 0 if the file does not say, like a recording of a browser."""
+    """What ffprobe has found in a media file.
+
+    `duration_s` is 0 if the file stores no duration, as in videos that a web browser has recorded.
+    """
 
     format: str
     duration_s: float
@@ -139,7 +143,7 @@ def probe_arguments(source: str) -> list[str]:
 
 
 def read_probe(output: bytes, duration_s_max: float) -> ProbedFile:
-    """Read what ffprobe has printed. Raises EncodeError if the file cannot become a video."""
+    """Parse ffprobe's description of a media file. Raises EncodeError if the file cannot be encoded."""
     try:
         answer = msgspec.json.decode(output, type=_Answer, strict=False)
     except ValueError as error:
@@ -171,7 +175,10 @@ def check_duration(duration_s: float, duration_s_max: float) -> None:
 
 
 def check_complete(probe: ProbedFile, made_s: float, *, had_errors: bool) -> None:
-    """Raise EncodeError if the result is too short. ffmpeg reports success for a file that was cut off."""
+    """Raise EncodeError if the encoded video is shorter than the duration that the input file declares.
+
+    This detects an incomplete input file, for which ffmpeg still reports success.
+    """
     # Only MP4 tells its duration exactly. Other formats count subtitles, or a pause before the first picture.
     if (had_errors or probe.format == "mov") and made_s < probe.duration_s - max(
         1.0, probe.duration_s * 0.02
@@ -205,7 +212,10 @@ def key_frame_arguments(source: str) -> list[str]:
 
 
 def has_close_key_frames(output: bytes) -> bool:
-    """Return whether ffprobe's frame list has a key frame at its beginning, and then often enough."""
+    """Return whether a video starts with a key frame, and has one every `KEY_FRAME_GAP_S_MAX` or sooner.
+
+    `output` is the list of frames that ffprobe has printed.
+    """
     try:
         frames = [(float(line.partition(b",")[0]), b",K" in line) for line in output.split()]
     except ValueError:
@@ -217,12 +227,12 @@ def has_close_key_frames(output: bytes) -> bool:
 
 
 def plan_steps(probe: ProbedFile, *, copy: bool, tone_map: bool, lead_s: float = 0) -> list[PlannedFile]:
-    """Return the files that ffmpeg must make of a video, the best quality first and the sound last.
+    """Return the files that ffmpeg must write: the video tracks, highest resolution first, then the audio.
 
     Args:
-        copy: whether the best quality is a copy of the original picture.
-        tone_map: whether to convert the colours of HDR.
-        lead_s: how many seconds longer the picture lasts than the sound. The shorter one is padded.
+        copy: whether the first file reuses the original video track without re-encoding.
+        tone_map: whether to convert HDR colours to standard colours.
+        lead_s: the video's duration minus the audio's duration, in seconds. The shorter track is padded.
     """
     steps: list[PlannedFile] = []
     if probe.picture is not None:
@@ -245,7 +255,7 @@ def plan_steps(probe: ProbedFile, *, copy: bool, tone_map: bool, lead_s: float =
 
 
 def encode_arguments(source: str, steps: Sequence[PlannedFile], duration_s_max: float) -> list[str]:
-    """Return the arguments with which ffmpeg decodes a video once, and writes all files into its folder."""
+    """Return the ffmpeg arguments that write all output files in one run, into the working directory."""
     progress = ("-nostdin", "-nostats", "-y", "-progress", "pipe:1", "-stats_period", "1")
     outputs = [word for step in steps for word in (*step.arguments, *_PACKAGE, step.name)]
     # A file can lie about its duration. Reading a little more than is allowed reveals that.
@@ -253,14 +263,17 @@ def encode_arguments(source: str, steps: Sequence[PlannedFile], duration_s_max: 
 
 
 def poster_arguments(source: str, duration_s: float) -> list[str]:
-    """Return the arguments with which ffmpeg takes one picture. It skips the beginning, which is often
-    black."""
+    """Return the ffmpeg arguments that save one frame of a video as its preview image."""
+    # Skip the beginning of the video, which is often black.
     reading = ("-nostdin", *_GUARDS, "-ss", f"{duration_s / 10:.3f}", "-i", f"file:{source}")
     return [*reading, "-frames:v", "1", "-q:v", "4", "-f", "image2", "-update", "1", POSTER_NAME]
 
 
 def _sizes(picture: ProbedStream) -> list[tuple[int, int]]:
-    """Return the width and height of each quality to encode. Two are enough, as every node stores both."""
+    """Return the resolutions (width, height) in which to encode a video.
+
+    There are at most two, because each one takes disk space on every node.
+    """
     width, height = picture.shown_size
     short = min(width, height)
     top = min(short, 1080, short * LONG_SIDE_MAX / max(width, height))
@@ -279,11 +292,11 @@ def _x264(filters: Sequence[str], short_side: int, key_frames: str) -> tuple[str
 
 
 def _even(pixels: float) -> int:
-    """Return the nearest even number, because H.264 needs one. An odd number is rounded down."""
+    """Round a width or height to the nearest even number, as H.264 requires. Odd integers round down."""
     return max(math.ceil(pixels / 2 - 0.5) * 2, 2)
 
 
 def _ratio(text: str) -> float:
-    """Read a ratio such as `4:3` or `30/1`. Return 1 if ffprobe does not know it."""
+    """Convert a ratio such as `4:3` or `30/1` to a number. Return 1 if a part is 0 or not a number."""
     above, _, below = text.replace(":", "/").partition("/")
     return int(above) / int(below) if above.isdigit() and below.isdigit() and int(above) * int(below) else 1.0

@@ -15,10 +15,11 @@ class Programs(NamedTuple):
 
 
 def find_programs(chosen: Path | None) -> Programs | None:
-    """Return the programs that the user chose, else those on PATH, else those of the extra `[media]`.
+    """Return the paths of ffmpeg and ffprobe, or None if one is missing.
 
     Args:
-        chosen: the path of ffmpeg. ffprobe must be in the same folder or on PATH.
+        chosen: the path of ffmpeg that the user gave. ffprobe must be in the same folder or on PATH. If None,
+            search PATH, then the optional dependencies `[media]`.
     """
     for candidate in [chosen.absolute()] if chosen else [Path("ffmpeg"), *_of_the_extra()]:
         if ffmpeg := shutil.which(candidate):

@@ -42,8 +42,9 @@ class ReadyVideo(NamedTuple):
     """The result of encoding a video.
 
     Attributes:
-        tag: names this result. Two results of one job have different bytes, so a player must not mix them.
-        prefix: the beginning of the ids of its files.
+        tag: identifies this result. If a video is encoded twice, the bytes differ, and the tag keeps a player
+            from mixing the two results.
+        prefix: the ids of all output files begin with this text.
     """
 
     encoded: Encoded
@@ -52,7 +53,7 @@ class ReadyVideo(NamedTuple):
 
 
 class Videos:
-    """The videos of one node."""
+    """Runs this node's video encoding jobs, and tells clients the state of each video."""
 
     def __init__(
         self,
@@ -80,7 +81,7 @@ class Videos:
     def note(self, record: Record) -> None:
         """Update the encoding jobs with a newly stored record, and wake the task that checks them.
 
-        The record describes a file, has replaced such a record, or has a reserved id.
+        Call this for records that describe a file, for records that replace them, and for internal records.
         """
         self._ledger.note(record)
         self.ring()
@@ -134,7 +135,7 @@ class Videos:
     def retry(self, job: Job) -> None:
         """Allow three more tries to encode a video. Raises FileError.
 
-        This applies only if its job has failed for good, was cancelled, or waits after a failure.
+        Do nothing unless the job has failed permanently, was cancelled, or is waiting after a failed try.
         """
         self._check_on()
         state, tries, _ = self._rule.standing(job)
@@ -149,7 +150,8 @@ class Videos:
     def forbid(self, record: Record) -> None:
         """Prevent all nodes from encoding a newly uploaded video.
 
-        The caller must not await anything between storing the record and this call, or a node may begin.
+        Call this right after storing the video's record, with no `await` in between. Otherwise a node could
+        start encoding first.
         """
         if not self._is_off and (job := self._ledger.note(record)):
             self._rule.cancel(job, self._clock())

@@ -1,4 +1,7 @@
-"""What clients see of videos. This file imports little, because the Python client uses it, too."""
+"""The JSON objects that describe videos to clients.
+
+The Python client also imports this module, so keep its dependencies few.
+"""
 
 from urllib.parse import quote
 
@@ -8,7 +11,7 @@ JOB_STATES = ("waiting", "encoding", "ready", "dead", "cancelled", "off")
 
 
 class QualityView(msgspec.Struct, frozen=True):
-    """One quality of a video. `bandwidth` is in bits a second, without the sound."""
+    """One resolution in which a video can be played. `bandwidth` is in bits per second, without audio."""
 
     width: int
     height: int
@@ -16,7 +19,7 @@ class QualityView(msgspec.Struct, frozen=True):
 
 
 class TryView(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One try of a node to encode a video. If it has failed, `code` tells programs why, and `detail` people.
+    """One attempt to encode a video. If it failed, `code` is the error code and `detail` the error message.
 
     Codes: `not-media`, `too-long`, `incomplete`, `encoder-failed`, `no-room`, `node-lost` and `stopped`.
     """
@@ -34,16 +37,17 @@ class VideoView(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         id, name, size: those of the uploaded file.
         key: the name of the job.
-        state: `waiting`, `encoding`, `ready`, `dead` (it has failed for good), `cancelled`, or `off` (this
+        state: `waiting`, `encoding`, `ready`, `dead` (failed permanently), `cancelled`, or `off` (this
             cluster cannot encode).
         original, play: the paths of the uploaded file, and of a page that plays the video.
         tries: the tries since a person last asked for a retry.
         detail: the last error, a warning, or why the job waits.
         node: the name of the node that encodes the video, or has encoded it.
-        progress: while encoding, from 0 to 1. Only the encoding node knows it. Others set `estimated`.
-        left_s: about how many seconds the work still takes. Both are missing if the node cannot say.
+        progress: how much is encoded, from 0 to 1. If the value is a guess, `estimated` is true. Only the
+            encoding node knows the exact value.
+        left_s: about how many seconds of encoding remain. `progress` and `left_s` are missing if unknown.
         duration_s, qualities, dash, hls, poster: only when the video is ready. The last three are paths.
-        resource_id: only in the answer to `POST /v1/jobs`. It is what the client has sent.
+        resource_id: only in the answer to `POST /v1/jobs`. It repeats the value from the request.
     """
 
     id: str

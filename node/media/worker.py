@@ -1,4 +1,7 @@
-"""Carry out the decisions of `JobRule`: post job records, run video encoders, and store their output."""
+"""Run video encoders, store their output, and tell the cluster the state of each encoding job.
+
+The class `JobRule` decides which jobs to run.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -33,22 +36,24 @@ ENCODE_BOUNDS_S: Final = (1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000)
 
 @dataclass(slots=True)
 class RunningEncoder:
-    """An encoder that runs on this node. `share` says how much of its work is done, once that is known."""
+    """A video encoder that runs on this node. `share` is its progress from 0 to 1, or None if unknown."""
 
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     share: float | None = None
 
 
 class Worker:
-    """Runs video encoders and posts job records for `JobRule`. Implements `Workplace` on a real node.
+    """Runs video encoders on this node, and posts records that tell the cluster the state of each job.
+
+    The scheduler (`JobRule`) calls this class through the interface `Workplace`.
 
     Args:
         on_end: is called when an encoder ends, with its outcome, or with None if it was stopped.
 
     Attributes:
-        nursery: where encoders run. The caller sets it.
-        took: how many seconds the successful tries have taken.
-        video_s_total: how many seconds of video they have made.
+        nursery: the trio nursery in which the encoder tasks run. The caller sets it.
+        took: a histogram of how many seconds each successful encoding took.
+        video_s_total: the total duration of the encoded videos, in seconds.
     """
 
     nursery: trio.Nursery
@@ -96,11 +101,11 @@ class Worker:
     # --- for the rule -----------------------------------------------------------------------------------
 
     def post(self, record: OwnRecord) -> bool:
-        """Store a record of an encoding job, and return whether that worked."""
+        """Post a record that describes the state of an encoding job. Return whether it was stored."""
         return self._submit(record).result is PostResult.STORED
 
     def withdraw(self, id: str) -> None:
-        """Take back a record of an encoding job on all nodes."""
+        """Make all nodes delete a record that belongs to a video encoding job."""
         if record := self._admission.retract(id, None, self._clock().wall_ms, own=True).record:
             self._ledger.note(record)
 
@@ -109,7 +114,7 @@ class Worker:
         return job.manifest is not None and not self.trouble(job.manifest.size)
 
     def is_tight(self, job: Job) -> bool:
-        """Return whether the video takes more than half of the space for files."""
+        """Return whether the video needs more than half of this node's disk quota for files."""
         return job.manifest is not None and 2 * job.manifest.size > self._files.copies.shelf.bytes_max
 
     def holds(self, id: str) -> bool:
@@ -117,9 +122,10 @@ class Worker:
         return (file := self._files.get(id)) is not None and self._files.path(file) is not None
 
     def is_lost(self, id: str) -> bool:
-        """Return whether a part of the file is on no node.
+        """Return whether the file has a chunk that no node holds.
 
-        A file whose record is missing here does not count as lost, because this node's store may be full.
+        Return False if this node does not know the file. The file may still exist on other nodes, because a
+        node whose store is full misses records.
         """
         return (file := self._files.get(id)) is not None and self._files.chunks(file)[1] > 0
 

@@ -46,7 +46,7 @@ def read_signature(name: str, path: Path | None) -> SignatureValidator:
 class ClientSigner:
     """Signs records before a client posts them. The ids of these records must begin with the text `prefix`.
 
-    `sign` takes the id, the text and the label of a record, and returns the signature.
+    `sign` takes the id, the text and the encoded attributes of a record, and returns the signature.
     """
 
     prefix: str

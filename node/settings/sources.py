@@ -69,7 +69,7 @@ def _old_variables(
 ) -> dict[str, list[SettingText]]:
     """Return the settings `http` and `target` from legacy environment variables, unless flags set them.
 
-    These variables are those of an ancestor of Dayfly, which sent each upload to several servers.
+    The variables come from an older program that Dayfly replaces. It sent each upload to several servers.
     """
     found: dict[str, list[SettingText]] = {}
     http = gathered["http"][-1]

@@ -1,7 +1,9 @@
 """Turn the text that a user writes for a setting into its value.
 
-Each function raises ValueError if the text is wrong. The error says what to write instead. Functions that few
-nodes need import their libraries themselves, because `dayfly health` loads this file every few seconds.
+Each function raises ValueError if the text is wrong. The error says what to write instead.
+
+Rarely needed libraries are imported inside the functions. This module must load quickly, because the health
+check `dayfly health` runs every few seconds.
 """
 
 import math
@@ -277,8 +279,7 @@ def post_rate(text: str) -> float | None:
 
 
 def choice(*words: str) -> Callable[[str], str]:
-    """Return a function that checks the value of a setting. It raises ValueError for all words except
-    these."""
+    """Return a function that checks that a setting is one of `words`, and raises ValueError otherwise."""
 
     def parse(text: str) -> str:
         if text not in words:

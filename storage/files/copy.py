@@ -1,8 +1,8 @@
-"""Read and write this node's copy of one file. A copy is a folder:
+"""Read and write this node's copy of one file. A copy is a folder with these files:
 
-    bytes    the file itself; missing chunks are holes
-    pages    the hashes of its chunks
-    whole    exists when all chunks are safe on the disk
+    - `bytes` has the data. It is a sparse file while chunks are missing.
+    - `pages` has the hashes of the chunks.
+    - `whole` is a marker that exists when all chunks are safe on the disk.
 
 All methods wait for the disk, so the caller must run them in threads. Several threads may use one copy.
 """
@@ -56,7 +56,8 @@ class Copy:
     def recover(self) -> int | None:
         """Check which chunks are on the disk after a restart.
 
-        Return None if the copy is complete. Otherwise, return a bit mask of the valid chunks and hash pages.
+        Return None if the copy is complete. Otherwise, return a bit mask in which bit n is set if chunk n is
+        valid. The bits after the last chunk stand for the stored lists of chunk hashes.
         """
         if os.path.exists(self.folder / WHOLE_NAME):
             return None  # each chunk is checked when it is read

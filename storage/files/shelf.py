@@ -1,7 +1,7 @@
-"""Manage the folder in which a node keeps files, and limit the disk space that they take.
+"""Manage the folder in which a node stores files, and limit their disk space.
 
-Each copy and each upload has a folder of its own, named `KIND-RANDOM`. For a copy, the kind is the hash of
-its content. So no path contains anything that a client has named, and no path is ever used twice.
+Each stored file and each upload has its own subfolder, named `KIND-RANDOM`. For a stored file, KIND is the
+hash of its content. Paths never contain a name that a client chose, and are never reused.
 """
 
 import fcntl
@@ -30,7 +30,7 @@ _LOCKED_NAME = "locked"
 
 
 class NoRoom(Exception):
-    """A file does not fit. The text names the limit and its value."""
+    """There is not enough disk space for a file. The message names the exceeded limit and its value."""
 
 
 @dataclass(slots=True)
@@ -42,7 +42,7 @@ class Room:
 
 
 class Shelf:
-    """Hands out folders for files, and reserves disk space before the first byte is written.
+    """Chooses a folder for each file that a node stores, and reserves disk space before the file is written.
 
     Args:
         data_dir: None to use a temporary folder, which is made when the first file arrives.
@@ -66,12 +66,12 @@ class Shelf:
 
     @property
     def bytes_max(self) -> int:
-        """The limit for all files together."""
+        """How many bytes all stored files may use together."""
         return self._bytes_max or min((self._disk()[0] + self.bytes - self._empty) // 4, SHELF_BYTES_MAX)
 
     @property
     def free_bytes(self) -> int:
-        """How much of the disk is neither used nor promised to a file."""
+        """How many bytes of the disk are free and not reserved for a file."""
         return self._disk()[0] - self._empty
 
     @property
@@ -94,7 +94,10 @@ class Shelf:
         self.count(room, size, room.size - room.empty)
 
     def count(self, room: Room, size: int, written: int) -> None:
-        """Set the reservation `room` to `size` bytes, with `written` of them on the disk. Check no limit."""
+        """Record in `room` that a file needs `size` bytes and has `written` bytes on the disk so far.
+
+        Unlike `grant`, this method does not check the limits on disk space.
+        """
         empty = max(size - written, 0)
         self.bytes += size - room.size
         self._empty += empty - room.empty
@@ -105,7 +108,10 @@ class Shelf:
         self.count(room, 0, 0)
 
     def new_folder(self, kind: str) -> Path:
-        """Return a path that was never used. The caller creates the folder. Raises OSError."""
+        """Return a unique path for a new folder, named `KIND-RANDOM`. The caller must create the folder.
+
+        Raises OSError if the temporary parent folder cannot be created.
+        """
         if self._folder is None:
             self._folder = Path(tempfile.mkdtemp(prefix=_TEMPORARY_PREFIX, dir=self._parent))
             self._lock = os.open(self._folder, os.O_RDONLY)
@@ -114,10 +120,10 @@ class Shelf:
         return self._folder / f"{kind}-{secrets.token_hex(16)}"
 
     def open(self) -> list[tuple[str, Path]]:
-        """Return the folders that an earlier run has left, each with the prefix of its name.
+        """Return (KIND, path) for each folder named `KIND-RANDOM` that an earlier run of the node left.
 
-        Without a data directory, delete the temporary folders of killed nodes instead. The caller must run
-        this method before any other, in a thread.
+        A node without a data directory has no such folders. It deletes the temporary folders that killed
+        nodes have left behind. Call this method before any other, in a thread.
         """
         if self._folder is not None:
             return [(path.name.partition("-")[0], path) for path in self._folder.glob("*-" + "[0-9a-f]" * 32)]

@@ -1,4 +1,4 @@
-"""Write an upload to the disk as it arrives. When it is complete, its folder becomes the copy of a file.
+"""Write an upload to the disk as it arrives. Move the complete upload to the node's stored files.
 
 All methods wait for the disk, so the caller must run them in a thread, one at a time.
 """
@@ -37,7 +37,7 @@ class Spool:
         replace_file(self.folder / _NOTE_NAME, note)
 
     def recover(self) -> bytes:
-        """Resume an upload after a restart. Return what `save_note` has saved, or no bytes if nothing."""
+        """Resume an upload after a restart. Return the bytes that `save_note` saved (empty if none)."""
         with suppress(OSError):
             self.size = (self.folder / BYTES_NAME).stat().st_size
             return (self.folder / _NOTE_NAME).read_bytes()
@@ -68,7 +68,7 @@ class Spool:
         return self._hasher.manifest(name, type)
 
     def finish(self, folder: Path) -> None:
-        """Turn the upload into a whole copy in this folder, and wait until the disk has saved it."""
+        """Mark the upload as complete, move it to `folder`, and wait until the disk has saved it."""
         if pages := self._hasher.pages():
             write_at(self.folder / PAGES_NAME, 0, b"".join(pages))
         os.truncate(self.folder / BYTES_NAME, self.size)  # a failed write may have left more

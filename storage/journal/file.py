@@ -3,7 +3,8 @@
 The key of a row begins with the time stamp of the record. So expired records are next to each other, and it
 is cheap to remove them.
 
-The file has no column for labels until it needs one. Until then, an older release of Dayfly can read it.
+The column for attributes (`label`) is added only when a record needs it. Until then, older releases of Dayfly
+can read the file.
 """
 
 import contextlib
@@ -175,7 +176,7 @@ class JournalFile:
         return False
 
     def empty_log(self) -> None:
-        """Empty SQLite's write-ahead log, because it may still contain removed texts. This takes 0.4 to 2 ms.
+        """Empty SQLite's write-ahead log, which may still contain deleted records. This takes 0.4 to 2 ms.
 
         Raises:
             sqlite3.Error: the file could not be changed.
@@ -282,8 +283,8 @@ def _connect(path: Path) -> sqlite3.Connection:
 
 
 def row_key(record: Record) -> bytes:
-    """Return the key of a record's row in the journal. It always begins with the record's time stamp, so it
-    does not depend on `--ttl`."""
+    """Return the primary key of a record in the SQLite table: its time stamp, followed by its hash."""
+    # If a record has a shortened life, `record.key` depends on `--ttl`. The key of a row must not.
     return record.time_stamp.to_bytes(8, "big") + record.digest if record.cut_ms else record.key
 
 
@@ -293,8 +294,10 @@ def _set_version(connection: sqlite3.Connection, version: int) -> None:
 
 
 def _insert(connection: sqlite3.Connection, records: Sequence[Record]) -> None:
-    """Insert records into the SQLite table. Before the first record with attributes or without text, upgrade
-    the table to format version 2."""
+    """Insert records into the SQLite table.
+
+    If a record has attributes or is a withdrawal, first upgrade an older table to format version 2.
+    """
     special = [record for record in records if isinstance(record, SpecialRecord)]
     if special:
         if connection.execute("PRAGMA user_version").fetchone()[0] < SCHEMA_VERSION:

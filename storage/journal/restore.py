@@ -69,7 +69,7 @@ class Restorer:
     Attributes:
         report: how many records were loaded, and whether the file was damaged.
         replaced: saved records that are no longer needed, because another record has the same id.
-        over: saved records that had a shorter life than most, and have expired.
+        over: saved records that have expired because their lifetime was shorter than the default.
     """
 
     def __init__(

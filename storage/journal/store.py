@@ -91,7 +91,10 @@ class JournalStore(MemoryStore):
         return self._writer
 
     def commit_number(self, record: Record) -> int:
-        """Return the number that `writer.durable_seq` must reach before this record is safe on the disk."""
+        """Return the sequence number of this record if it is not yet saved on the disk, otherwise 0.
+
+        The record is saved when `writer.durable_seq` reaches that number.
+        """
         seq = self._ids(record.id).get(record.id, 0)
         return seq if seq > self.writer.durable_seq else 0
 

@@ -82,7 +82,7 @@ class JournalWriter:
 
     @property
     def space(self) -> tuple[int, int]:
-        """How many more records, and how many more characters of text, may wait for the disk."""
+        """The free space in the write queue, as (number of records, characters of text)."""
         return QUEUED_RECORDS_MAX - len(self._queue), QUEUED_CHARS_MAX - self._queued_chars
 
     @property
@@ -93,9 +93,9 @@ class JournalWriter:
         return self._trouble
 
     def add(self, records: Mapping[int, Record]) -> None:
-        """Save new records on the disk soon. This method does not wait for the disk.
+        """Queue new records to be written to the disk, and return at once.
 
-        The keys of `records` are the numbers that the records got when they arrived, in ascending order.
+        `records` maps sequence numbers to records, in ascending order.
         """
         with self._work:
             for seq, record in records.items():
@@ -109,7 +109,7 @@ class JournalWriter:
             self._work.notify()
 
     def remove(self, keys: Sequence[bytes]) -> None:
-        """Remove records from the disk soon. At most a second after that, their texts are unreadable there.
+        """Queue records for deletion. Their texts are erased from the disk within a second of the deletion.
         If a new record replaces an old one, the caller must call `add` for the new one first.
 
         Args:
@@ -199,7 +199,7 @@ class JournalWriter:
         self._empty_log()
 
     def _empty_log(self) -> None:
-        """Empty the write-ahead log if it may contain removed texts, but at most once a second."""
+        """Empty SQLite's write-ahead log if it may still contain deleted records, at most once a second."""
         now_s = time.monotonic()
         if self._log_dirty and now_s >= self._empty_log_s:
             self._empty_log_s = now_s + EMPTY_LOG_EVERY_S

@@ -1,4 +1,4 @@
-"""Hold a node's records in memory, and find them by id, by digest, by time or by order of arrival.
+"""Hold a node's records in memory, and find them by id, by hash, by time or by order of arrival.
 
-Pure. `storage.journal` also saves the records on the disk.
+This code does no I/O. To save records on the disk, use `storage.journal`.
 """

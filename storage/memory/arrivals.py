@@ -21,7 +21,7 @@ class ArrivalLog:
     """Hold records, and find them by their numbers. Each record gets a number when it arrives.
 
     Args:
-        segment_records_max: the largest number of records in one of the small dicts that hold them.
+        segment_records_max: the records are split over several dicts. This is the maximum size of each dict.
     """
 
     def __init__(self, segment_records_max: int = SEGMENT_RECORDS_MAX) -> None:
@@ -74,8 +74,10 @@ class ArrivalLog:
             i += 1
 
     def before(self, seq: int) -> Iterator[tuple[int, Record]]:
-        """Yield all records that arrived before the record with the number `seq`, newest first. Otherwise the
-        same as `after`."""
+        """Yield (number, record) for each record that arrived before record number `seq`, newest first.
+
+        Do not add or remove records during the iteration.
+        """
         for i in reversed(range(bisect_left(self._firsts, seq))):
             for entry in reversed(self._segments[i].items()):
                 if entry[0] < seq:

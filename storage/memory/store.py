@@ -270,10 +270,11 @@ class MemoryStore:
 
 
 def _stays(held: Record, offered: Record) -> bool:
-    """Decide which of two records with the same id every node keeps. Return True if it is `held`.
+    """Of two records with the same id, return True to keep `held`, or False to keep `offered`.
 
-    A withdrawal wins over every text. Of two texts the earlier one stays, and of two withdrawals the later
-    one, because it lasts longer. This is a total order, so it does not matter which record came first.
+    A withdrawal (a record that marks the id as deleted) wins over a normal record. If both are normal, the
+    older one wins. If both are withdrawals, the newer one wins, because it expires later. So all nodes keep
+    the same record, whichever they receive first.
     """
     if held.withdrawn != offered.withdrawn:
         return held.withdrawn

@@ -21,7 +21,7 @@ _PART_S = 120
 
 
 def send_to_bucket(url: SplitResult, parcel: Parcel) -> None:
-    """Send a file. Raises TargetError."""
+    """Upload a file to the cloud storage bucket at `url`. Raises TargetError if the upload fails."""
     size = parcel.manifest.size
     try:
         _store(url).put(
@@ -57,7 +57,10 @@ def _store(url: SplitResult) -> S3Store | GCSStore:
 
 
 def _explained(text: str) -> TargetError:
-    """Take only the status and the error code from a message of obstore. The rest can contain credentials."""
+    """Turn an error message of the storage library obstore into an error that is safe to show.
+
+    Keep only the HTTP status and the error code, because the rest can contain credentials.
+    """
     if status := re.search(r"status code: ([345]\d\d)", text):
         code = re.search(r"<Code>([A-Za-z]{1,40})</Code>", text)
         return TargetError(

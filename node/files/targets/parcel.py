@@ -1,4 +1,4 @@
-"""What all kinds of targets share: the file to send, and the error if that fails."""
+"""Define `Parcel` and `TargetError`, used by all code that sends files to servers outside the cluster."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -12,11 +12,12 @@ _BLOCK_BYTES = 256 * 1024
 class TargetError(Exception):
     """Sending a file to a target (a server outside the cluster) has failed.
 
-    Clients see the message. It never quotes a target or a library, because they may repeat a secret.
+    Clients see the message. So it never includes error texts from that server or from a library, which could
+    contain a secret.
 
     Attributes:
         status: an HTTP status.
-        repeatable: whether another attempt may help, and cannot store the file twice.
+        repeatable: True if a retry may succeed and there is no risk of storing the file twice.
     """
 
     def __init__(self, status: int, message: str, repeatable: bool = False) -> None:
@@ -27,7 +28,10 @@ class TargetError(Exception):
 
 @dataclass(frozen=True)
 class Parcel:
-    """A file to send to one outside server. `check` raises TargetError if it must no longer be sent."""
+    """A file to send to a server outside the cluster.
+
+    `check` is called before each block is read. It raises TargetError to cancel the transfer.
+    """
 
     id: str
     manifest: Manifest

@@ -1,6 +1,7 @@
-"""Give each target its own queue of files, and remember what became of each file.
+"""Send files to servers outside the cluster (the targets), and remember the result for each file.
 
-A queue holds no bytes. Each target reads the file from the disk at its own pace, so it delays no other.
+Each target has its own queue, so a slow target does not delay the others. A file's content stays on the disk
+until it is sent.
 """
 
 from collections.abc import Sequence
@@ -32,12 +33,12 @@ class Targets:
         self._queues = [_Queue(target, files) for target in targets]
 
     def add(self, file: File) -> None:
-        """Send a file to each target, unless this node has sent it there already. This call does not wait."""
+        """Queue a file for each external server, unless it is already queued or was sent there."""
         for queue in self._queues:
             queue.add(file)
 
     def results(self, file: File) -> list[TargetView]:
-        """Return what has become of a file at each target. The list is empty if this node did not send it."""
+        """Return the status of sending this file to each external server. Empty if it was not queued."""
         return [result for queue in self._queues if (result := queue.results.get(file.record.key))]
 
     def latest(self) -> list[TargetView]:
@@ -45,7 +46,10 @@ class Targets:
         return [queue.latest for queue in self._queues]
 
     async def wait(self, files: Sequence[File]) -> list[TargetView]:
-        """Wait until these files are sent. Return one result for each target: its first failure, if any."""
+        """Wait until these files are sent to the external servers.
+
+        Return one result for each server: success, or the error of the first file that failed.
+        """
         before = [(queue, queue.timeouts) for queue in self._queues]
         return [result for queue, timeouts in before if (result := await queue.wait(files, timeouts))]
 
@@ -108,7 +112,9 @@ class _Queue:
         self.timeouts += status == 504
         self._finished.unpark_all()
         if status != 200:
-            _log.warning("a target did not get a file", target=name, id=file.record.id, reason=message)
+            _log.warning(
+                "cannot send a file to a target server", target=name, id=file.record.id, reason=message
+            )
 
     async def _deliver(self, file: File) -> tuple[int, str]:
         try:

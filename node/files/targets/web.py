@@ -1,4 +1,7 @@
-"""Send a file to an HTTP server, as a form or with tus. These functions block, so they run in a thread."""
+"""Send a file to an HTTP server, as an HTML form or with tus (a protocol for resumable uploads).
+
+These functions block, so they run in a thread.
+"""
 
 import base64
 import http.client
@@ -27,7 +30,7 @@ _BUSY = (423, 429, 503)
 
 
 def send_to_server(url: SplitResult, parcel: Parcel) -> None:
-    """Send a file. Try again if that is safe. Raises TargetError."""
+    """Upload a file to the HTTP server at `url`, with retries. Raises TargetError if the upload fails."""
     path = (url.path or "/") + f"?{url.query}" * bool(url.query)
     tus, resumes = TusUpload(partial(_ask, url), parcel.manifest.size), url.scheme.startswith("tus+")
     attempt = partial(_send_rest, tus, path, parcel) if resumes else partial(_send_form, url, path, parcel)
@@ -35,6 +38,7 @@ def send_to_server(url: SplitResult, parcel: Parcel) -> None:
     while error := _failure(attempt):
         if tus.furthest > furthest:  # a proxy may cut every long request
             pauses_s, furthest = iter(_PAUSES_S), tus.furthest
+        # Retry only if it is safe to repeat the request.
         if (pause_s := next(pauses_s, None)) is None or not error.repeatable:
             raise error
         time.sleep(pause_s)
