@@ -136,6 +136,8 @@ class Dissemination:
         if event.origin:
             self._pull.pushed(event.peer, event.origin, now.s)
         expected = self._pull.arrived(admitted.stored, now.s)
+        if event.origin == event.peer and not (event.mesh or self.partial):
+            self._origins.pushed(event.peer, (), now.s)  # a short-lived record delays `Alive`, like any other
         if event.mesh == self._mesh and not self.partial:  # the origin sends them to all our peers, too
             self._origins.pushed(event.peer, admitted.stored, now.s)
         # Records that were copied page by page are old. A node that lacks them copies them itself.

@@ -47,6 +47,11 @@ RETRY_S_MIN, RETRY_S_MAX = 2.0, 20.0
 pause doubles while the records differ."""
 # Some differences cannot be repaired, for example if a store is full. They must not keep both nodes busy.
 
+ROUND_SHARE = 0.1
+"""Regular comparisons start only in this first part of each `--sync-interval`. Peers that did not get their
+turn come first in the next interval."""
+# Full peers always differ. Without this limit, they would leave no time to repair a lost record.
+
 
 @dataclass(slots=True)
 class _History:
@@ -77,8 +82,9 @@ class Reconciliation:
         self._margin_ms = min(MARGIN_MS_MAX, ttl_ms // 4)
         self._sync_interval_s = sync_interval_s
         self._round_s: float | None = None
-        # The peers that this round has yet to compare with. A full peer may have the only copy of a record.
+        # The peers that wait for a regular comparison. Even a full one may have the only copy of a record.
         self._round: list[bytes] = []
+        self._round_ends_s = 0.0
         self._session: Session | None = None
         self._joins: dict[bytes, int] = {}  # peers to compare with soon: number of records
         self._history: dict[bytes, _History] = {}  # only peers whose records differed
@@ -262,7 +268,9 @@ class Reconciliation:
         if self._round_s is None or now.s >= self._round_s:
             self._round_s = now.s + self._sync_interval_s
             unequal = [p for p in self._peers if p in self._history and not (session and session.peer == p)]
-            self._round = self._round or self._rng.sample(unequal, len(unequal))
+            self._rng.shuffle(unequal)
+            self._round = [p for p in dict.fromkeys(self._round + unequal) if p in self._history]
+            self._round_ends_s = now.s + self._sync_interval_s * ROUND_SHARE
             effects += self._next(now)
         return effects
 
@@ -275,8 +283,8 @@ class Reconciliation:
             return []
         if self._joins:
             return self._start(max(self._joins, key=lambda p: self._joins[p]), now, joining=True)
-        while self._round:
-            if (peer := self._round.pop()) in self._history and not self._pull.paused(now.s):
+        while self._round and now.s < self._round_ends_s:
+            if (peer := self._round.pop(0)) in self._history and not self._pull.paused(now.s):
                 return self._start(peer, now, joining=False)
         return []
 

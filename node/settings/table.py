@@ -77,7 +77,7 @@ SETTINGS = (
     Setting("ttl", "24h", values.ttl_ms, "DURATION",
         "How long a record lives, at most 7d. Use the same value on every node."),
     Setting("sync-interval", "20s", values.sync_interval_s, "DURATION",
-        "How often to compare records with a peer. A lost record arrives after this time at the latest."),
+        "How often to compare records with a peer. This finds records that were lost on their way."),
     Setting("mesh-max", "64", values.mesh_max, "COUNT",
         "In a cluster of up to this many nodes, all connect to each other. Use the same value everywhere."),
     Setting("lan", "false", values.flag, "",

@@ -2,10 +2,12 @@
 
 import pytest
 
+from storage import StoreLimits
 from tests.sim.glomers import glomers
 from tests.sim.host import Host
 from tests.sim.plan import LOST_TYPES
 from tests.sim.scale import Cluster, Setup
+from tests.sim.world import Machine, World
 
 
 def settled(nodes: int) -> tuple[Cluster, list[Host]]:
@@ -58,6 +60,18 @@ def test_short_lived_records_and_withdrawals_go_around_a_cut_at_once() -> None:
     assert cluster.world.run_until(lambda: all(len(host) == 2 for host in deaf), 1)
 
 
+def test_a_short_lived_record_is_a_sign_of_life_too() -> None:
+    """It delays `Alive`. That must not make the peers announce the records before it."""
+    cluster, (origin, *_) = settled(5)
+    origin.submit("usual", "raw")
+    cluster.world.run(0.3)
+    origin.submit("short", "raw", 600)
+    cluster.world.run(0.2)
+    cluster.probe.reset()
+    cluster.world.run(2)
+    assert cluster.probe.messages["IHave"] == 0
+
+
 def test_an_origin_may_die_after_its_sign_of_life() -> None:
     """That sign does not prove that its other links have delivered."""
     cluster, (origin, deaf, *_) = settled(5)
@@ -92,3 +106,22 @@ def test_a_conflict_is_settled_although_the_winner_ends_soon() -> None:
     second.submit("id", "loser")
     world.loss = {}
     assert world.run_until(lambda: [record.raw for record in second.listing()] == ["winner"], 20)
+
+
+def test_full_peers_do_not_keep_a_node_comparing() -> None:
+    """They differ forever. Each gets its turn, but most of the time stays free for other repairs."""
+    world = World(1, (0.4, 0.4))
+    roomy = Host(world, Machine("10.0.0.1:7946"))
+    full = [Host(world, Machine(f"10.0.1.{n}:7946", limits=StoreLimits(1))) for n in range(1, 13)]
+    world.run(10)
+    roomy.submit("fits", "raw")
+    roomy.submit("does not fit", "raw")
+    world.run(30)
+
+    partners: list[bytes | None] = []
+    for _ in range(200):
+        world.run(0.5)
+        partners.append(roomy.engine.session_peer)
+
+    assert set(partners) == {None, *(host.node_id for host in full)}
+    assert partners.count(None) > 160
