@@ -159,7 +159,17 @@ def different(world: World, survived: dict[bytes, Record]) -> list[str]:
     views = [view(h, from_ms) for h in hosts]
     found = [f"{h} lists {len(v)}, {hosts[0]} {len(views[0])}" for h, v in zip(hosts, views, strict=True)]
     found = [text for text, v in zip(found, views, strict=True) if v != views[0]]
-    return found or (lost(world, set(views[0]), from_ms, survived) if hosts else [])
+    if found or not hosts:
+        return found
+    listed = set(views[0])
+    return lost(world, listed, from_ms, survived) or [
+        f"only a full node holds {key.hex()}" for key in due(world, from_ms) - listed
+    ]
+
+
+def due(world: World, from_ms: int) -> set[bytes]:
+    """Return the keys that each node with free space should list, because some node holds them now."""
+    return {r.key for r in winners(held(world).values()).values() if r.key >= key_bound(from_ms)}
 
 
 def sync_rounds(world: World) -> int:

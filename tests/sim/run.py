@@ -18,7 +18,6 @@ from tests.sim import checks
 from tests.sim.faults import Chaos
 from tests.sim.plan import Options, Plan, draw
 from tests.sim.world import Violation, World
-from validator import key_bound
 
 CHECK_S = 1.0
 """How often the checks run that must hold at any time. They also run at every fault."""
@@ -194,9 +193,8 @@ def _account(world: World, report: Report) -> None:
         world.totals["sync bytes"] += int(s["sync_bytes_out"])
         world.totals["full"] += host.admission.totals["full"]
     hosts = checks.roomy(world)
-    survivors = checks.held(world)
     if hosts:
         from_ms = checks.floor_ms(world)
-        due = {r.key for r in checks.winners(survivors.values()).values() if r.key >= key_bound(from_ms)}
+        due = checks.due(world, from_ms)
         report.due = len(due) * len(hosts)
         report.delivered = sum(len(due.intersection(checks.view(h, from_ms))) for h in hosts)
