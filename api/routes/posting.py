@@ -138,7 +138,8 @@ async def retract_one(node: Node, id: str, signature: str | None, wait: Wait | N
 async def _settle(node: Node, act: Callable[[], Submission], wait: Wait | None) -> ReceiptView:
     """Call `act`, which posts a record or takes one back, and return the receipt for the client.
 
-    Before returning, wait until the change is saved and has reached as many nodes as `wait` asks for.
+    Before returning, wait until the change is saved. Also wait until it has reached as many nodes as `wait`
+    asks for, or the time limit of `wait` has passed.
     """
     with begin_wait(node, 1, wait) as waiter:
         view, record = _receipt(node, act())

@@ -62,7 +62,7 @@ class Selection:
                 yield seq, None
 
     async def _next_piece(self, node: Node, seq: int) -> tuple[list[tuple[int, Record]], int | None]:
-        """Search the next few records after the sequence number `seq`.
+        """Search the next few records after the sequence number `seq`, or before it if the newest come first.
 
         Return the matching records, and the `seq` for the next call (None if the search is finished).
         """

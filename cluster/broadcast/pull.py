@@ -180,7 +180,8 @@ class Pull:
         """Remove records that have arrived from the table of missing records.
 
         Returns:
-            a dict from the hash of each removed record to the id of the node where a client posted it.
+            a dict from the hash of each removed record to the id of the node where a client posted it. The id
+            is empty if that node is unknown.
         """
         origins: dict[bytes, bytes] = {}
         if not self._missing:

@@ -93,7 +93,7 @@ class Candidates:
 
     @property
     def unlinked(self) -> bool:
-        """Whether this node should be connected to at least one more address."""
+        """Whether this node knows the address of a node, or of a possible one, that it has no link to."""
         return any(True for _ in self._missing())
 
     @property

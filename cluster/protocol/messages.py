@@ -163,10 +163,10 @@ Nodes = Annotated[int, Meta(ge=0, le=NODES_MAX)]
 
 
 class Confirm(msgspec.Struct, frozen=True, array_like=True):
-    """Ask a peer how many nodes hold the records that a client posted with `?wait=`. The answer is `Held`.
+    """Ask a peer how many nodes hold the records for which a client waits (`?wait=`). The answer is `Held`.
 
     Attributes:
-        origin: the node to which the client posted.
+        origin: the node where the client waits.
         number: the id of this request, chosen by `origin`.
         digests: the hashes of the records, 32 bytes each, as one byte string.
         life_ms: how much longer the client waits.

@@ -136,8 +136,9 @@ class Reconciliation:
         return self._next(now)
 
     def differs(self, peer: bytes, now: Now, *, ours: bool) -> list[Effect]:
-        """Start to compare records with `peer`, whose records differ from ours. Do nothing if this node is
-        busy or it is too early to retry.
+        """Remember that the records of `peer` differ from ours, so that the regular comparisons include it.
+
+        If `ours` is true, start to compare now, unless this node is busy or full, or it is too soon to retry.
 
         Args:
             ours: True if this node is responsible for starting; False if the peer is.

@@ -68,7 +68,7 @@ class Webhook:
     async def send(self, record: ReceivedRecord) -> Failure | None:
         """Post one record to the webhook. Return None on success, or else the failure.
 
-        Raises BridgeError if the HTTP status shows that the URL or the secret is not valid.
+        Raises BridgeError if the receiver redirects, rejects the URL or the secret, or wants no more records.
         """
         if record.expires_at <= self._wall_ms():
             return Failure("it has expired meanwhile", final=True)

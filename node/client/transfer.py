@@ -96,8 +96,8 @@ class FileTransfer:
     def persist(self, attempt: Callable[[], _T]) -> _T:
         """Call `attempt` until it succeeds. If a call fails without any progress, switch to the next node.
 
-        If all nodes fail, retry for `STANDSTILL_S` seconds after the last progress. If there was never any
-        progress, raise the error at once, unless a node answered 429 (Too Many Requests).
+        If all nodes fail and an error is temporary, retry for `STANDSTILL_S` seconds after the last progress.
+        If there was never any progress, raise at once, unless a node answered 429 (Too Many Requests).
         """
         deadline_s = 0.0
         while True:

@@ -237,7 +237,7 @@ class Files:
     def using(self, file: File) -> Generator[Content]:
         """Prevent this node from deleting its copy of a file to free disk space, during the `with` block.
 
-        Raises FileError if the file is not available on this node.
+        The copy need not be complete. Raises FileError in the same cases as `content`.
         """
         content = self.content(file)
         content.users += 1

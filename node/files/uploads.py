@@ -273,6 +273,8 @@ class Uploads:
     async def run(self, found: Sequence[Path]) -> None:
         """Load the unfinished uploads from before the restart, then keep deleting expired uploads.
 
+        Run until this task is cancelled.
+
         Args:
             found: the folders of the unfinished uploads.
         """

@@ -1,5 +1,5 @@
 """Convert uploaded videos so that every browser can play them, and share this work among the nodes.
 
-ffmpeg does all decoding, in a separate process. The next line says which modules may do I/O:
+ffmpeg does all decoding, in a separate process.
 This code does no I/O, except in `programs`, `confine`, `leash`, `encoder`, `worker` and `videos`.
 """

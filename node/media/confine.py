@@ -3,7 +3,7 @@
     python confine.py PID_OF_THE_NODE FILE_BYTES_MAX PROGRAM [ARGUMENT]...
 
 If the operating system does not support or allow a limit, that limit is skipped. We do not use a tool such as
-setpriv, because it fails in that case, for example when Dayfly runs as a systemd service.
+setpriv, because it fails in that case, for example under Dayfly's own systemd unit.
 """
 
 import os

@@ -175,7 +175,7 @@ def check_duration(duration_s: float, duration_s_max: float) -> None:
 
 
 def check_complete(probe: ProbedFile, made_s: float, *, had_errors: bool) -> None:
-    """Raise EncodeError if the encoded video is shorter than the duration that the input file declares.
+    """Raise EncodeError if the encoded video is clearly shorter than the input file declares.
 
     This detects an incomplete input file, for which ffmpeg still reports success.
     """

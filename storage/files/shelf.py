@@ -30,7 +30,7 @@ _LOCKED_NAME = "locked"
 
 
 class NoRoom(Exception):
-    """There is not enough disk space for a file. The message names the exceeded limit and its value."""
+    """A file does not fit on the disk or exceeds a limit. The message names the limit and its value."""
 
 
 @dataclass(slots=True)

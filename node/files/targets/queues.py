@@ -1,7 +1,7 @@
 """Send files to servers outside the cluster (the targets), and remember the result for each file.
 
-Each target has its own queue, so a slow target does not delay the others. A file's content stays on the disk
-until it is sent.
+Each target has its own queue, so a slow target does not delay the others. A queue holds no file content: the
+bytes are read from the disk while they are sent.
 """
 
 from collections.abc import Sequence

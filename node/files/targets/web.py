@@ -30,7 +30,7 @@ _BUSY = (423, 429, 503)
 
 
 def send_to_server(url: SplitResult, parcel: Parcel) -> None:
-    """Upload a file to the HTTP server at `url`, with retries. Raises TargetError if the upload fails."""
+    """Upload a file to the HTTP server at `url`. Retry if that is safe. Raises TargetError on failure."""
     path = (url.path or "/") + f"?{url.query}" * bool(url.query)
     tus, resumes = TusUpload(partial(_ask, url), parcel.manifest.size), url.scheme.startswith("tus+")
     attempt = partial(_send_rest, tus, path, parcel) if resumes else partial(_send_form, url, path, parcel)
