@@ -6,6 +6,7 @@ many records, it first copies the peer's records page by page.
 
 from collections.abc import Collection
 from dataclasses import dataclass
+from math import inf
 from random import Random
 
 from cluster.broadcast.dissemination import announce
@@ -48,7 +49,7 @@ pause doubles while the records differ."""
 # Some differences cannot be repaired, for example if a store is full. They must not keep both nodes busy.
 
 ROUND_SHARE = 0.1
-"""Regular comparisons start only in this first part of each `--sync-interval`. Peers that did not get their
+"""Regular comparisons start only during this share of each `--sync-interval`. Peers that did not get their
 turn come first in the next interval."""
 # Full peers always differ. Without this limit, they would leave no time to repair a lost record.
 
@@ -271,7 +272,7 @@ class Reconciliation:
             unequal = [p for p in self._peers if p in self._history and not (session and session.peer == p)]
             self._rng.shuffle(unequal)
             self._round = [p for p in dict.fromkeys(self._round + unequal) if p in self._history]
-            self._round_ends_s = now.s + self._sync_interval_s * ROUND_SHARE
+            self._round_ends_s = inf  # the time counts from the round's first session
             effects += self._next(now)
         return effects
 
@@ -284,8 +285,9 @@ class Reconciliation:
             return []
         if self._joins:
             return self._start(max(self._joins, key=lambda p: self._joins[p]), now, joining=True)
-        while self._round and now.s < self._round_ends_s:
-            if (peer := self._round.pop(0)) in self._history and not self._pull.paused(now.s):
+        while self._round and now.s < self._round_ends_s and not self._pull.paused(now.s):
+            if (peer := self._round.pop(0)) in self._history:
+                self._round_ends_s = min(self._round_ends_s, now.s + self._sync_interval_s * ROUND_SHARE)
                 return self._start(peer, now, joining=False)
         return []
 

@@ -154,7 +154,7 @@ def roomy(world: World) -> list[Host]:
 
 def different(world: World, survived: dict[bytes, Record]) -> list[str]:
     """Return the differences between the lists of these nodes, and the records that they lack although a
-    surviving node held them."""
+    surviving node held them or a full node holds them."""
     hosts, from_ms = roomy(world), floor_ms(world)
     views = [view(h, from_ms) for h in hosts]
     found = [f"{h} lists {len(v)}, {hosts[0]} {len(views[0])}" for h, v in zip(hosts, views, strict=True)]
@@ -163,7 +163,7 @@ def different(world: World, survived: dict[bytes, Record]) -> list[str]:
         return found
     listed = set(views[0])
     return lost(world, listed, from_ms, survived) or [
-        f"only a full node holds {key.hex()}" for key in due(world, from_ms) - listed
+        f"only a full node holds {key.hex()}" for key in sorted(due(world, from_ms) - listed)
     ]
 
 
