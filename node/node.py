@@ -215,7 +215,7 @@ class Node:
         self.cluster.use_keys(self.config.read_cluster_keys())
 
     def serving(self, urls: list[str]) -> None:
-        """Note that the HTTP server has started, and tell other nodes its address.
+        """Remember that the HTTP server has started, and tell other nodes its address.
 
         Before this call, the node is not `ready`.
 

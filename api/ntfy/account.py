@@ -85,8 +85,7 @@ def make_blueprint(node: Node, credentials: Credentials) -> Blueprint:
     @routes.post("/v1/account/token")
     @operation(ResponseDoc(200, "The token.", {JSON: AccountTokenView}), refusal=NtfyProblemView)
     async def token() -> Response:
-        """Get a token to log in with. The node returns the credentials that the client sent with this
-        request."""
+        """Get a token to log in with. Dayfly has no sessions, so the token is the client's own secret."""
         return json_answer(AccountTokenView(_given(credentials)))
 
     return routes

@@ -143,7 +143,7 @@ class Pull:
         pusher: bytes = b"",
         found: bool = False,
     ) -> None:
-        """Note that `peer` has some records that this node lacks, to request them soon.
+        """Remember that `peer` has some records that this node lacks, to request them soon.
 
         Args:
             origin: the node that accepted the records from a client, or empty if unknown.
@@ -201,8 +201,8 @@ class Pull:
         return origins
 
     def pushed(self, peer: bytes, origin: bytes, now_s: float) -> None:
-        """Note that `peer` has just pushed new records that clients posted to the node `origin`. More of them
-        are probably on their way, so we wait a little before we request any."""
+        """Remember that `peer` has just pushed new records that clients posted to the node `origin`. More of
+        them are probably on their way, so we wait a little before we request any."""
         streams = self._pushed_s.setdefault(peer, {})
         if len(streams) >= STREAMS_MAX and origin not in streams:
             streams.clear()
@@ -321,8 +321,8 @@ class Pull:
         return next((p for p in order if self._requested[p] < REQUESTED_MAX), None)
 
     def _answered(self, entry: _Missing) -> None:
-        """Note that our request for this record has ended. We can now request another record from the same
-        peer."""
+        """Remember that our request for this record has ended. We can now request another record from the
+        same peer."""
         peer = entry.asked
         if peer is None or peer not in self._requested:
             return

@@ -205,7 +205,7 @@ class Engine:
                 effects = []
             case io.DialFailed():
                 if event.is_self:
-                    self._candidates.is_self(event.address, now)
+                    self._candidates.mark_own(event.address, now)
                 else:
                     self._candidates.dial_failed(event, now)
                 effects = []

@@ -32,7 +32,7 @@ class Readiness:
         candidates.joining = True
 
     def link_up(self, records: int) -> None:
-        """Note that a peer has connected. `records` is the number of records that the peer holds."""
+        """Remember that a peer has connected. `records` is the number of records that the peer holds."""
         self._met_records |= records > 0  # a peer without records may have just started too
 
     def tick(self, now: Now) -> list[Effect]:

@@ -142,7 +142,7 @@ class Swarm:
         self.hold(spread, COMPLETE, EVERY_CHUNK, keeps=True)
 
     def gained(self, spread: Spread, number: int) -> None:
-        """Note that this node has verified and stored a chunk of a file."""
+        """Remember that this node has verified and stored a chunk of a file."""
         is_first = not spread.bits
         spread.bits |= 1 << number
         self._news.progressed[spread] = None
@@ -219,7 +219,7 @@ class Swarm:
         return number
 
     def answered(self, peer: bytes, now_s: float) -> None:
-        """Note that a peer has sent the chunk that we requested."""
+        """Remember that a peer has sent the chunk that we requested."""
         spread, _, since_s = self._close_request(peer)
         self._peers[peer].took_s, self._peers[peer].rest_s = now_s - since_s, 0.0
         if spread.began is not None and now_s > spread.began[0]:
@@ -228,7 +228,7 @@ class Swarm:
         self._wake()
 
     def refused(self, peer: bytes, now_s: float) -> None:
-        """Note that a peer does not have the chunk that we requested."""
+        """Remember that a peer does not have the chunk that we requested."""
         spread, number, _ = self._close_request(peer)
         if number == NEXT_CHUNK:  # it has just given out the last one
             spread.peers[peer] = spread.peers[peer]._replace(has_unsent=False)

@@ -69,7 +69,7 @@ class SendWindow:
         self._unacked.append((self._pushed, frame_bytes))
 
     def acked(self, records: int) -> bool:
-        """Note that the peer has processed `records` records since the link came up. Return False if this
+        """Remember that the peer has processed `records` records since the link came up. Return False if this
         number is lower than its last report, or higher than the number that we sent."""
         if not self._acked <= records <= self._pushed:
             return False

@@ -141,8 +141,8 @@ class Candidates:
             self._promote(address).saved = True
 
     def link_up(self, peer: bytes, address: str) -> None:
-        """Note that there is now a link to `peer`, which accepts connections at `address`. Forget its other
-        addresses."""
+        """Remember that there is now a link to `peer`, which accepts connections at `address`. Forget its
+        other addresses."""
         candidate = self._promote(address)
         for other, each in list(self._known.items()):
             if each.node_id == peer and each.join is None and (other == address or not each.in_flight):
@@ -153,7 +153,7 @@ class Candidates:
         self._known[address] = candidate
 
     def link_down(self, peer: bytes, reason: str, now: Now) -> None:
-        """Note that the link to `peer` has ended, and plan to connect to it again soon."""
+        """Remember that the link to `peer` has ended, and plan to connect to it again soon."""
         ours = [c for c in self._known.values() if c.node_id == peer]
         for candidate in ours:
             candidate.next_s = now.s + self._head_start(peer) + self._rng.uniform(0.0, 0.1)
@@ -229,8 +229,8 @@ class Candidates:
         join.addresses = found
 
     def dial_failed(self, event: DialFailed, now: Now) -> None:
-        """Note that this node could not connect to an address. Wait longer before the next attempt, or forget
-        the address."""
+        """Remember that this node could not connect to an address. Wait longer before the next attempt, or
+        forget the address."""
         candidate: Candidate | None = self._known.get(event.address) or self._hints.get(event.address)
         if candidate is None:
             return
@@ -250,8 +250,8 @@ class Candidates:
         if candidate.beacon and not event.refused and candidate.attempts >= BEACON_TRIES_MAX:
             self._hints.drop(event.address)
 
-    def is_self(self, address: str, now: Now) -> None:
-        """Note that `address` belongs to this node itself, and do not connect to it again for `OWN_S`
+    def mark_own(self, address: str, now: Now) -> None:
+        """Remember that `address` belongs to this node itself, and do not connect to it again for `OWN_S`
         seconds."""
         self._own[address] = now.s + OWN_S
         self._hints.drop(address)

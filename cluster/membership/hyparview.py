@@ -197,8 +197,8 @@ class Views:
         return effects
 
     def link_down(self, now: Now) -> None:
-        """Note that a link has ended. If this node of a large cluster now has too few links, look for a new
-        one at once."""
+        """Remember that a link has ended. If this node of a large cluster now has too few links, look for a
+        new one at once."""
         self.resize(now)
         if self.partial and self._lacking() > 0:
             self._look_s = now.s

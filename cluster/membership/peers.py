@@ -164,7 +164,7 @@ class Membership:
             self.candidates.link_down(peer, reason, now)
 
     def heard(self, peer: bytes, now: Now) -> None:
-        """Note that a peer has sent something, so it is alive."""
+        """Remember that a peer has sent something, so it is alive."""
         self.peers[peer].heard_s = now.s
 
     def rejected(self, peer: bytes, count: int, now: Now) -> str | None:

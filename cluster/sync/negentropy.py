@@ -276,7 +276,7 @@ class _Difference:
         self._nothing: tuple[bytes, bytes] | None = None  # the last span in which we have no keys
 
     def note_unequal(self, lower: bytes, theirs: wire.Range, *, nothing_here: bool) -> None:
-        """Note that the records of the two nodes differ in a range.
+        """Remember that the records of the two nodes differ in a range.
 
         Args:
             lower: where the range begins.

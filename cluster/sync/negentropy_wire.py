@@ -227,7 +227,7 @@ class RangeWriter:
         return len(self._message), self._time, self._skip, self._end
 
     def rewind(self, mark: Mark) -> None:
-        """Undo all writes since an earlier call of `mark()`. Pass the value that this call returned."""
+        """Undo all writes since an earlier call of `mark()`. Pass the value that `mark()` returned."""
         length, self._time, self._skip, self._end = mark
         del self._message[length:]
 

@@ -150,7 +150,7 @@ class Reconciliation:
         return self._start(peer, now, joining=False)
 
     def equals(self, peer: bytes) -> None:
-        """Note that `peer` holds the same records as this node."""
+        """Remember that `peer` holds the same records as this node."""
         self._history.pop(peer, None)
 
     def link_down(self, peer: bytes, now: Now) -> list[Effect]:

@@ -88,11 +88,11 @@ class Session:
         return now_s >= self.fruitless_s - SEARCH_S_MIN
 
     def answered(self, now_s: float) -> None:
-        """Note that the peer has answered our last message, so that the time limit for the next answer begins
-        now."""
+        """Remember that the peer has answered our last message, so that the time limit for the next answer
+        begins now."""
         self.heard_s = self.answered_s = now_s
 
     def alive(self, now_s: float) -> None:
-        """Note that the peer is alive, although it has not answered our last message yet. It gets more time,
-        but at most `PEER_ANSWER_S_MAX` seconds."""
+        """Remember that the peer is alive, although it has not answered our last message yet. It gets more
+        time, but at most `PEER_ANSWER_S_MAX` seconds."""
         self.heard_s = min(now_s, self.answered_s + PEER_ANSWER_S_MAX)

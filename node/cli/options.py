@@ -58,7 +58,7 @@ def setting_options(*shown: str) -> Callable[[Command], Command]:
     """Add a flag for each setting of a node to a command, and the option `--config` for a settings file.
 
     Args:
-        shown: the settings that `--help` lists; none means all. The others still work.
+        shown: the settings that `--help` lists (all, if empty). The others still work.
     """
 
     def add(command: Command) -> Command:

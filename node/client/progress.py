@@ -236,7 +236,8 @@ class StreamPosition:
         return self._arrive(None, cursor)
 
     def connected(self) -> None:
-        """Note that the client has connected to a node, and that the node's stream of records has begun."""
+        """Remember that the client has connected to a node, and that the node's stream of records has
+        begun."""
         self._lines, self._answered = 0, True
 
     def receive(self, line: bytes) -> Delivery:

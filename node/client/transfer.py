@@ -54,7 +54,7 @@ class FileTransfer:
     """Sends the HTTP requests of one upload or download, and switches to the next node if a node fails.
 
     Attributes:
-        address: the node that is in use.
+        address: the node to which requests go now.
     """
 
     def __init__(
@@ -79,14 +79,14 @@ class FileTransfer:
     def ask(
         self, method: str, path: str, body: Iterable[bytes] | None = None, headers: Mapping[str, str] = {}
     ) -> Generator[NodeResponse]:
-        """Send one request to the node that is in use."""
+        """Send one request to the current node."""
         with closing(self.address.connection(self._timeout_s)) as connection:
             connect(self.address, connection)
             with send(self.address, connection, method, path, body, headers) as response:
                 yield NodeResponse(self.address, response)
 
     def spread(self, id: str) -> FileView:
-        """Ask the node that is in use how much of a file each node holds."""
+        """Ask the current node how much of a file each node holds."""
         with self.ask("GET", f"{file_path(id)}?spread") as response:
             file = response.decode(FileView)
         # Behind a proxy or in a container, the node does not know the address that works for this client.

@@ -298,7 +298,7 @@ def test_our_own_address_is_ignored_for_an_hour() -> None:
         assert dials(table.tick(now(at_s + HIGHER_ID_WAITS_S))) == dialled
         assert len(table.lost) == len(dialled)
         if dialled:
-            table.is_self(address, now(at_s))
+            table.mark_own(address, now(at_s))
 
 
 def test_members_named_by_a_peer_are_dialled_unless_linked() -> None:
