@@ -52,6 +52,7 @@ async def serve(
     limits: HttpLimits,
     *,
     shutdown: Callable[[], Awaitable[None]],
+    begin: trio.Event | None = None,
     access: Access | None = None,
     tls: ssl.SSLContext | None = None,
     statistics: ServerStatistics | None = None,
@@ -65,6 +66,7 @@ async def serve(
         bind: `host:port`, with an IPv6 address in brackets. Port 0 means any free port.
         limits: the limits of the server.
         shutdown: a function that returns when the server should stop.
+        begin: if given, clients wait for their answers until this event is set.
         access: decides which requests are allowed. By default, all are.
         tls: the settings for HTTPS, or None for plain HTTP.
         statistics: where connections and refused requests are counted.
@@ -78,6 +80,8 @@ async def serve(
     guard, wrapped = Guard(fit_to_files(limits), statistics, access, fast_routes), ASGIWrapper(app)
 
     async def run_connection(stream: trio.SocketStream) -> None:
+        if begin is not None and not begin.is_set():
+            await begin.wait()
         await ClientConnection(guard, wrapped, tls, stream).run()
 
     with listen_for_clients(bind, limits) as listener:

@@ -165,7 +165,7 @@ async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event) -> tri
     Returns:
         an event that is set when the HTTP server has stopped.
     """
-    config, http_stopped = node.config, trio.Event()
+    config, started, http_stopped = node.config, trio.Event(), trio.Event()
     limits = fit_to_files(HttpLimits(config.connections_max, downloads_max=config.downloads_max))
     feeds, statistics = Feeds(node, FeedLimits.within(limits)), ServerStatistics()
     nursery.start_soon(feeds.run)
@@ -182,6 +182,7 @@ async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event) -> tri
         bind,
         limits,
         shutdown=shutdown,
+        begin=started,
         access=access,
         tls=_tls(config),
         statistics=statistics,
@@ -207,6 +208,14 @@ async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event) -> tri
     if config.data_dir is not None:
         gc.collect()  # garbage from reading the journal could hold texts that are taken back later
     _calm_garbage_collector()
+    await _start_node(nursery, node)
+    _log_start(node)
+    started.set()
+    return http_stopped
+
+
+async def _start_node(nursery: trio.Nursery, node: Node) -> None:
+    """Start the tasks of a node. Raises StartError if it cannot listen for peers."""
     reason = ""
     try:
         await nursery.start(node.run)
@@ -214,8 +223,6 @@ async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event) -> tri
         reason = _first_message(errors)
     if reason:
         raise StartError(f"{reason}; choose another port with --peer")
-    _log_start(node)
-    return http_stopped
 
 
 def _calm_garbage_collector() -> None:
