@@ -18,7 +18,7 @@ from hypothesis.internal.conjecture import providers
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
-from node.cli.serve import GC_THRESHOLDS
+from node.cli.running.serve import GC_THRESHOLDS
 from tests.foreign import TOOLS
 from tests.installed import Installed, install
 

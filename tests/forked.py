@@ -14,7 +14,7 @@ from pathlib import Path
 from node.__main__ import main
 
 _SERVER = multiprocessing.get_context("forkserver")
-_SERVER.set_forkserver_preload([__name__, "node.cli.main", "node.cli.serve"])
+_SERVER.set_forkserver_preload([__name__, "node.cli.main", "node.cli.running.serve"])
 
 
 class Forked:

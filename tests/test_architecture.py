@@ -242,7 +242,7 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (reads_the_wall_clock, "cluster/service.py", "import time\ntime.time_ns()"),
     (reads_the_wall_clock, "api/app.py", "datetime.datetime.now()"),
     (reads_the_wall_clock, "node/admission.py", "clock = time.time"),
-    (reads_the_wall_clock, "node/cli/serve.py", "from time import time"),
+    (reads_the_wall_clock, "node/cli/running/serve.py", "from time import time"),
     (computes_the_end_of_a_record, "api/x.py", "end_ms = record.time_stamp + config.ttl_ms"),
     (is_too_long, "api/x.py", "def f():\n" + "    g()\n" * FUNCTION_LINES_MAX),
     (is_too_long, "api/x.py", "f()\n" * (FILE_LINES_MAX + 1)),
@@ -268,7 +268,7 @@ def test_every_rule_finds_what_it_forbids(rule: Rule, path: str, source: str) ->
     ("path", "source"),
     [
         ("cluster/x.py", "from random import Random\nRandom(7)\nTTLCache(1, 2, timer=t)\nimport eventbus"),
-        ("node/cli/main.py", "import api, node.cli.serve"),
+        ("node/cli/main.py", "import api, node.cli.running.serve"),
         ("node/node.py", "import time\nimport cluster\ntime.time_ns()"),
         ("cluster/links/link.py", "import trio\ntrio.current_time()"),
         ("cluster/config.py", "from cluster.connection import WRITE_TIMEOUT_S"),

@@ -125,7 +125,7 @@ def up(
 
     with logging_to_stderr(config.log_format, config.log_level):
         # After node.logs, which keeps structlog from importing rich (50 ms).
-        from node.cli.serve import run_node
+        from node.cli.running.serve import run_node
 
         reason = run_node(config, parent_pipe)
     if reason:
@@ -179,7 +179,7 @@ def doctor(
     gathered = gather(flags, os.environ, file)
     config = load(gathered)
     given = {key for key, texts in gathered.items() if texts and texts[-1].source != "default"}
-    from node.cli.doctor import run_checks
+    from node.cli.checks.doctor import run_checks
 
     sys.exit(run_checks(config, given, client, url, quiet=quiet, as_json=as_json))
 

@@ -213,7 +213,7 @@ async def poll_status(node: DemoNode) -> None:
 
 # All nodes must end with the demo. Normally the demo stops them. If it is killed, a pipe closes, and each
 # node that reads it stops. A node that is paused (SIGSTOP) cannot read it, so Linux kills that node
-# (`die_with_parent` in node/cli/signals.py). This works only if the main thread has started the node.
+# (`die_with_parent` in node/cli/running/signals.py). This works only if the main thread has started the node.
 class Fleet:
     """Starts and stops the processes of all nodes in a demo. Use it only in the main thread."""
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.keys.cluster_key import ClusterKey
-from node.cli.findings import (
+from node.cli.checks.findings import (
     CLOCK_WARN_MS,
     LAG_BAD_MS,
     LAG_WARN_MS,

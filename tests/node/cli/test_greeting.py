@@ -5,7 +5,7 @@ import re
 import pytest
 
 from cluster.address import format_address
-from node.cli.greeting import greeting
+from node.cli.running.greeting import greeting
 from tests.cluster.peer import config
 from tests.node.commands import COMMAND, ENVIRONMENT
 from tests.node.terminals import in_terminal

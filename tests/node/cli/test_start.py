@@ -5,7 +5,7 @@ import json
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from node.cli.serve import _run
+from node.cli.running.serve import _run
 from tests.api.live import make_node
 from tests.processes import free_port
 

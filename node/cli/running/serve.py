@@ -10,10 +10,10 @@ from pathlib import Path
 import structlog
 import trio
 
-from node.cli.greeting import log_start
-from node.cli.listeners import StartError, start_listeners
 from node.cli.notify import notify
-from node.cli.signals import die_with_parent, follow_parent, follow_signals
+from node.cli.running.greeting import log_start
+from node.cli.running.listeners import StartError, start_listeners
+from node.cli.running.signals import die_with_parent, follow_parent, follow_signals
 from node.data.open_journal import close_journal, open_journal
 from node.node import Node, system_clock
 from node.settings.config import Config

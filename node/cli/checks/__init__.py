@@ -1,0 +1,1 @@
+"""`dayfly doctor`: gathering facts, and judging them."""

@@ -1,0 +1,1 @@
+"""`dayfly up`: the listeners, signals and greeting of a running node."""
