@@ -6,17 +6,16 @@ The text keeps its source, so that an error can name the place to fix.
 import contextlib
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from node.settings import values
+from node.settings.folders import config_folder
 from node.settings.key_files import access_problem
 from node.settings.table import SETTINGS, Setting
 
 FILE_NAME = "dayfly.toml"
-# Only the first that exists is read.
-FILES = (Path(FILE_NAME), Path("~/.config/dayfly") / FILE_NAME, Path("/etc/dayfly") / FILE_NAME)
 
 _OLD_PORTS, _OLD_HOSTS = ("BROADCASTER_HTTP_PORT", "READER_HTTP_PORT"), "BROADCASTER_HOST_LIST"
 
@@ -37,7 +36,7 @@ class SettingText(NamedTuple):
 def gather(
     flags: Mapping[str, Sequence[str]], environment: Mapping[str, str], file: Path | None
 ) -> dict[str, list[SettingText]]:
-    """`file` is None to search `FILES`. Raises ConfigError for an unreadable file or an unknown key."""
+    """`file` is None for `usual_file`. Raises ConfigError for an unreadable file or an unknown key."""
     table, path = _read_file(file)
     gathered: dict[str, list[SettingText]] = {}
     for setting in SETTINGS:
@@ -121,7 +120,7 @@ def setting_label(key: str, source: str) -> str:
 
 
 def _read_file(file: Path | None) -> tuple[dict[str, Any], Path | None]:
-    path = _usual_file() if file is None else file
+    path = usual_file() if file is None else file
     if path is None:
         return {}, None
     from node.settings.toml_file import read_toml  # takes 10 ms, and most nodes have no settings file
@@ -154,11 +153,20 @@ def _printed_as_unset(content: str) -> set[str]:
     return {key for key, start in starts.items() if f"\n{start}" in f"\n{content}"}
 
 
-def _usual_file() -> Path | None:
-    for path in FILES:
+def _usual_folders(current: Path) -> Iterator[Path]:
+    yield current
+    yield Path("~/.config/dayfly")  # on every system, so that one set of dotfiles fits all
+    with contextlib.suppress(RuntimeError):  # no home folder
+        yield config_folder()
+    yield Path("/etc/dayfly")
+
+
+def usual_file(current: Path = Path()) -> Path | None:
+    """Return the first `dayfly.toml` for a command that runs in `current`. The others are not read."""
+    for folder in _usual_folders(current):
         # `~` is an error for a user without a home folder, for example in a container. Try the next place.
         with contextlib.suppress(ValueError, OSError):
-            if (found := values.expand_home(path)).is_file():
+            if (found := values.expand_home(folder / FILE_NAME)).is_file():
                 return found
     return None
 

@@ -258,6 +258,14 @@ def test_the_file_of_the_working_directory_comes_before_the_users() -> None:
     assert gather({}, {}, None)["name"][0].source == str(near)
 
 
+def test_the_systems_config_folder_comes_after_dot_config(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(Path("elsewhere").absolute()))
+    write(Path("elsewhere/dayfly/dayfly.toml"), 'name = "system"')
+    assert load_from().name == "system"
+    write(Path("home/.config/dayfly/dayfly.toml"), 'name = "dotfile"')
+    assert load_from().name == "dotfile"
+
+
 def test_a_user_without_a_home_folder_can_start_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
     """A user id without a home folder is common in containers.
 
