@@ -8,6 +8,9 @@ import sys
 
 def main() -> None:
     try:
+        from node.system import prepare_streams
+
+        prepare_streams()
         if sys.argv[1:2] == ["health"]:
             from node.cli.health import run_health
 

@@ -11,7 +11,6 @@ A request passes through these modules:
 docs/decisions/0004 says why this replaces hypercorn's own server.
 """
 
-import resource
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
@@ -30,7 +29,8 @@ from api.http.limits import HttpLimits
 from api.http.reply import Handler
 from api.http.state import ServerState
 from api.statistics import ServerStatistics
-from cluster.links.transport import listening_socket, tune
+from cluster.links.transport import listening_socket
+from node.system import inherit_options, limit_unacknowledged, open_files_max
 
 # After a restart, all subscribers connect at once.
 BACKLOG: Final = 1024
@@ -98,9 +98,7 @@ def listen_for_clients(bind: str, limits: HttpLimits) -> socket.socket:
         raise ValueError(f"{bind!r} is not a valid address; write host:port, for example 127.0.0.1:8080")
     host = host.removeprefix("[").removesuffix("]")
     listener = listening_socket(host, int(port), BACKLOG)
-    # Accepted connections inherit this limit for data that the client's machine does not acknowledge.
-    vanished_ms = round(limits.vanished_timeout_s * 1000)
-    tune(listener, socket.IPPROTO_TCP, "TCP_USER_TIMEOUT", vanished_ms)
+    limit_unacknowledged(listener, limits.vanished_timeout_s)
     listener.setblocking(False)
     return listener
 
@@ -112,6 +110,7 @@ async def accept_clients(
 ) -> None:
 
     async def serve_and_close(connection: socket.socket) -> None:
+        inherit_options(listener, connection)
         with trio.socket.from_stdlib_socket(connection) as wrapped:
             await serve_one(trio.SocketStream(wrapped))
 
@@ -135,8 +134,8 @@ def _url(listener: socket.socket, is_https: bool) -> str:
 
 def fit_to_files(limits: HttpLimits) -> HttpLimits:
     """Return `limits`, with fewer connections if the process has too few file descriptors (`ulimit -n`)."""
-    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    if files_max == resource.RLIM_INFINITY:
+    files_max = open_files_max()
+    if files_max is None:
         return limits
     connections_max = max(files_max - FILES_RESERVED, files_max // 2)
     if connections_max >= limits.connections_max:

@@ -53,6 +53,7 @@ async def serve_redis(
         # An idle client sends nothing, so only TCP can notice that its machine is gone.
         tune(listener, socket.SOL_SOCKET, "SO_KEEPALIVE", 1)
         tune(listener, socket.IPPROTO_TCP, "TCP_KEEPIDLE", 60)
+        tune(listener, socket.IPPROTO_TCP, "TCP_KEEPALIVE", 60)  # its name on macOS
         task_status.started(listener.getsockname()[1])
         async with trio.open_nursery() as connections:
             await accept_clients(listener, accept, connections)

@@ -8,6 +8,7 @@ import trio
 
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
+from node.system import OWN_PROCESS_GROUP
 
 # First and longest backoff.
 SINK_RETRY_S = (1.0, 60.0)
@@ -127,7 +128,7 @@ async def run_command(command: Sequence[str], record: ReceivedRecord) -> Failure
             stdin=record.raw.encode(),
             env=os.environ | fields,
             check=False,
-            process_group=0,  # Ctrl-C must not end the command, only this program
+            **OWN_PROCESS_GROUP,  # Ctrl-C must not end the command, only this program
         )
     except (OSError, ValueError) as error:
         return Failure(f"the command failed ({getattr(error, 'strerror', None) or error})")

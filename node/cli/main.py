@@ -34,9 +34,6 @@ HIDDEN = '"***"'
 
 
 def main(argv: Sequence[str] | None = None) -> NoReturn:
-    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
-        if getattr(sys, name) is None:  # started with `>&-`; otherwise the next socket would get its number
-            setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - stays open as long as the process
     arguments = _accept_old_flags(list(sys.argv[1:] if argv is None else argv))
     cli.main(arguments, prog_name="dayfly")
     sys.exit(0)

@@ -23,6 +23,7 @@ from node.client.progress import Delivery, Progress
 from node.client.trio_client import TrioWatch
 from node.inputs.names import plain
 from node.inputs.text import NotText, decode
+from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
 from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, shown_json, tell
 from storage.data_dir import replace_file
 
@@ -32,7 +33,7 @@ STATE_EVERY_S = 0.25
 # A state with 16,384 records and a hundred nodes is less than half as large.
 STATE_BYTES_MAX = 1 << 20
 
-_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_SIGNALS = (*STOP_SIGNALS, *HANGUP_SIGNALS, *QUIT_SIGNALS)
 
 
 def run_watch(

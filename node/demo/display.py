@@ -1,13 +1,10 @@
 """Show what happens in `dayfly demo`: as a live table on a terminal, otherwise as lines."""
 
 import json
-import os
 import sys
-import termios
-import tty
 from collections import deque
 from collections.abc import Generator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
@@ -16,6 +13,7 @@ from rich.text import Text
 
 from node.demo.story import Event, NodeSnapshot, Plan, State
 from node.inputs.names import plain
+from node.system import in_foreground, moves_cursor, single_keys
 
 # With three nodes, the whole display then fits into 24 lines.
 EVENTS_MAX = 4
@@ -92,7 +90,7 @@ class LiveTable:
 @contextmanager
 def live_table(plan: Plan, console: Console, *, keys: bool) -> Generator[LiveTable]:
     live = Live(console=console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
-    with _single_keys(sys.stdin.fileno() if keys else None):
+    with single_keys(sys.stdin.fileno()) if keys else nullcontext():
         live.start()
         try:
             yield LiveTable(plan, live, keys=keys)
@@ -122,36 +120,8 @@ def node_table(nodes: Sequence[NodeSnapshot], selected: int | None, *, pids: boo
 
 
 def on_terminal() -> bool:
-    if not sys.stdout.isatty() or os.environ.get("TERM", "dumb") in ("dumb", "unknown"):
-        return False
-    return _in_foreground(sys.stdout.fileno())
+    return sys.stdout.isatty() and moves_cursor() and in_foreground(sys.stdout.fileno())
 
 
 def has_keys() -> bool:
-    return sys.stdin.isatty() and _in_foreground(sys.stdin.fileno())
-
-
-def _in_foreground(fd: int) -> bool:
-    """False after `dayfly demo &`."""
-    with suppress(OSError):
-        return os.tcgetpgrp(fd) == os.getpgrp()
-    return False
-
-
-@contextmanager
-def _single_keys(fd: int | None) -> Generator[None]:
-    """Put the terminal, if any, into cbreak mode."""
-    if fd is None:
-        yield
-        return
-    found = termios.tcgetattr(fd)
-    try:
-        tty.setcbreak(fd, termios.TCSANOW)
-        changed = termios.tcgetattr(fd)
-        # Disable Ctrl-Z: it would stop the demo but not its nodes, and leave the terminal in cbreak mode.
-        changed[6][termios.VSUSP] = os.fpathconf(fd, "PC_VDISABLE").to_bytes(1, "little")
-        termios.tcsetattr(fd, termios.TCSANOW, changed)
-        yield
-    finally:
-        with suppress(termios.error):  # the terminal may be gone
-            termios.tcsetattr(fd, termios.TCSANOW, found)
+    return sys.stdin.isatty() and in_foreground(sys.stdin.fileno())

@@ -14,6 +14,7 @@ import msgspec
 import trio
 
 from node.demo.story import LOOPBACK, NAMES, NodeSnapshot, State
+from node.system import OWN_PROCESS_GROUP, ask_to_stop
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -58,14 +59,11 @@ def free_ports(first: int, count: int) -> tuple[list[int], list[int]]:
     free: list[int] = []
     taken: list[int] = []
     for port in range(first, PORT_MAX + 1):
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind((LOOPBACK, port))
-                probe.listen(1)
-                free.append(port)
-            except OSError:  # in use, or reserved for root (below 1024)
-                taken.append(port)
+        try:
+            socket.create_server((LOOPBACK, port)).close()
+            free.append(port)
+        except OSError:  # in use, or reserved for root (below 1024)
+            taken.append(port)
         if len(free) == count:
             return free, taken
     raise ValueError(
@@ -163,7 +161,7 @@ class DemoNode:
         )
 
     def log_tail(self, lines: int = 12) -> str:
-        return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
+        return "\n".join(self.log.read_text(encoding="utf-8", errors="replace").splitlines()[-lines:])
 
 
 def plan_nodes(
@@ -213,31 +211,27 @@ async def poll_status(node: DemoNode) -> None:
 
 # All nodes must end with the demo. Normally the demo stops them. If it is killed, a pipe closes, and each
 # node that reads it stops. A node that is paused (SIGSTOP) cannot read it, so Linux kills that node
-# (`die_with_parent` in node/cli/running/signals.py). This works only if the main thread has started the node.
+# (`die_with_parent` in node/system.py). This works only if the main thread has started the node.
 class Fleet:
     """Starts and stops the processes of all nodes in a demo. Use it only in the main thread."""
 
     def __init__(self, nodes: Sequence[DemoNode]) -> None:
         self.nodes = nodes
-        # Nobody writes to this pipe. Only the demo has its write end open, so the pipe closes when the demo
-        # dies.
-        self._read_end, self._write_end = os.pipe()
 
     def start(self, node: DemoNode) -> None:
         path = os.pathsep.join(sys.path)  # so that the node finds all packages where this process found them
-        quiet = ("--log-format", "json", "--log-level", "info", "--parent-pipe", str(self._read_end))
+        quiet = ("--log-format", "json", "--log-level", "info", "--parent-pipe", "0")
         with node.log.open("ab") as log:
             node.process = subprocess.Popen(  # noqa: S603 - starts only Dayfly itself
                 [sys.executable, "-P", "-m", PROGRAM, "up", *node.arguments, *quiet],
-                stdin=subprocess.DEVNULL,
+                stdin=subprocess.PIPE,  # never written to; it closes when the demo dies
                 stdout=log,
                 stderr=log,
                 env={**os.environ, "PYTHONPATH": path},
-                pass_fds=(self._read_end,),
                 # With its own process group, the node does not get Ctrl-C. Only the demo does, and then stops
                 # its nodes. It is not a new session, because in the same session POSIX wakes a paused node
                 # with SIGHUP and SIGCONT when the demo dies.
-                process_group=0,
+                **OWN_PROCESS_GROUP,
             )
         node.next_generation(alive=True)
 
@@ -255,13 +249,14 @@ class Fleet:
         for node in self.nodes:
             if node.alive and node.process is not None and node.process.poll() is not None:
                 node.next_generation(alive=False)
+                if node.process.stdin is not None:
+                    node.process.stdin.close()
 
     async def stop(self, hurry: trio.Event) -> None:
         """Terminate all nodes, and kill them after `DEMO_STOP_S` or when `hurry` is set."""
         processes = [n.process for n in self.nodes if n.process is not None]
         for process in processes:
-            process.send_signal(signal.SIGCONT)  # a paused process would not react to SIGTERM
-            process.send_signal(signal.SIGTERM)
+            ask_to_stop(process)
         with trio.move_on_after(DEMO_STOP_S):
             while any(p.poll() is None for p in processes) and not hurry.is_set():  # noqa: ASYNC110 - no event tells
                 await trio.sleep(0.02)
@@ -269,5 +264,3 @@ class Fleet:
             process.kill()
             process.wait()
         self.reap()
-        os.close(self._write_end)
-        os.close(self._read_end)

@@ -1,7 +1,6 @@
 """The main loop of `dayfly demo`."""
 
 import os
-import signal
 import sys
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
@@ -11,6 +10,7 @@ import trio
 from rich.console import Console
 
 from eventbus.wakeup import Wakeup
+from node import system
 from node.demo.display import LiveTable, TextLines, has_keys, live_table, on_terminal
 from node.demo.nodes import DemoNode, Fleet, poll_status
 from node.demo.story import DEMO, Event, Plan, State, Story
@@ -87,13 +87,13 @@ class _Demo:
 
     async def _follow_signals(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """The first signal stops the nodes, the second kills them."""
-        numbers = [signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGCHLD]
-        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # ignored under `nohup`
-            numbers.append(signal.SIGHUP)
+        numbers = [*system.STOP_SIGNALS, *system.QUIT_SIGNALS, *system.CHILD_SIGNALS]
+        if not system.ignores_hangup():
+            numbers += system.HANGUP_SIGNALS
         with trio.open_signal_receiver(*numbers) as signals:
             task_status.started()
             async for number in signals:
-                if number == signal.SIGCHLD:
+                if number in system.CHILD_SIGNALS:
                     self._refresh.notify()
                 elif self._stopping.is_set():
                     self._hurry.set()
@@ -101,14 +101,9 @@ class _Demo:
                     self._stop()
 
     async def _follow_keys(self, table: LiveTable) -> None:
-        fd = sys.stdin.fileno()
         with suppress(OSError):
-            while True:
-                await trio.lowlevel.wait_readable(fd)
-                keys = os.read(fd, 64)
-                if not keys:
-                    return
-                for key in keys.decode("ascii", "replace"):
+            while keys := await system.read_keys(sys.stdin.fileno()):
+                for key in keys:
                     self._press(key, table)
                 self._refresh.notify()
 

@@ -7,7 +7,6 @@ under Dayfly's own systemd unit.
 """
 
 import os
-import resource
 import signal
 import sys
 from contextlib import suppress
@@ -17,26 +16,39 @@ _PR_SET_PDEATHSIG, _PR_SET_NO_NEW_PRIVS = 1, 38  # see prctl(2)
 
 def confine(file_bytes_max: int) -> None:
     """Take the lowest CPU priority and resource limits. On Linux, also die with the parent."""
-    with suppress(ImportError, AttributeError):  # only Linux has this
-        from ctypes import CDLL, c_ulong
+    if sys.platform == "win32":
+        sys.exit("cannot limit a program on Windows")
+    else:
+        import resource
 
-        for option, value in ((_PR_SET_PDEATHSIG, signal.SIGKILL), (_PR_SET_NO_NEW_PRIVS, 1)):
-            CDLL(None).prctl(option, *map(c_ulong, (value, 0, 0, 0)))
-    with suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
-        file.write("1000")  # if memory runs out, the kernel kills this process and not the node
-    limits = {resource.RLIMIT_CORE: 0, resource.RLIMIT_FSIZE: file_bytes_max, resource.RLIMIT_NOFILE: 64}
-    for limit, most in limits.items():
-        with suppress(OSError, ValueError, OverflowError):
-            resource.setrlimit(limit, (most, most))
-    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and the program would inherit that
-        signal.signal(number, signal.SIG_DFL)
-    with suppress(OSError, AttributeError):
-        os.nice(19)
-        # With `nice` alone, the node must often wait some milliseconds until this process gives way.
-        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-        # Even then, one post in a hundred waits 3 ms if all cores are busy (measured). So leave one free.
-        cores = sorted(os.sched_getaffinity(0))
-        os.sched_setaffinity(0, cores[1:] or cores)
+        if sys.platform == "linux":
+            _confine_on_linux()
+        limits = {resource.RLIMIT_CORE: 0, resource.RLIMIT_FSIZE: file_bytes_max, resource.RLIMIT_NOFILE: 64}
+        for limit, most in limits.items():
+            with suppress(OSError, ValueError, OverflowError):
+                resource.setrlimit(limit, (most, most))
+        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # the program would inherit that Python ignores them
+            signal.signal(number, signal.SIG_DFL)
+        with suppress(OSError):
+            os.nice(19)
+
+
+if sys.platform == "linux":
+
+    def _confine_on_linux() -> None:
+        with suppress(ImportError, AttributeError):  # a Python without ctypes, or a static one
+            from ctypes import CDLL, c_ulong
+
+            for option, value in ((_PR_SET_PDEATHSIG, signal.SIGKILL), (_PR_SET_NO_NEW_PRIVS, 1)):
+                CDLL(None).prctl(option, *map(c_ulong, (value, 0, 0, 0)))
+        with suppress(OSError), open("/proc/self/oom_score_adj", "wb") as file:
+            file.write(b"1000")  # if memory runs out, the kernel kills this process and not the node
+        with suppress(OSError, AttributeError):
+            # With `nice` alone, the node must often wait some milliseconds until this process gives way.
+            os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+            # Even then, one post in a hundred waits 3 ms if all cores are busy (measured). So leave one free.
+            cores = sorted(os.sched_getaffinity(0))
+            os.sched_setaffinity(0, cores[1:] or cores)
 
 
 if __name__ == "__main__":

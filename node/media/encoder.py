@@ -19,6 +19,7 @@ from node.media.plan import PlannedFile
 from node.media.probe import Contents, EncodeError, Packets, ProbedFile, ProbedStream
 from node.media.process import Finished, run_limited
 from node.media.programs import Programs
+from node.system import FILE_SIZE_SIGNALS
 
 # Polls in a row without progress, after which ffmpeg or ffprobe is killed.
 STALL_POLLS: Final = 60
@@ -142,7 +143,7 @@ class Encoder:
         """Return the index of each output file, and whether the input is damaged."""
         arguments = plan.encode_arguments(str(self.source), steps, self.duration_s_max)
         finished = await self._run(self.programs.ffmpeg, arguments)
-        if finished.code == -signal.SIGXFSZ:
+        if -finished.code in FILE_SIZE_SIGNALS:
             raise EncodeError(
                 f"the result is larger than --files-max ({self.file_bytes_max} bytes)", "no-room"
             )

@@ -1,15 +1,15 @@
 """Run a program that reads untrusted files, with resource limits, so that it cannot harm the node."""
 
 import os
-import signal
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 import trio
+
+from node.system import OWN_PROCESS_GROUP, kill_group
 
 KEPT_OUTPUT_BYTES: Final = 1024 * 1024
 # The tail of stderr. A damaged video causes thousands of lines.
@@ -55,7 +55,7 @@ async def run_limited(
         cwd=folder,
         # Other variables may contain the keys and passwords of the node.
         env={name: os.environ[name] for name in ("PATH", "LD_LIBRARY_PATH") if name in os.environ},
-        process_group=0,
+        **OWN_PROCESS_GROUP,
     )
     assert process.stdout is not None
     assert process.stderr is not None
@@ -67,8 +67,7 @@ async def run_limited(
         await _wait(process)
     finally:
         # There is no gentler signal first, because nobody needs the files of a program that is stopped.
-        with suppress(ProcessLookupError, PermissionError):
-            os.killpg(process.pid, signal.SIGKILL)
+        kill_group(process)
         with trio.move_on_after(5, shield=True):
             await _wait(process)
     return Finished(process.returncode, bytes(output), bytes(errors))

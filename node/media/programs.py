@@ -22,9 +22,9 @@ def find_programs(chosen: Path | None) -> Programs | None:
             search PATH, then the optional dependencies `[media]`.
     """
     for candidate in [chosen.absolute()] if chosen else [Path("ffmpeg"), *_of_the_extra()]:
-        if ffmpeg := shutil.which(candidate):
+        if ffmpeg := shutil.which(str(candidate)):
             beside = candidate.with_name(candidate.name.replace("ffmpeg", "ffprobe"))
-            if ffprobe := (beside != candidate and shutil.which(beside)) or shutil.which("ffprobe"):
+            if ffprobe := (beside != candidate and shutil.which(str(beside))) or shutil.which("ffprobe"):
                 return Programs(os.path.abspath(ffmpeg), os.path.abspath(ffprobe))
     return None
 

@@ -17,6 +17,7 @@ from node.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex
 from node.media.jobs import winner_of
 from node.media.programs import Programs, find_programs
 from node.settings.config import Config
+from node.system import confines_programs
 from node.waiting import Histogram
 from validator.manifest import CHUNK_BYTES, Manifest, parse_manifest
 
@@ -73,7 +74,7 @@ class Worker:
     def programs(self) -> Programs | None:
         now_s = self._clock().s
         if self._found is None or now_s - self._found[0] > FIND_AGAIN_S:
-            self._found = now_s, find_programs(self._config.ffmpeg)
+            self._found = now_s, find_programs(self._config.ffmpeg) if confines_programs() else None
         return self._found[1]
 
     def error(self, video_bytes: int) -> str:
@@ -82,6 +83,8 @@ class Worker:
             return "it runs with --encoders 0"
         if self._files.mode == "off":
             return "it keeps no files"
+        if not confines_programs():
+            return "a Windows node plays videos but encodes none; add a Linux or macOS node with ffmpeg"
         if self.programs is None and self._config.ffmpeg:
             return f"it cannot run {self._config.ffmpeg} or finds no ffprobe; correct --ffmpeg"
         if self.programs is None:

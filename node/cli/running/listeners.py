@@ -1,6 +1,5 @@
 """Start the servers for a node's clients: HTTP, and Redis if it is configured."""
 
-import os
 import ssl
 from functools import partial
 
@@ -73,7 +72,7 @@ async def start_listeners(
         # Bound before the node starts, because it advertises its HTTP address to peers.
         node.serving(await nursery.start(run_http))
     except OSError as error:
-        why = os.strerror(error.errno) if error.errno else str(error)
+        why = _bind_failure(error)
         raise StartError(
             f"cannot listen for clients on {bind}: {why}; choose another port with --http"
         ) from None
@@ -99,7 +98,7 @@ async def _run_redis(
         try:
             port = await nursery.start(serve_redis, feeds, state, bind, _tls(feeds.node.config))
         except OSError as error:
-            why = os.strerror(error.errno) if error.errno else str(error)
+            why = _bind_failure(error)
             raise StartError(f"cannot listen on {bind}: {why}; choose another address with --redis") from None
         _log.info("clients of Redis can connect", address=format_address(address[0], port))
         if not (
@@ -113,6 +112,11 @@ async def _run_redis(
         task_status.started()
         await stopping.wait()
         nursery.cancel_scope.cancel()
+
+
+def _bind_failure(error: OSError) -> str:
+    # `socket.create_server` appends the address. `os.strerror` does not know the socket errors of Windows.
+    return (error.strerror or str(error)).partition(" (while attempting")[0].rstrip(".")
 
 
 def _access(config: Config, statistics: ServerStatistics) -> Access:

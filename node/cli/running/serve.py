@@ -10,14 +10,16 @@ from pathlib import Path
 import structlog
 import trio
 
+from api.http.server import FILES_RESERVED
 from node.cli.notify import notify
 from node.cli.running.greeting import log_start
 from node.cli.running.listeners import StartError, start_listeners
-from node.cli.running.signals import die_with_parent, follow_parent, follow_signals
+from node.cli.running.signals import follow_parent, follow_signals
 from node.data.open_journal import close_journal, open_journal
 from node.node import Node, system_clock
 from node.settings.config import Config
 from node.settings.key_files import KeyFileError
+from node.system import die_with_parent, raise_open_files_max
 from node.terminal import first_error
 from storage import JournalStore, StoreUnusable
 
@@ -38,6 +40,7 @@ def run_node(config: Config, parent_pipe: int | None = None) -> str:
 
     Return why it could not start; empty after a normal stop.
     """
+    raise_open_files_max(config.connections_max + FILES_RESERVED)
     reason = ""
     try:
         trio.run(_serve, config, parent_pipe)
@@ -53,7 +56,7 @@ def _first_message(error: BaseException) -> str:
 
 async def _serve(config: Config, parent_pipe: int | None) -> None:
     if parent_pipe is not None:
-        die_with_parent()
+        die_with_parent()  # a process under SIGSTOP cannot notice that the pipe closes
     stopping = trio.Event()
     nodes: list[Node] = []
     async with trio.open_nursery() as watchers:

@@ -12,7 +12,7 @@ from tests.processes import wait_until
 # The child has its own session. Otherwise the kernel would wake suspended children of a dead process anyway.
 CHILD = """
 import os, signal
-from node.cli.running.signals import die_with_parent
+from node.system import die_with_parent
 assert die_with_parent()
 print(os.getpid(), flush=True)
 os.kill(os.getpid(), signal.SIGSTOP)

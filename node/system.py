@@ -1,0 +1,263 @@
+"""What differs between Linux, macOS and Windows: signals, processes, the terminal and listeners.
+
+Every command imports this module, so slow imports such as trio are deferred.
+"""
+
+import errno
+import io
+import os
+import signal
+import sys
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from socket import socket
+    from subprocess import Popen
+
+    from _typeshed import ReadableBuffer
+
+# macOS refuses a soft limit above `kern.maxfilesperproc`, which is at least this (OPEN_MAX).
+OPEN_FILES_PORTABLE: Final = 10_240
+
+# Windows cannot wait for a key without a thread, which would take one more key from the shell at exit.
+KEY_POLL_S: Final = 0.05
+
+# macOS's TCP_USER_TIMEOUT, in seconds. `socket` has no name for it.
+_TCP_RXT_CONNDROPTIME: Final = 0x80
+
+
+# --- signals and processes ------------------------------------------------------------------------------
+
+# Each is a tuple, empty where the system has no such signal.
+STOP_SIGNALS: Final[tuple[int, ...]] = (signal.SIGINT, signal.SIGTERM)
+QUIT_SIGNALS: tuple[int, ...]
+HANGUP_SIGNALS: tuple[int, ...]
+CHILD_SIGNALS: tuple[int, ...]
+FILE_SIZE_SIGNALS: tuple[int, ...]
+
+# Arguments of `Popen` for a child that does not get the terminal's Ctrl-C.
+OWN_PROCESS_GROUP: dict[str, Any]
+
+if sys.platform == "win32":
+    QUIT_SIGNALS = (signal.SIGBREAK,)
+    HANGUP_SIGNALS = CHILD_SIGNALS = FILE_SIZE_SIGNALS = ()
+    OWN_PROCESS_GROUP = {"creationflags": 0x200}  # CREATE_NEW_PROCESS_GROUP
+else:
+    QUIT_SIGNALS, HANGUP_SIGNALS = (signal.SIGQUIT,), (signal.SIGHUP,)
+    CHILD_SIGNALS, FILE_SIZE_SIGNALS = (signal.SIGCHLD,), (signal.SIGXFSZ,)
+    OWN_PROCESS_GROUP = {"process_group": 0}
+
+
+def ignores_hangup() -> bool:
+    """True under `nohup`."""
+    return any(signal.getsignal(number) is signal.SIG_IGN for number in HANGUP_SIGNALS)
+
+
+def die_with_parent() -> bool:
+    """Ask for SIGKILL when the parent thread ends (prctl(2), PR_SET_PDEATHSIG). Return whether it worked."""
+    if sys.platform == "linux":
+        import ctypes
+
+        pr_set_pdeathsig = 1
+        failure: int = ctypes.CDLL(None).prctl(pr_set_pdeathsig, int(signal.SIGKILL), 0, 0, 0)
+        return failure == 0
+    return False
+
+
+async def wait_for_eof(pipe: int) -> None:
+    """Read and discard until the writer closes the pipe. Takes over the descriptor."""
+    import trio
+
+    # Windows serializes the calls on a pipe, so a library that inspects standard input while it loads would
+    # hang behind our read. And anywhere, a closed standard input would give its number to the next socket.
+    own = os.dup(pipe)
+    with open(os.devnull, "rb") as nothing:  # noqa: ASYNC230 - does not block
+        os.dup2(nothing.fileno(), pipe, inheritable=pipe == 0)
+    if sys.platform == "win32":
+        with suppress(OSError):
+            while await trio.to_thread.run_sync(os.read, own, 64, abandon_on_cancel=True):
+                pass
+    else:
+        async with trio.lowlevel.FdStream(own) as stream:
+            while await stream.receive_some(64):
+                pass
+
+
+def ask_to_stop(node: "Popen[bytes]") -> None:
+    """Stop a node gracefully. It must run with `--parent-pipe 0` and a pipe as standard input."""
+    if sys.platform == "win32":
+        if node.stdin is not None:
+            node.stdin.close()
+    else:
+        node.send_signal(signal.SIGCONT)  # a paused process would not react to SIGTERM
+        node.send_signal(signal.SIGTERM)
+
+
+def kill_group(leader: "Popen[bytes]") -> None:
+    """Kill a child that was started with `OWN_PROCESS_GROUP`, and except on Windows its descendants."""
+    with suppress(ProcessLookupError, PermissionError):
+        if sys.platform == "win32":
+            leader.kill()
+        else:
+            os.killpg(leader.pid, signal.SIGKILL)
+
+
+def open_files_max() -> int | None:
+    """Return the soft limit, or None if sockets do not count against one."""
+    if sys.platform == "win32":
+        return None
+    import resource
+
+    soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    return None if soft == resource.RLIM_INFINITY else soft
+
+
+def raise_open_files_max(wanted: int) -> None:
+    """Raise the soft limit to `wanted` or `OPEN_FILES_PORTABLE`, whichever is more, as far as allowed."""
+    if sys.platform != "win32":
+        import resource
+
+        for goal in (OPEN_FILES_PORTABLE, wanted):
+            soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+            allowed = goal if hard == resource.RLIM_INFINITY else min(goal, hard)
+            if soft != resource.RLIM_INFINITY and soft < allowed:
+                with suppress(OSError, ValueError):
+                    resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
+
+
+def confines_programs() -> bool:
+    """Whether node/media/confine.py works here. ffmpeg reads untrusted files, and never runs without it."""
+    return sys.platform != "win32"
+
+
+# --- the terminal ---------------------------------------------------------------------------------------
+
+
+class _WindowsOutput(io.FileIO):
+    def write(self, data: "ReadableBuffer", /) -> int:
+        try:
+            return super().write(data)
+        except OSError as error:
+            if error.errno == errno.EINVAL:  # how Windows reports a pipe without a reader
+                raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE)) from None
+            raise
+
+    def isatty(self) -> bool:
+        return False  # Windows calls NUL a terminal
+
+
+def prepare_streams() -> None:
+    """Open missing standard streams. On Windows, make pipes and files UTF-8 with unchanged line ends."""
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        stream = getattr(sys, name)
+        if stream is None:  # started with `>&-`; otherwise the next socket would get its number
+            setattr(sys, name, open(os.devnull, mode, encoding="utf-8"))  # noqa: SIM115 - open until exit
+        elif sys.platform == "win32":
+            buffer = getattr(stream, "buffer", None)
+            if not isinstance(getattr(buffer, "raw", buffer), io.FileIO):
+                continue  # a console takes Unicode
+            if mode == "r":
+                stream.reconfigure(encoding="utf-8")
+            else:
+                output = io.BufferedWriter(_WindowsOutput(stream.fileno(), "w", closefd=False))
+                by_line = stream.line_buffering or stream.write_through
+                setattr(sys, name, io.TextIOWrapper(output, "utf-8", "backslashreplace", "\n", by_line))
+
+
+def has_terminal() -> bool:
+    """Whether the process has a controlling terminal, which sends SIGHUP when it closes."""
+    if sys.platform == "win32":
+        return False
+    try:
+        os.close(os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY))
+    except OSError:
+        return False
+    return True
+
+
+def moves_cursor() -> bool:
+    """Whether the terminal can redraw. A Windows console can, and sets no TERM."""
+    return os.environ.get("TERM", "" if sys.platform == "win32" else "dumb") not in ("dumb", "unknown")
+
+
+def in_foreground(terminal: int) -> bool:
+    """False after `dayfly demo &`."""
+    if sys.platform == "win32":
+        return True
+    with suppress(OSError):
+        return os.tcgetpgrp(terminal) == os.getpgrp()
+    return False
+
+
+@contextmanager
+def single_keys(terminal: int) -> Generator[None]:
+    """Let `read_keys` see each key at once, without an echo."""
+    if sys.platform == "win32":
+        yield
+    else:
+        import termios
+        import tty
+
+        found = termios.tcgetattr(terminal)
+        try:
+            tty.setcbreak(terminal, termios.TCSANOW)
+            changed = termios.tcgetattr(terminal)
+            # Ctrl-Z would stop this process but not its children, and leave the terminal in cbreak mode.
+            changed[6][termios.VSUSP] = os.fpathconf(terminal, "PC_VDISABLE").to_bytes(1, "little")
+            termios.tcsetattr(terminal, termios.TCSANOW, changed)
+            yield
+        finally:
+            with suppress(termios.error):  # the terminal may be gone
+                termios.tcsetattr(terminal, termios.TCSANOW, found)
+
+
+async def read_keys(terminal: int) -> str:
+    """Wait for at least one key. Returns "" or raises OSError if the terminal is gone."""
+    import trio
+
+    if sys.platform == "win32":
+        import msvcrt
+
+        while True:
+            await trio.sleep(KEY_POLL_S)
+            while msvcrt.kbhit():
+                if (key := msvcrt.getch()) not in b"\x00\xe0":
+                    return key.decode("ascii", "replace")
+                if msvcrt.kbhit():
+                    msvcrt.getch()  # the code of an arrow or function key, which looks like a letter
+    else:
+        await trio.lowlevel.wait_readable(terminal)
+        return os.read(terminal, 64).decode("ascii", "replace")
+
+
+# --- sockets --------------------------------------------------------------------------------------------
+
+
+def limit_unacknowledged(listener: "socket", timeout_s: float) -> None:
+    """Drop a client that acknowledges no data for so long, where possible. See `inherit_options`."""
+    from socket import IPPROTO_TCP
+
+    from cluster.links.transport import tune
+
+    if sys.platform == "darwin":
+        with suppress(OSError):
+            listener.setsockopt(IPPROTO_TCP, _TCP_RXT_CONNDROPTIME, max(1, round(timeout_s)))
+    else:
+        tune(listener, IPPROTO_TCP, "TCP_USER_TIMEOUT", round(timeout_s * 1000))
+
+
+def inherit_options(listener: "socket", accepted: "socket") -> None:
+    """Linux passes `limit_unacknowledged` on to accepted connections; macOS does not promise to."""
+    if sys.platform == "darwin":
+        from socket import IPPROTO_TCP
+
+        with suppress(OSError):
+            timeout_s = listener.getsockopt(IPPROTO_TCP, _TCP_RXT_CONNDROPTIME)
+            accepted.setsockopt(IPPROTO_TCP, _TCP_RXT_CONNDROPTIME, timeout_s)
+
+
+def guards_local_network() -> bool:
+    """Whether a program may need the permission "Local Network". A refusal looks like EHOSTUNREACH."""
+    return sys.platform == "darwin"
