@@ -1,0 +1,3 @@
+from tests.platforms.wine import wine
+
+__all__ = ["wine"]
