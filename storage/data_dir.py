@@ -1,6 +1,6 @@
 """The data directory, which one process owns at a time.
 
-dayfly.lock                              flock; holds the owner's pid for error messages
+dayfly.lock                              locked; holds the owner's pid for error messages
 journal.sqlite, journal.sqlite-wal       the records
 journal-damaged-20261121T120000.sqlite   a damaged journal, set aside at that time (UTC)
 journal-restored.sqlite                  its replacement, until it is renamed
@@ -13,10 +13,11 @@ signature.txt                            the validator that the records have pas
 
 import contextlib
 import errno
-import fcntl
 import os
 from datetime import UTC, datetime
 from pathlib import Path
+
+from storage import system
 
 LOCK_NAME = "dayfly.lock"
 JOURNAL_NAME = "journal.sqlite"
@@ -46,7 +47,7 @@ class DataDir:
         self.path = path.absolute()
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._lock = os.open(self.path / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+            self._lock = system.open_file(self.path / LOCK_NAME, os.O_RDWR | os.O_CREAT)
         except OSError as exc:
             raise _unusable(self.path, exc) from exc
         try:
@@ -57,9 +58,9 @@ class DataDir:
 
     def _claim(self) -> None:
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            system.lock(self._lock)
         except BlockingIOError:
-            pid = os.pread(self._lock, 20, 0).decode("ascii", "replace").strip()
+            pid = system.pread(self._lock, 20, 0).decode("ascii", "replace").strip()
             owner = f"process {pid}" if pid.isdigit() else "another process"
             raise StoreUnusable(
                 f"the data directory {self.path} is in use by {owner}; each node needs its own directory"
@@ -69,7 +70,7 @@ class DataDir:
         # On a full disk the process id cannot be written. The lock still works.
         with contextlib.suppress(OSError):
             os.ftruncate(self._lock, 0)
-            os.pwrite(self._lock, f"{os.getpid()}\n".encode(), 0)
+            system.pwrite(self._lock, f"{os.getpid()}\n".encode(), 0)
         try:
             self._check_writable()
         except OSError as exc:
@@ -107,10 +108,10 @@ class DataDir:
         # Rename the log first. If it stayed behind, SQLite would apply it to the new journal.
         for suffix in (LOG_SUFFIX, ""):
             with contextlib.suppress(FileNotFoundError):
-                os.rename(f"{self.journal}{suffix}", f"{aside}{suffix}")
+                system.replace(f"{self.journal}{suffix}", f"{aside}{suffix}")
                 moved = aside
-        os.rename(self.restored, self.journal)
-        sync_directory(self.path)
+        system.replace(self.restored, self.journal)
+        system.sync_directory(self.path)
         return moved
 
     def release(self) -> None:
@@ -139,7 +140,7 @@ def remove_partial(partial: Path) -> None:
 
 def create_private(path: Path) -> int:
     """Create a new file with mode 0600, and return its descriptor."""
-    return os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600)
+    return system.open_file(path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
 
 
 def _make_private(path: str) -> None:
@@ -147,24 +148,16 @@ def _make_private(path: str) -> None:
     fd = os.open(path, os.O_RDWR)
     try:
         with contextlib.suppress(PermissionError):  # another user's file, or no permissions here
-            os.fchmod(fd, 0o600)
-    finally:
-        os.close(fd)
-
-
-def sync_directory(path: Path) -> None:
-    """Make creations and renames in a directory durable."""
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
+            system.set_mode(fd, 0o600)
     finally:
         os.close(fd)
 
 
 def _unusable(path: Path, exc: OSError) -> StoreUnusable:
+    user = "this user" if (uid := system.user_id()) is None else f"user {uid}"
     reason = {
-        errno.EACCES: f"user {os.geteuid()} cannot write to the directory; make this user its owner",
-        errno.EPERM: f"user {os.geteuid()} cannot write to the directory; make this user its owner",
+        errno.EACCES: f"{user} cannot write to the directory; make this user its owner",
+        errno.EPERM: f"{user} cannot write to the directory; make this user its owner",
         errno.EROFS: "it is on a read-only file system",
         errno.ENOTDIR: "it is not a directory",
         errno.EEXIST: "it is not a directory",
@@ -177,7 +170,7 @@ def _unusable(path: Path, exc: OSError) -> StoreUnusable:
 
 def read_text(path: Path) -> str:
     """Read a one-line file, without following a symlink. Raises OSError."""
-    with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
+    with open(system.open_file(path, os.O_RDONLY), "rb") as file:
         return file.read(TEXT_BYTES_MAX).decode(errors="surrogateescape").strip()
 
 
@@ -189,10 +182,10 @@ def replace_file(path: Path, data: bytes) -> None:
         with open(create_private(partial), "wb") as file:
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
-        partial.rename(path)
+            system.flush(file.fileno())
+        system.replace(partial, path)
     except OSError:
         with contextlib.suppress(OSError):
             partial.unlink()
         raise
-    sync_directory(path.parent)
+    system.sync_directory(path.parent)

@@ -10,6 +10,7 @@ import trio
 from api.errors import PROBLEM_JSON, Problem, problem_json
 from node.inputs.text import sniff
 from node.settings.certificates import PEM_BYTES_MAX
+from node.settings.key_files import everybody_can_read
 
 # For TLS 1.2 (RFC 9325 section 4.2).
 CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"
@@ -60,7 +61,8 @@ def _read(file: Path, what: str, mark: str, setting: str) -> None:
         raise ValueError(f"{file} is saved as {encoding.upper()}; save it as UTF-8")
     if f"{mark}-----".encode() not in text:
         raise ValueError(f"{file} contains no {what} in PEM format; give the right file with {setting}")
-    if mark == "PRIVATE KEY" and mode & 0o007:  # a group may read it: tools that renew certificates need that
+    # A group may read it: tools that renew certificates need that.
+    if mark == "PRIVATE KEY" and everybody_can_read(mode):
         raise ValueError(f"the private key in {file} can be read by all users; run: chmod o= {file}")
     if mark == "PRIVATE KEY" and b"ENCRYPTED" in text:
         raise ValueError(

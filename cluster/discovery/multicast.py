@@ -2,7 +2,6 @@
 
 import socket
 import struct
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -12,13 +11,11 @@ import trio
 
 from cluster.address import is_loopback
 from cluster.discovery.beacon import BEACON_BYTES, Beacon, BeaconCodec
-from cluster.links.transport import tune
+from cluster.system import bind_to_group
 
 _log = structlog.get_logger("dayfly.discovery")
 
 LOOPBACK_INTERFACE = "127.0.0.1"
-# A Linux option that Python has no constant for. At 0, a socket receives only the groups that it joined.
-IP_MULTICAST_ALL = 49
 
 # Read per turn, so that a flood cannot block the event loop.
 DRAIN_DATAGRAMS = 64
@@ -111,6 +108,8 @@ class Discovery:
                 datagram, source = receiver.recvfrom(BEACON_BYTES + 1)
             except OSError:  # BlockingIOError: there is no more to read
                 return
+            if not self._lan and not is_loopback(source[0]):  # only Linux filters by interface
+                continue
             beacon = self._codec.decode(datagram)
             if beacon is not None:
                 on_beacon(beacon, source[0])
@@ -120,11 +119,7 @@ class Discovery:
     def _open_receiver(self) -> socket.socket | None:
         receiver = _datagram_socket()
         try:
-            receiver.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            tune(receiver, socket.SOL_SOCKET, "SO_REUSEPORT", 1)
-            receiver.bind((self._group, self._port))
-            if sys.platform == "linux":
-                receiver.setsockopt(socket.IPPROTO_IP, IP_MULTICAST_ALL, 0)
+            bind_to_group(receiver, self._group, self._port)
         except OSError as error:
             receiver.close()
             _log.warning(

@@ -3,12 +3,13 @@
 import contextlib
 import os
 import ssl
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, cast
 
 from cluster.discovery.beacon import BeaconCodec, open_beacon_key
 from cluster.keys.cluster_key import ClusterKey
 from cluster.links.transport import LinkError
+from cluster.system import load_certificate
 
 if TYPE_CHECKING:
     from cluster.keys.certificate import Authority
@@ -215,21 +216,5 @@ def make_context(
     if not dialled:
         context.num_tickets = 0  # no resumed sessions: a peer that comes back is checked against today's keys
     context.load_verify_locations(cadata=b"".join(authorities))
-    with _readable(certificate) as certificate_path, _readable(private_key) as key_path:
-        context.load_cert_chain(certificate_path, key_path)
+    load_certificate(context, certificate, private_key)
     return context
-
-
-@contextlib.contextmanager
-def _readable(text: bytes) -> Generator[str]:
-    """Yield a path from which `text` can be read once, and that keeps it off the disk."""
-    # `ssl` loads keys only from paths. A pipe buffers at least 4 KiB, and ours have at most 1 KiB.
-    read_end, write_end = os.pipe()
-    try:
-        try:
-            os.write(write_end, text)
-        finally:
-            os.close(write_end)
-        yield f"/dev/fd/{read_end}"
-    finally:
-        os.close(read_end)

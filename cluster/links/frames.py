@@ -4,15 +4,15 @@ Reads and writes raise LinkError when the connection is gone, and reads raise Fr
 violation. After either, the caller must close the connection.
 """
 
-import os
-from socket import IPPROTO_TCP, SOL_SOCKET
+from socket import IPPROTO_TCP
 
 import trio
 
 from cluster.links.encryption import TLS_RECORD_BYTES, TlsChannel
-from cluster.links.transport import LinkError, link_errors, receive_some, tune
+from cluster.links.transport import LinkError, link_errors, receive_some
 from cluster.protocol.codec import FRAME_BYTES_MAX, HELLO_BYTES_MAX, FrameError, FrameReader
 from cluster.protocol.messages import Message
+from cluster.system import read_socket, tune, wake_after
 
 READ_BYTES = 64 * 1024
 
@@ -87,11 +87,11 @@ class FrameStream:
             while not self._ready:
                 # Some bytes may have arrived, but cannot be decrypted yet.
                 lacking = self._reader.lacking - (0 if self.tls is None else 2 * TLS_RECORD_BYTES)
-                tune(socket, SOL_SOCKET, "SO_RCVLOWAT", max(lacking, 1))
+                wake_after(socket, max(lacking, 1))
                 with trio.move_on_after(1):  # on a slow network, take what is there
                     await trio.lowlevel.wait_readable(socket)
                 try:
-                    data = os.read(socket.fileno(), min(max(lacking, 0) + READ_BYTES, self._bulk_bytes))
+                    data = read_socket(socket.fileno(), min(max(lacking, 0) + READ_BYTES, self._bulk_bytes))
                 except BlockingIOError:
                     if trio.current_time() - heard_s > silence_s:
                         raise LinkError("the peer is silent") from None

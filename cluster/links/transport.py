@@ -1,22 +1,19 @@
 """TCP for peers. A failed connect or lookup, and a lost connection, raise `LinkError`."""
 
 import errno
-import os
 import socket as _socket
-import struct
 from collections.abc import Generator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final
 
 import trio
 
 from cluster.address import format_address, parse_address, unmapped
+from cluster.system import NO_LINGER, error_text, read_socket, write_socket
+from cluster.system import tune as tune
 
 # The peer port that `--lan` tries first, so that a firewall can allow it.
 LAN_PORT: Final = 7946
-
-# `SO_LINGER` with a timeout of 0. Otherwise the kernel keeps megabytes for minutes if a peer does not read.
-_RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 
 
 class LinkError(Exception):
@@ -65,7 +62,7 @@ async def receive_some(stream: trio.abc.Stream, bytes_max: int, *, expected: boo
         if not expected:
             await trio.lowlevel.wait_readable(descriptor)
         try:
-            return os.read(stream.socket.fileno(), bytes_max)  # another task may have closed the socket
+            return read_socket(stream.socket.fileno(), bytes_max)  # another task may have closed the socket
         except BlockingIOError:
             expected = False
         except OSError as error:
@@ -78,28 +75,16 @@ def send_now(stream: trio.abc.Stream, data: bytes) -> int:
     if not isinstance(stream, trio.SocketStream):
         return 0
     try:
-        return os.write(stream.socket.fileno(), data)
+        return write_socket(stream.socket.fileno(), data)
     # The kernel's buffer is full, or the connection is gone. Then the next ordinary write raises the error.
     except OSError:
         return 0
 
 
-def tune(sock: _socket.socket | trio.socket.SocketType, level: int, option: str, value: int | bytes) -> None:
-    """Set an optional socket option, unless this Python or this kernel lacks it.
-
-    `option` is a name because the constants of `socket` depend on the headers that Python was built with,
-    not on the platform that it runs on.
-    """
-    number = getattr(_socket, option, None)
-    if number is not None:
-        with suppress(OSError):
-            sock.setsockopt(level, number, value)
-
-
 def reset_on_close(stream: trio.abc.Stream) -> None:
-    """Make a later close discard the unsent data."""
+    """Make a later close discard the unsent data, which the kernel would keep for minutes."""
     if isinstance(stream, trio.SocketStream):
-        tune(stream.socket, _socket.SOL_SOCKET, "SO_LINGER", _RESET_ON_CLOSE)
+        tune(stream.socket, _socket.SOL_SOCKET, "SO_LINGER", NO_LINGER)
 
 
 def listening_socket(host: str, port: int, backlog: int = _socket.SOMAXCONN) -> _socket.socket:
@@ -116,7 +101,7 @@ async def listen(host: str, port: int, *, preferred: int = 0) -> list[trio.Socke
         try:
             return await listen(host, preferred)
         except OSError as error:
-            if error.errno != errno.EADDRINUSE:
+            if error.errno not in (errno.EADDRINUSE, errno.EACCES):  # Windows: reserved, or held exclusively
                 raise
     try:
         if host == "::":  # trio would set IPV6_V6ONLY
@@ -124,8 +109,7 @@ async def listen(host: str, port: int, *, preferred: int = 0) -> list[trio.Socke
         return await trio.open_tcp_listeners(port, host=host)
     except OSError as error:
         where = format_address(host, port)
-        why = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or error
-        raise OSError(error.errno, f"cannot listen for peers on {where}: {why}") from None
+        raise OSError(error.errno, f"cannot listen for peers on {where}: {error_text(error)}") from None
 
 
 async def resolve(address: str) -> list[str]:

@@ -1,7 +1,6 @@
 """`Client.fetch`: a resumable download, verified by SHA-256."""
 
 import errno
-import fcntl
 import hashlib
 import os
 from contextlib import suppress
@@ -12,29 +11,38 @@ from urllib.parse import urlsplit
 from node.client.request import NodeAddress, NodeRefused, NodeResponse, NodeUnreachable
 from node.client.transfer import BLOCK_BYTES, FileProgress, FileTransfer, file_path
 from node.files.views import FileView
-from node.inputs.names import safe_name
+from node.inputs.names import safe_name, windows_name
 
 
 def destination(to: str | Path, name: str) -> Path:
     """Return where to save a file: at `to`, or under its name if `to` is a folder."""
-    return Path(to) / safe_name(name) if Path(to).is_dir() or str(to).endswith("/") else Path(to)
+    is_folder = Path(to).is_dir() or str(to).endswith(("/", os.sep))
+    return Path(to) / _local_name(safe_name(name)) if is_folder else Path(to)
+
+
+def _local_name(name: str) -> str:
+    from storage.system import WINDOWS_NAMES
+
+    return windows_name(name) if WINDOWS_NAMES else name
 
 
 def save_file(transfer: FileTransfer, file: FileView, path: Path, force: bool) -> None:
     """Download a file to a `.part` file, and rename that to `path` once it is complete and verified."""
+    from storage import system  # importing `storage` would slow the start of every client
+
     if path.is_char_device() or path.is_fifo():  # never replace /dev/null
         with path.open("wb") as device:
             return write_file(transfer, file, device)
     _check_free(path, force)
     # With the checksum in its name, the part of one file is never continued with the bytes of another.
-    part = path.with_name(f"{path.name[:50]}.{safe_name(file.sha256[:8])}.part")
-    with open(os.open(part, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o666), "r+b") as stream:
+    part = path.with_name(_local_name(f"{path.name[:50]}.{safe_name(file.sha256[:8])}.part"))
+    with open(system.open_file(part, os.O_RDWR | os.O_CREAT, 0o666), "r+b") as stream:
         try:
-            fcntl.flock(stream, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            system.lock(stream.fileno())
         except BlockingIOError:
             raise OSError(errno.EBUSY, "another program is downloading it", str(path)) from None
         with suppress(OSError):  # a private file stays private
-            os.fchmod(stream.fileno(), path.stat().st_mode & 0o777 | 0o600)
+            system.set_mode(stream.fileno(), path.stat().st_mode & 0o777 | 0o600)
         try:
             _complete(transfer, file, stream)
         except BaseException:  # leave no empty part behind, also after Ctrl-C
@@ -42,9 +50,9 @@ def save_file(transfer: FileTransfer, file: FileView, path: Path, force: bool) -
                 part.unlink()
             raise
         stream.flush()
-        os.fsync(stream.fileno())
+        system.flush(stream.fileno())
         _check_free(path, force)
-        part.replace(path)
+        system.replace(part, path)  # still locked, or another download could write to the finished file
     return None
 
 

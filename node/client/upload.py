@@ -145,7 +145,7 @@ class UploadLocations:
     def get(self, key: str) -> str:
         """Return the location; empty if there is none."""
         if key not in self._locations and self._folder is not None:
-            with suppress(OSError, ValueError), (self._folder / key).open() as saved:
+            with suppress(OSError, ValueError), (self._folder / key).open(encoding="utf-8") as saved:
                 if re.fullmatch(r"/[!-~]{1,1024}", location := saved.read(2048)):  # or it is damaged
                     self._locations[key] = quote(location)
         return self._locations.get(key, "")
@@ -156,7 +156,7 @@ class UploadLocations:
             return
         with suppress(OSError):
             self._folder.mkdir(0o700, parents=True, exist_ok=True)
-            (self._folder / key).write_text(location)
+            (self._folder / key).write_text(location, encoding="utf-8")
             for old in sorted(self._folder.glob("*.dayfly-upload"), key=os.path.getmtime)[:-_LOCATIONS_MAX]:
                 old.unlink()
 

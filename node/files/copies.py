@@ -7,7 +7,6 @@ chunks. Disk I/O runs in threads, and a blob can be evicted or replaced meanwhil
 
 import errno
 import math
-import shutil
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -31,6 +30,7 @@ from cluster.files.swarm import Swarm
 from eventbus import Wakeup
 from node.files.kept import Kept
 from storage.files import Blob, BlobStore, Damaged, NoSpace, Reservation
+from storage.system import remove_folder
 from validator.manifest import CHUNK_BYTES, Manifest
 
 _log = structlog.get_logger("dayfly.files")
@@ -171,7 +171,7 @@ class Copies:
         self._trash_wakeup.notify()
 
     def delete_folder(self, folder: Path) -> None:
-        self.delete(partial(shutil.rmtree, folder, ignore_errors=True))
+        self.delete(partial(remove_folder, folder))
 
     async def sweep(self) -> None:
         """Run the queued deletions until cancelled."""

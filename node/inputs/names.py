@@ -14,6 +14,10 @@ NAME_BYTES_MAX = 255
 # Controls, line and paragraph separators, Unicode's Bidi_Control, and surrogates (UTF-8 has none).
 UNSAFE = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
+_WINDOWS_FORBIDDEN = re.compile(r'[<>:"/\\|?*]|[. ]\Z')
+# An ending does not help: `nul.txt` is a device, too.
+_WINDOWS_DEVICE = re.compile(r"(CON|PRN|AUX|NUL|CONIN\$|CONOUT\$|(COM|LPT)[0-9¹²³]) *(\.|\Z)", re.IGNORECASE)
+
 
 def plain(text: str) -> str:
     return UNSAFE.sub("\N{MIDDLE DOT}", text)
@@ -40,6 +44,13 @@ def safe_name(name: str) -> str:
         stem, dot, ending = visible, "", ""
     stem_bytes = NAME_BYTES_MAX - len(f"{dot}{ending}".encode())
     return f"{stem.encode()[:stem_bytes].decode(errors='ignore')}{dot}{ending}" or "file"
+
+
+def windows_name(name: str) -> str:
+    """Turn a `safe_name` into one that Windows takes for a file in the folder: no drive, stream or device."""
+    if _WINDOWS_DEVICE.match(name):
+        name = safe_name(f"_{name}")  # it may be too long now
+    return _WINDOWS_FORBIDDEN.sub("_", name)
 
 
 def display_key(name: str) -> str:

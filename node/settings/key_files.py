@@ -25,13 +25,15 @@ class KeyFileError(ValueError):
     """The message names the file, the cause and the fix."""
 
 
-def access_problem(path: Path, status: os.stat_result, user: int, *, public: bool = False) -> str:
+def access_problem(path: Path, status: os.stat_result, user: int | None, *, public: bool = False) -> str:
     """Return how other users could read or change the file, with the fix, or "" if it is safe.
 
     Args:
-        user: the effective uid.
+        user: the effective uid. None on Windows, whose access lists are not checked.
         public: the file has only public keys, so only write access matters.
     """
+    if user is None:
+        return ""
     owner, mode = status.st_uid, stat.S_IMODE(status.st_mode)
     if owner not in (user, 0):
         return f"{path} belongs to another user (uid {owner}); as root, type: chown {user} {path}"
@@ -45,6 +47,13 @@ def access_problem(path: Path, status: os.stat_result, user: int, *, public: boo
     return problem if owner or public else problem + _MOUNTED
 
 
+def everybody_can_read(mode: int) -> bool:
+    """False on Windows, where the mode says nothing about that."""
+    from storage.system import user_id
+
+    return user_id() is not None and bool(mode & 0o007)
+
+
 @contextmanager
 def open_secret(
     path: Path, *, make: str = "", public: bool = False, pipe: bool = False
@@ -56,13 +65,15 @@ def open_secret(
         public: whether the file has only public keys, which everybody may read.
         pipe: whether the path may also be a pipe or a device.
     """
+    from storage.system import NONBLOCKING, user_id  # importing `storage` would slow every command
+
     # Without O_NONBLOCK, `open` would wait for ever if the path is a named pipe that nobody writes to.
-    more = 0 if pipe else os.O_NONBLOCK
+    more = 0 if pipe else NONBLOCKING
     try:
         with open(path, "rb", opener=lambda name, flags: os.open(name, flags | more)) as file:
             status = os.fstat(file.fileno())
             if stat.S_ISREG(status.st_mode):
-                if problem := access_problem(path, status, os.geteuid(), public=public):
+                if problem := access_problem(path, status, user_id(), public=public):
                     raise KeyFileError(problem)
             elif not pipe:
                 raise KeyFileError(f"{path} is not a file")
@@ -73,7 +84,11 @@ def open_secret(
     except IsADirectoryError:
         raise KeyFileError(f"{path} is not a file") from None
     except PermissionError:
-        raise KeyFileError(f"user {os.geteuid()} has no permission to read {path}{_MOUNTED}") from None
+        if os.path.isdir(path):  # Windows
+            raise KeyFileError(f"{path} is not a file") from None
+        if (user := user_id()) is None:
+            raise KeyFileError(f"this user has no permission to read {path}") from None
+        raise KeyFileError(f"user {user} has no permission to read {path}{_MOUNTED}") from None
     except OSError as error:
         raise KeyFileError(f"{path}: {error.strerror}") from None
 

@@ -9,14 +9,13 @@ after the data chunks and handled like them. All methods block; several threads 
 """
 
 import os
-import shutil
 import threading
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 
-from storage.data_dir import sync_directory
+from storage import system
 from validator.manifest import CHUNK_BYTES, HASH_BYTES, PAGE_CHUNKS, Manifest
 
 BYTES_NAME, PAGES_NAME, WHOLE_NAME = "bytes", "pages", "whole"
@@ -58,7 +57,7 @@ class Blob:
             with suppress(Damaged, OSError):
                 path, offset, length = self._place(number)
                 with opened(path, os.O_RDONLY) as fd:
-                    is_hole = os.lseek(fd, offset, os.SEEK_DATA) >= offset + length
+                    is_hole = system.is_hole(fd, offset, length)
                 if not is_hole:
                     self.read_chunk(number)
                     bits |= 1 << number
@@ -105,7 +104,7 @@ class Blob:
         """Sync the blob and mark it whole. Raises OSError."""
         with self._writing:
             mark_whole(self.folder)
-            sync_directory(self.folder.parent)
+            system.sync_directory(self.folder.parent)
 
     def renew(self, source: Path) -> None:
         """Replace the data with that of the complete blob in `source`. Raises OSError."""
@@ -114,14 +113,14 @@ class Blob:
                 self.folder.mkdir(0o700, exist_ok=True)
                 (source / WHOLE_NAME).unlink()
                 for path in list(source.iterdir()):
-                    path.replace(self.folder / path.name)
+                    system.replace(path, self.folder / path.name)
                 mark_whole(self.folder)
 
     def remove(self) -> None:
         """Later reads and writes fail."""
         with self._writing:
             self._removed = True
-            shutil.rmtree(self.folder, ignore_errors=True)
+            system.remove_folder(self.folder)
 
     def _place(self, number: int) -> tuple[Path, int, int]:
         """Return (path, offset, length)."""
@@ -151,13 +150,13 @@ def used_bytes(folder: Path) -> int:
         stat = (folder / BYTES_NAME).stat()
     except OSError:
         return 0
-    return stat.st_size if (folder / WHOLE_NAME).exists() else min(stat.st_size, stat.st_blocks * 512)
+    return stat.st_size if (folder / WHOLE_NAME).exists() else system.written_bytes(stat)
 
 
 @contextmanager
 def opened(path: Path, flags: int) -> Generator[int]:
     """Does not follow a symlink, and creates with mode 0600."""
-    fd = os.open(path, flags | os.O_NOFOLLOW, 0o600)
+    fd = system.open_file(path, flags)
     try:
         yield fd
     finally:
@@ -169,12 +168,12 @@ def write_at(path: Path, offset: int, data: bytes) -> None:
     with opened(path, os.O_WRONLY | os.O_CREAT) as fd:
         done = 0
         while done < len(data):
-            done += os.pwrite(fd, memoryview(data)[done:], offset + done)
+            done += system.pwrite(fd, memoryview(data)[done:], offset + done)
 
 
 def save(path: Path) -> None:
     with opened(path, os.O_WRONLY) as fd:
-        os.fdatasync(fd)
+        system.flush(fd, data_only=True)
 
 
 def mark_whole(folder: Path) -> None:
@@ -182,10 +181,10 @@ def mark_whole(folder: Path) -> None:
     for path in folder.iterdir():
         save(path)
     write_at(folder / WHOLE_NAME, 0, b"")
-    sync_directory(folder)
+    system.sync_directory(folder)
 
 
 def _read(path: Path, offset: int, length: int) -> bytes:
     with suppress(FileNotFoundError), opened(path, os.O_RDONLY) as fd:
-        return os.pread(fd, length, offset)
+        return system.pread(fd, length, offset)
     return b""

@@ -4,7 +4,6 @@ Each has a folder `KIND-RANDOM`, where KIND is a blob's content hash. Paths neve
 chose, and are never reused.
 """
 
-import fcntl
 import os
 import secrets
 import shutil
@@ -13,7 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from storage.files.blob import opened, write_at
+from storage import system
+from storage.files.blob import write_at
 from validator.manifest import FILE_BYTES_MAX
 
 GIB = 1024**3
@@ -53,8 +53,7 @@ class BlobStore:
     """
 
     def __init__(self, data_dir: Path | None, bytes_max: int | None) -> None:
-        # On many systems /tmp is in memory, and /var/tmp is not.
-        self._parent = (data_dir or Path(os.environ.get("TMPDIR") or "/var/tmp")).absolute()  # noqa: S108
+        self._parent = (data_dir or system.large_temporary_folder()).absolute()
         self._folder = None if data_dir is None else self._parent / "files"
         self._lock: int | None = None
         self._bytes_max = bytes_max or (TEMPORARY_BYTES_MAX if data_dir is None else None)
@@ -107,8 +106,7 @@ class BlobStore:
         """
         if self._folder is None:
             self._folder = Path(tempfile.mkdtemp(prefix=_TEMPORARY_PREFIX, dir=self._parent))
-            self._lock = os.open(self._folder, os.O_RDONLY)
-            fcntl.flock(self._lock, fcntl.LOCK_EX)
+            self._lock = system.lock_folder(self._folder)
             write_at(self._folder / _LOCKED_NAME, 0, b"")
         return self._folder / f"{kind}-{secrets.token_hex(16)}"
 
@@ -120,18 +118,18 @@ class BlobStore:
         if self._folder is not None:
             return [(path.name.partition("-")[0], path) for path in self._folder.glob("*-" + "[0-9a-f]" * 32)]
         for folder in self._parent.glob(f"{_TEMPORARY_PREFIX}*"):
-            with suppress(OSError), opened(folder, os.O_RDONLY | os.O_DIRECTORY) as fd:
+            with suppress(OSError):
                 # Without this file, a node has just made the folder, and is about to lock it.
                 if (folder / _LOCKED_NAME).exists():
-                    fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                    shutil.rmtree(folder)
+                    os.close(system.lock_folder(folder))  # its owner is gone, and no node reuses it
+                    system.remove_folder(folder)
         return []
 
     def close(self) -> None:
         """Delete the temporary folder, if there is one."""
         if self._folder is not None and self._lock is not None:
-            shutil.rmtree(self._folder, ignore_errors=True)
             os.close(self._lock)
+            system.remove_folder(self._folder)
             self._folder = self._lock = None
 
     def _disk(self) -> tuple[int, int]:

@@ -1,11 +1,11 @@
 """An upload on disk, hashed as it arrives. All methods block; call them in a thread, one at a time."""
 
 import os
-import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from storage.data_dir import replace_file, sync_directory
+from storage import system
+from storage.data_dir import replace_file
 from storage.files.blob import BYTES_NAME, FLUSH_BYTES, PAGES_NAME, mark_whole, opened, save, write_at
 from validator.manifest import CHUNK_BYTES, FileHasher, Manifest
 
@@ -46,13 +46,13 @@ class Spool:
         """Hash the next chunk of an upload that was resumed after a restart. Return False if none is left."""
         done = self._hasher.size
         with opened(self.folder / BYTES_NAME, os.O_RDONLY) as fd:
-            data = os.pread(fd, min(self.size - done, CHUNK_BYTES), done)
+            data = system.pread(fd, min(self.size - done, CHUNK_BYTES), done)
         self._hasher.update(data)
         return bool(data)
 
     def head(self, size: int) -> bytes:
         with opened(self.folder / BYTES_NAME, os.O_RDONLY) as fd:
-            return os.pread(fd, min(self.size, size), 0)
+            return system.pread(fd, min(self.size, size), 0)
 
     def manifest(self, name: str, type: str) -> Manifest:
         """Call `hash_more` until it returns False first."""
@@ -64,9 +64,10 @@ class Spool:
             write_at(self.folder / PAGES_NAME, 0, b"".join(pages))
         os.truncate(self.folder / BYTES_NAME, self.size)  # a failed write may have left more
         mark_whole(self.folder)
-        self.folder = self.folder.rename(folder)
+        system.replace(self.folder, folder)
+        self.folder = folder
         (folder / _NOTE_NAME).unlink(missing_ok=True)
-        sync_directory(folder.parent)
+        system.sync_directory(folder.parent)
 
     def remove(self) -> None:
-        shutil.rmtree(self.folder, ignore_errors=True)
+        system.remove_folder(self.folder)

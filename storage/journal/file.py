@@ -9,13 +9,16 @@ A file stays at schema version 1, which older releases can read, until the first
 
 import contextlib
 import os
+import shutil
 import sqlite3
 from collections.abc import Callable, Generator, Iterable, Sequence
 from itertools import accumulate, islice, starmap
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import quote
 
-from storage.data_dir import StoreUnusable, create_private, partial_of, remove_partial, sync_directory
+from storage import system
+from storage.data_dir import StoreUnusable, create_private, partial_of, remove_partial
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE, MANIFEST_CHARS_MAX
 
@@ -193,9 +196,9 @@ class JournalFile:
 
     def _check_space(self) -> None:
         """Raise OSError if new rows would eat into `RESERVE_BYTES`."""
-        disk = os.statvfs(self.path.parent)
-        left_bytes = disk.f_bavail * disk.f_frsize
-        reserve_bytes = min(RESERVE_BYTES, disk.f_blocks * disk.f_frsize // 8)
+        disk = shutil.disk_usage(self.path.parent)
+        left_bytes = disk.free
+        reserve_bytes = min(RESERVE_BYTES, disk.total // 8)
         if left_bytes >= reserve_bytes:
             return
         if left_bytes + self._pragma("freelist_count") * _PAGE_BYTES < reserve_bytes:
@@ -217,12 +220,12 @@ def create_journal(path: Path, records: Iterable[Record]) -> None:
         os.close(create_private(partial))  # SQLite would create a file that other users can read
         _fill(partial, records)
         with partial.open("rb+") as file:
-            os.fsync(file.fileno())
-        partial.rename(path)
+            system.flush(file.fileno())
+        system.replace(partial, path)
     except BaseException:  # also after Ctrl-C
         remove_partial(partial)
         raise
-    sync_directory(path.parent)
+    system.sync_directory(path.parent)
 
 
 def _fill(path: Path, records: Iterable[Record]) -> None:
@@ -243,16 +246,17 @@ def _fill(path: Path, records: Iterable[Record]) -> None:
 
 
 def _connect(path: Path) -> sqlite3.Connection:
-    # Without `mode=rw` SQLite would create an empty file if the journal is missing.
     """Exclusive locking avoids SQLite's shared memory, with which a full disk could kill the process."""
-    connection = sqlite3.connect(
-        f"{path.as_uri()}?mode=rw", uri=True, isolation_level=None, check_same_thread=False, timeout=1.0
-    )
+    # Without `mode=rw` SQLite would create an empty file if the journal is missing. `Path.as_uri` would
+    # turn the server of a UNC path into an authority, which SQLite refuses.
+    uri = f"file:{quote(os.fsencode(path), safe='')}?mode=rw"
+    connection = sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False, timeout=1.0)
     try:
         connection.execute("PRAGMA writable_schema = ON")  # needed to read a truncated file
         connection.execute("PRAGMA locking_mode = EXCLUSIVE").fetchall()
         connection.execute("PRAGMA journal_mode = WAL").fetchall()
         connection.execute("PRAGMA synchronous = FULL")
+        connection.execute("PRAGMA fullfsync = ON")  # macOS: also empty the drive's cache
         connection.execute("PRAGMA secure_delete = ON").fetchall()
         connection.execute(f"PRAGMA wal_autocheckpoint = {_LOG_PAGES}").fetchall()
     except BaseException:  # also after Ctrl-C

@@ -1,5 +1,6 @@
 """One queue per target, so that a slow one delays no other. Bytes are read from disk as they are sent."""
 
+import os
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -13,6 +14,7 @@ from node.files.files import FILES_MAX, File, Files
 from node.files.targets.outgoing import OutgoingFile, TargetError
 from node.files.views import TargetView
 from node.settings.targets import BUCKET_OPTIONS, Target
+from storage.system import open_file
 
 TARGET_QUEUE_MAX = 1000
 
@@ -127,7 +129,7 @@ class _Queue:
     # --- in the thread ----------------------------------------------------------------------------------
 
     def _send(self, file: File, path: Path) -> None:
-        with path.open("rb", buffering=0) as stream:
+        with open(open_file(path, os.O_RDONLY), "rb", buffering=0) as stream:
             outgoing = OutgoingFile(file.record.id, file.manifest, stream, partial(self._check, file))
             # Import only now, so that nodes without such a target start sooner and need less memory.
             if self._target.url.scheme in BUCKET_OPTIONS:

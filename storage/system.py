@@ -1,0 +1,194 @@
+"""Files on Linux, macOS and Windows: opening, locking, flushing, replacing, and who may read them."""
+
+import errno
+import os
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+# Whether file names must obey the rules of Windows.
+WINDOWS_NAMES = sys.platform == "win32"
+
+# On Windows a reader or a virus scanner can keep a file from being replaced or deleted for a moment.
+_BUSY_PAUSES_S = (0.01, 0.04, 0.15, 0.3, 0.5) if sys.platform == "win32" else ()
+
+if sys.platform == "win32":
+    import ctypes
+    import msvcrt
+    from ctypes.wintypes import DWORD, HANDLE
+
+    NONBLOCKING = 0
+
+    _kernel = ctypes.WinDLL("kernel32", use_last_error=True)
+    _kernel.CreateFileW.restype = HANDLE
+    _GENERIC_READ, _GENERIC_WRITE = 0x8000_0000, 0x4000_0000
+    _SHARE_READ_WRITE_DELETE = 7
+    _CREATE_NEW, _OPEN_EXISTING, _OPEN_ALWAYS = 1, 3, 4
+    _ERROR_LOCK_VIOLATION = 33
+    _FSCTL_SET_SPARSE = 0x900C4
+
+    def open_file(path: Path | str, flags: int, mode: int = 0o600) -> int:
+        # `os.open` would forbid deleting and renaming the file while it is open.
+        if os.path.islink(path):
+            raise OSError(errno.ELOOP, "it is a symbolic link", str(path))
+        reads, writes = not flags & os.O_WRONLY, bool(flags & (os.O_WRONLY | os.O_RDWR))
+        access = DWORD(_GENERIC_READ * reads | _GENERIC_WRITE * writes)
+        how = _CREATE_NEW if flags & os.O_EXCL else _OPEN_ALWAYS if flags & os.O_CREAT else _OPEN_EXISTING
+        handle = _kernel.CreateFileW(str(path), access, _SHARE_READ_WRITE_DELETE, None, how, 0, None)
+        if handle == HANDLE(-1).value:
+            code = ctypes.get_last_error()
+            raise OSError(0, ctypes.FormatError(code), str(path), code)
+        try:
+            return msvcrt.open_osfhandle(handle, os.O_BINARY | os.O_NOINHERIT)
+        except OSError:
+            _kernel.CloseHandle(HANDLE(handle))
+            raise
+
+    def lock(fd: int) -> None:
+        # A locked range cannot be read by others, so this is one byte at 2**62.
+        if not _kernel.LockFile(HANDLE(msvcrt.get_osfhandle(fd)), 0, 1 << 30, 1, 0):
+            if (code := ctypes.get_last_error()) == _ERROR_LOCK_VIOLATION:
+                raise BlockingIOError(errno.EAGAIN, "the file is locked")
+            raise ctypes.WinError(code)
+
+    def _open_folder_lock(folder: Path) -> int:
+        return open_file(folder / "lock", os.O_RDWR | os.O_CREAT)  # a folder cannot be locked
+
+    def pread(fd: int, length: int, offset: int) -> bytes:
+        os.lseek(fd, offset, os.SEEK_SET)
+        return os.read(fd, length)
+
+    def pwrite(fd: int, data: bytes | memoryview, offset: int) -> int:
+        if offset > os.fstat(fd).st_size:  # NTFS would first fill the gap with zeros; FAT still does
+            handle, unused = HANDLE(msvcrt.get_osfhandle(fd)), ctypes.byref(DWORD())
+            _kernel.DeviceIoControl(handle, _FSCTL_SET_SPARSE, None, 0, None, 0, unused, None)
+        os.lseek(fd, offset, os.SEEK_SET)
+        return os.write(fd, data)
+
+    def sync_directory(path: Path) -> None:
+        """Windows has no documented call for this."""
+
+    def user_id() -> int | None:
+        return None
+
+    def set_mode(fd: int, mode: int) -> None:
+        """A file inherits the access list of its folder."""
+
+else:
+    import fcntl
+
+    # A flag for `os.open`, with which it does not wait for the writer of a named pipe.
+    NONBLOCKING = os.O_NONBLOCK
+
+    def open_file(path: Path | str, flags: int, mode: int = 0o600) -> int:
+        """Open in binary mode, without following a symlink. The open file can be renamed and deleted.
+
+        `flags` is an access mode, with `O_CREAT` and `O_EXCL` at most.
+        """
+        return os.open(path, flags | os.O_NOFOLLOW, mode)
+
+    def lock(fd: int) -> None:
+        """Take an exclusive lock until `fd` is closed. Raises BlockingIOError if somebody else has it."""
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def _open_folder_lock(folder: Path) -> int:
+        return open_file(folder, os.O_RDONLY | os.O_DIRECTORY)
+
+    def pread(fd: int, length: int, offset: int) -> bytes:
+        """On Windows this and `pwrite` move the file position, so threads must not share `fd`."""
+        return os.pread(fd, length, offset)
+
+    def pwrite(fd: int, data: bytes | memoryview, offset: int) -> int:
+        return os.pwrite(fd, data, offset)
+
+    def sync_directory(path: Path) -> None:
+        """Make creations and renames in a directory durable."""
+        fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            flush(fd)
+        finally:
+            os.close(fd)
+
+    def user_id() -> int | None:
+        """Return the effective uid, or None where files have neither uids nor modes."""
+        return os.geteuid()
+
+    def set_mode(fd: int, mode: int) -> None:
+        os.fchmod(fd, mode)
+
+
+def lock_folder(folder: Path) -> int:
+    """Like `lock`. Return the descriptor that holds the lock."""
+    fd = _open_folder_lock(folder)
+    try:
+        lock(fd)
+    except BaseException:
+        os.close(fd)
+        raise
+    return fd
+
+
+def flush(fd: int, *, data_only: bool = False) -> None:
+    """Make a file, which is open for writing, survive a power loss. `data_only` may skip its times."""
+    if sys.platform == "darwin":  # there `fsync` leaves the data in the drive's cache
+        try:
+            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            # Some network file systems lack it. After any other error, `fsync` could report a false success.
+            if error.errno not in (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL):
+                raise
+            os.fsync(fd)
+    else:
+        (getattr(os, "fdatasync", os.fsync) if data_only else os.fsync)(fd)
+
+
+def is_hole(fd: int, offset: int, length: int) -> bool:
+    """Return True if the range is known to be unwritten."""
+    try:
+        seek_data: int | None = getattr(os, "SEEK_DATA", None)
+        if seek_data is None:
+            return offset >= os.fstat(fd).st_size
+        return os.lseek(fd, offset, seek_data) >= offset + length
+    except OSError as error:  # other errors: this file system cannot tell
+        return error.errno == errno.ENXIO
+
+
+def written_bytes(status: os.stat_result) -> int:
+    """Return the size of a sparse file without its holes; on Windows, with them."""
+    return min(status.st_size, getattr(status, "st_blocks", status.st_size) * 512)
+
+
+def replace(source: Path | str, target: Path | str) -> None:
+    """`os.replace` that outwaits a brief reader on Windows. Blocks for up to a second there."""
+    _when_free(lambda: os.replace(source, target))
+
+
+def remove_folder(folder: Path) -> None:
+    """Delete as much of a folder as possible. Blocks like `replace`."""
+    try:
+        _when_free(lambda: shutil.rmtree(folder))
+    except OSError:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def _when_free(change: Callable[[], None]) -> None:
+    for pause_s in _BUSY_PAUSES_S:
+        try:
+            return change()
+        except OSError as error:
+            if error.errno not in (errno.EACCES, errno.ENOTEMPTY):
+                raise
+        time.sleep(pause_s)
+    return change()
+
+
+def large_temporary_folder() -> Path:
+    """Return the folder for temporary files that must not take memory, as they would in many a /tmp."""
+    if sys.platform == "win32":
+        with suppress(FileNotFoundError):  # none is writable, which the caller finds out
+            return Path(tempfile.gettempdir())
+    return Path(os.environ.get("TMPDIR") or "/var/tmp")  # noqa: S108
