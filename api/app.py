@@ -24,7 +24,7 @@ from api.legacy import broadcaster, gossip, uploads
 from api.media import jobs, player, videos
 from api.ntfy import account, reading
 from api.ntfy import routes as ntfy_routes
-from api.routes import listing, metrics, posting, records, status, stream
+from api.routes import admin, listing, metrics, posting, records, status, stream
 from api.routes.docs import REFERENCE_PATHS, add_reference
 from api.statistics import ServerStatistics
 from api.websockets import routes as websocket_routes
@@ -35,7 +35,11 @@ _log = structlog.get_logger("dayfly.api")
 
 
 def create_app(
-    feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, access: Access | None = None
+    feeds: Feeds,
+    limits: HttpLimits,
+    statistics: ServerStatistics,
+    access: Access | None = None,
+    process: admin.Process | None = None,
 ) -> QuartTrio:
     """Build the application. A new group of routes is a blueprint, registered here.
 
@@ -43,6 +47,7 @@ def create_app(
         feeds: the caller runs `feeds.run`, and calls `feeds.close` when the server stops.
         limits, statistics: those of the HTTP server, shown at `/v1/node` and `/metrics`.
         access: decides who may post over a WebSocket. By default, all may.
+        process: what the administrator's routes act on.
     """
     node = feeds.node
     access = access or Access()
@@ -66,6 +71,7 @@ def create_app(
     app.register_blueprint(jobs.make_blueprint(node))
     app.register_blueprint(player.make_blueprint(node))
     app.register_blueprint(status.make_blueprint(feeds, limits, statistics))
+    app.register_blueprint(admin.make_blueprint(process))
     app.register_blueprint(metrics.make_blueprint(feeds, statistics))
     app.register_blueprint(websocket_routes.make_blueprint(feeds, access, sockets))
     app.register_blueprint(broadcaster.make_blueprint(feeds, access, sockets))

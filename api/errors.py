@@ -33,6 +33,7 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "timeout": (408, "The request took too long"),
     "id-conflict": (409, "Another text is stored under this id"),
     "cannot-forget": (409, "The node is running, or `--join` names it"),
+    "cannot-reload": (409, "The node has reloaded nothing"),
     "upload-offset": (409, "The upload is at another position"),
     "retracted": (410, "The text with this id was taken back"),
     "changed": (412, "The file is not the one that you expect"),

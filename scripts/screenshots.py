@@ -16,7 +16,7 @@ sys.path.insert(0, str(ROOT))
 
 from playwright.sync_api import Browser, Page, ViewportSize, sync_playwright  # noqa: E402
 
-from tests.processes import Cluster, cluster, free_port  # noqa: E402
+from tests.processes import Cluster, cluster, free_port, use_temporary_state_folder  # noqa: E402
 
 FOLDER = ROOT / "docs" / "screenshots"
 NAMES = ("amber", "birch", "cedar", "dune", "ember")
@@ -106,4 +106,5 @@ def act(nodes: Cluster, pages: dict[tuple[str, str], Page]) -> None:
 
 
 if __name__ == "__main__":
+    use_temporary_state_folder()
     main()

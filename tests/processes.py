@@ -4,6 +4,7 @@ Every cluster gets its own name, multicast port and TCP ports, so clusters of di
 connect to each other.
 """
 
+import atexit
 import contextlib
 import errno
 import fcntl
@@ -11,6 +12,7 @@ import http.client
 import json
 import os
 import secrets
+import shutil
 import signal
 import socket
 import subprocess
@@ -40,6 +42,12 @@ Without the lock, two processes could sometimes find the same free port and both
 
 _given: set[int] = set()
 """The ports that this process has claimed. A lock does not keep out the process that holds it."""
+
+
+def use_temporary_state_folder() -> None:
+    """Keep the files of running nodes out of the real home, where killed nodes would leave them."""
+    os.environ["XDG_STATE_HOME"] = folder = tempfile.mkdtemp(prefix="dayfly-state-")
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
 
 
 def free_port(kind: socket.SocketKind = socket.SOCK_STREAM, count: int = 1) -> int:

@@ -24,8 +24,14 @@ from api.access.topics import credentials_in, posts_by_get
 from api.errors import Problem
 from api.statistics import ServerStatistics
 
+# These need the administrator's token, even on an open node. Loopback is not enough: proxies run there.
+ADMIN_PATHS_PREFIX: Final = "/v1/admin/"
+
+# Asked before a command dares to send that token.
+PROOF_PATH: Final = f"{ADMIN_PATHS_PREFIX}proof"
+
 # Health checks of load balancers need no credentials.
-OPEN_PATHS: Final = frozenset({"/healthz", "/readyz", "/status"})
+OPEN_PATHS: Final = frozenset({"/healthz", "/readyz", "/status", PROOF_PATH})
 
 # A POST to these changes nothing.
 READING_POSTS: Final = frozenset({"/listAllRecentData", "/v1/account/token"})
@@ -79,6 +85,7 @@ class Credentials:
     password: bytes | None = None
     write_token: bytes | None = None
     read_token: bytes | None = None
+    admin_token: bytes | None = None
 
     @property
     def protect_writing(self) -> bool:
@@ -107,7 +114,17 @@ class Credentials:
         # Browsers, `curl -u` and the ntfy app can send a token only as a password, with any user name.
         may_write = is_user | _same(token, self.write_token) | _same(password, self.write_token)
         may_read = _same(token, self.read_token) | _same(password, self.read_token)
-        return Right.WRITE if may_write else Right.READ if may_read else None
+        if may_write or may_read:
+            return Right.WRITE if may_write else Right.READ
+        return Right.WRITE if _same(token or password, self.admin_token) else None
+
+    def is_admin(self, headers: Headers) -> bool:
+        given = [value.split() for name, value in headers if name == b"authorization"]
+        if len(given) != 1 or len(given[0]) != 2:
+            return False
+        scheme, secret = given[0][0].lower(), given[0][1]
+        token = secret if scheme == b"bearer" else _split_basic(secret)[1] if scheme == b"basic" else b""
+        return _same(token, self.admin_token)
 
 
 class Access:
@@ -171,6 +188,8 @@ class Access:
         may_ask = method == "OPTIONS" and self.cors_headers(headers)
         if problem is not None or path in OPEN_PATHS or may_ask:
             return problem
+        if path.startswith(ADMIN_PATHS_PREFIX):
+            return self._check_admin(headers)
         writes = not is_websocket and is_writing(method, path)
         if writes and method in SAFE_METHODS:
             problem = check_posting_get(headers, self._origins_allowed)
@@ -193,7 +212,7 @@ class Access:
         """If posting needs credentials, whoever may post may retract. Otherwise only local clients may,
         unless `--open-retract` is set.
         """
-        if self.credentials.protect_writing or self._open_retract:
+        if self.credentials.protect_writing or self._open_retract or self.credentials.is_admin(headers):
             return None
         if is_own_machine(address) and not any(name in FORWARDED for name, _ in headers):
             return None
@@ -262,7 +281,7 @@ class Access:
             what = "posting" if writes else "reading"
             return self._unauthorized(f"{what} needs a user and password, or a token")
         wait_s = self._guesses.delay_s(address, now_s)
-        if wait_s > 0:
+        if wait_s > 0 and not known.is_admin(headers):  # too long to guess, and others share its address
             self._statistics.requests_unauthorized += 1
             return _too_many("too many wrong passwords or tokens came from your address", wait_s)
         right = known.right_of(given[0]) if len(given) == 1 else None
@@ -282,6 +301,13 @@ class Access:
                 "forbidden", "this token allows reading only; posting needs a write token or a password"
             )
         return None
+
+    def _check_admin(self, headers: Headers) -> Problem | None:
+        if self.credentials.is_admin(headers):
+            return None
+        self._statistics.requests_unauthorized += 1
+        detail = "this needs the administrator's token; use `dayfly reload` as the user who runs the node"
+        return Problem("auth-required", detail, {"www-authenticate": 'Bearer realm="dayfly"'})
 
     def _rates_of(self, address: str) -> AddressRates | None:
         """Return None if the address has no limit."""

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
-from api.access.rules import OPEN_PATHS, Credentials, is_writing
+from api.access.rules import ADMIN_PATHS_PREFIX, OPEN_PATHS, Credentials, is_writing
 from api.errors import PROBLEM_JSON, STATUS_BY_CODE, TITLE_BY_CODE, NtfyProblemView, ProblemView
 from api.openapi.declare import ACCESS, ANYWHERE, JSON, PLAIN, TEXT, Operation, ResponseDoc, Shape
 
@@ -183,6 +183,8 @@ def _tag(route: Route) -> str:
 
 def _security(route: Route, credentials: Credentials) -> list[JsonObject]:
     """An empty object in the list makes credentials optional."""
+    if route.path.startswith(ADMIN_PATHS_PREFIX) and route.path not in OPEN_PATHS:
+        return [{"bearer": []}]
     if route.path in OPEN_PATHS or not (credentials.protect_writing or credentials.protect_reading):
         return []
     writes = is_writing(route.method, route.path)

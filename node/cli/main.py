@@ -21,6 +21,7 @@ from node.cli.options import json_option, node_options, setting_options
 from node.cli.peers import forget, peers
 from node.cli.post import post, retract
 from node.cli.records import list_records, watch
+from node.cli.reload import reload
 from node.client import BadOption, Client, NodeRefused, NodeUnreachable
 from node.demo.command import demo
 from node.settings.config import Config, load
@@ -209,6 +210,7 @@ for _command in (
     doctor,
     health,
     keygen,
+    reload,
 ):
     cli.add_command(_command)
 

@@ -16,13 +16,15 @@ from typing import Self
 
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
 from scripts.benches.machine import cpu_s
-from tests.processes import ROOT, Cluster, NodeProcess, free_port, wait_until
+from tests.processes import ROOT, Cluster, NodeProcess, free_port, use_temporary_state_folder, wait_until
 from validator import sign
 
 # As JSON `{"id", "raw", "signature"}`.
 RECORD_BYTES = 150
 
 TIMEOUT_S = 20.0
+
+use_temporary_state_folder()
 
 
 # Environment variable that names a folder for CPU profiles, one `<HTTP port>.txt` for each node.

@@ -2,6 +2,7 @@
 
 import ssl
 from functools import partial
+from hashlib import sha256
 
 import structlog
 import trio
@@ -21,6 +22,7 @@ from api import (
 )
 from api.http.state import ServerState
 from cluster.address import format_address, is_loopback
+from node.cli.running.control import Control
 from node.node import Node
 from node.settings.config import Config
 
@@ -32,7 +34,7 @@ class StartError(Exception):
 
 
 async def start_listeners(
-    nursery: trio.Nursery, node: Node, started: trio.Event, stopping: trio.Event
+    nursery: trio.Nursery, node: Node, started: trio.Event, stopping: trio.Event, control: Control
 ) -> trio.Event:
     """Bind the ports. HTTP is served from `started` until `stopping`; the returned event marks its end.
 
@@ -42,7 +44,7 @@ async def start_listeners(
     limits = fit_to_files(HttpLimits(config.connections_max, downloads_max=config.downloads_max))
     feeds, statistics = Feeds(node, FeedLimits.within(limits)), ServerStatistics()
     nursery.start_soon(feeds.run)
-    access = _access(config, statistics)
+    access = _access(config, statistics, control.token)
 
     async def shutdown() -> None:
         await stopping.wait()
@@ -51,7 +53,7 @@ async def start_listeners(
     bind = format_address(*config.http)
     server = partial(
         serve,
-        create_app(feeds, limits, statistics, access),
+        create_app(feeds, limits, statistics, access, control),
         bind,
         limits,
         shutdown=shutdown,
@@ -76,6 +78,7 @@ async def start_listeners(
         raise StartError(
             f"cannot listen for clients on {bind}: {why}; choose another port with --http"
         ) from None
+    control.register()
     if config.redis is not None:
         await nursery.start(
             _run_redis, feeds, ServerState(limits, statistics, access), config.redis, stopping
@@ -119,8 +122,11 @@ def _bind_failure(error: OSError) -> str:
     return (error.strerror or str(error)).partition(" (while attempting")[0].rstrip(".")
 
 
-def _access(config: Config, statistics: ServerStatistics) -> Access:
-    credentials = Credentials(config.auth_user, config.auth_password, config.write_token, config.read_token)
+def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> Access:
+    admin = sha256(admin_token.encode()).digest()
+    credentials = Credentials(
+        config.auth_user, config.auth_password, config.write_token, config.read_token, admin
+    )
     # With ed25519 only the publisher can retract, so the client's address does not matter.
     open_retract = config.open_retract or config.validator == "ed25519"
     return Access(

@@ -5,6 +5,7 @@ links, then the journal, so that records that were just posted still reach peers
 """
 
 import gc
+from contextlib import ExitStack
 from pathlib import Path
 
 import structlog
@@ -12,6 +13,7 @@ import trio
 
 from api.http.server import FILES_RESERVED
 from node.cli.notify import notify
+from node.cli.running.control import Control
 from node.cli.running.greeting import log_start
 from node.cli.running.listeners import StartError, start_listeners
 from node.cli.running.signals import follow_parent, follow_signals
@@ -43,7 +45,8 @@ def run_node(config: Config, parent_pipe: int | None = None) -> str:
     raise_open_files_max(config.connections_max + FILES_RESERVED)
     reason = ""
     try:
-        trio.run(_serve, config, parent_pipe)
+        with ExitStack() as last:
+            trio.run(_serve, config, parent_pipe, last)
     except* (StartError, KeyFileError) as errors:
         reason = _first_message(errors)
     return reason
@@ -54,7 +57,7 @@ def _first_message(error: BaseException) -> str:
     return str(getattr(first, "strerror", None) or first)
 
 
-async def _serve(config: Config, parent_pipe: int | None) -> None:
+async def _serve(config: Config, parent_pipe: int | None, last: ExitStack) -> None:
     if parent_pipe is not None:
         die_with_parent()  # a process under SIGSTOP cannot notice that the pipe closes
     stopping = trio.Event()
@@ -68,7 +71,10 @@ async def _serve(config: Config, parent_pipe: int | None) -> None:
             stop_by_s: float | None = None
             try:
                 nodes.append(Node(config, store=store))
-                stop_by_s = await _run(nodes[0], stopping)
+                # The demo kills its nodes, which would leave their files in the user's home.
+                control = Control(nodes[0], stopping, listed=parent_pipe is None)
+                last.callback(control.close)  # after the journal: `stop_node` waits for this
+                stop_by_s = await _run(nodes[0], stopping, control)
             finally:
                 if store is not None:
                     await close_journal(
@@ -95,10 +101,10 @@ async def _open_journal(config: Config, data_dir: Path, stopping: trio.Event) ->
     return store
 
 
-async def _run(node: Node, stopping: trio.Event) -> float:
+async def _run(node: Node, stopping: trio.Event, control: Control) -> float:
     """Run the node until `stopping`. Return the deadline of the shutdown, on trio's clock."""
     async with trio.open_nursery() as nursery:
-        http_stopped = await _start(nursery, node, stopping)
+        http_stopped = await _start(nursery, node, stopping, control)
         nursery.start_soon(notify, node, stopping)
         await stopping.wait()
         node.waiters.close()
@@ -108,10 +114,10 @@ async def _run(node: Node, stopping: trio.Event) -> float:
     return nursery.cancel_scope.deadline
 
 
-async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event) -> trio.Event:
+async def _start(nursery: trio.Nursery, node: Node, stopping: trio.Event, control: Control) -> trio.Event:
     """Return an event that is set when the HTTP server has stopped."""
     started = trio.Event()
-    http_stopped = await start_listeners(nursery, node, started, stopping)
+    http_stopped = await start_listeners(nursery, node, started, stopping, control)
     if node.config.data_dir is not None:
         gc.collect()  # garbage from reading the journal could hold texts that are retracted later
     _tune_gc()

@@ -2,13 +2,15 @@
 
 import signal
 from collections.abc import Sequence
+from contextlib import suppress
 
 import structlog
 import trio
 
+from api.routes.admin import ReloadError
 from node import system
+from node.cli.running.control import reload
 from node.node import Node
-from node.settings.key_files import KeyFileError
 
 _log = structlog.get_logger("dayfly.node")
 
@@ -33,24 +35,12 @@ async def follow_signals(
                 # Under `nohup`, or sent on purpose, as by `systemctl reload`.
                 if outlives or not had_terminal or system.has_terminal():
                     for node in nodes:
-                        _rekey(node)
+                        with suppress(ReloadError):  # it is in the log
+                            reload(node)
                     continue
             if not stopping.is_set():
                 _log.info("stopping", signal=signal.Signals(number).name)
             stopping.set()
-
-
-def _rekey(node: Node) -> None:
-    if node.config.key_file is None:
-        _log.info("nothing to reload: the node has no --key-file")
-        return
-    try:
-        node.rekey()
-    except (KeyFileError, OSError) as error:
-        _log.error("cannot reload the cluster keys; the old ones stay in use", reason=str(error))
-    else:
-        links = node.cluster.status().links
-        _log.info("keys reloaded", links=str(links), accepted=links.accepted)
 
 
 async def follow_parent(parent_pipe: int, stopping: trio.Event) -> None:

@@ -1,0 +1,87 @@
+"""`/v1/admin/`: reload and stop the node. `api/access` admits only the administrator's token."""
+
+from typing import Protocol
+
+import msgspec
+from quart import Blueprint, Response, request
+
+from api.access.rules import ADMIN_PATHS_PREFIX, PROOF_PATH
+from api.errors import Problem
+from api.http.reply import json_response
+from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
+
+_HEADERS = {"content-type": JSON, "cache-control": "no-store"}
+_CHALLENGE = Parameter("challenge", "query", "A random text.", TEXT)
+
+
+class ReloadError(Exception):
+    """Nothing was reloaded. The message says why."""
+
+
+class Process(Protocol):
+    """The process that runs the node."""
+
+    def prove(self, challenge: str, host: str, port: int) -> str: ...
+
+    def reload(self) -> str:
+        """Return what is in use now. Raises ReloadError."""
+
+    def stop(self) -> None: ...
+
+
+class ProofView(msgspec.Struct, frozen=True):
+    """HMAC-SHA256 of `HOST PORT CHALLENGE` under the administrator's token, in hex. HOST and PORT are the
+    node's end of the connection."""
+
+    proof: str
+
+
+class DoneView(msgspec.Struct, frozen=True):
+    """What the node did, for people."""
+
+    detail: str
+
+
+def make_blueprint(process: Process | None) -> Blueprint:
+    """Without `process`, as in a program that embeds the application, the routes answer 404."""
+    blueprint = Blueprint("admin", __name__)
+
+    def own() -> Process:
+        if process is None:
+            raise Problem("not-found", "this node was not started by `dayfly up`")
+        return process
+
+    @blueprint.get(PROOF_PATH)
+    @operation(
+        ResponseDoc(200, "The proof.", {JSON: ProofView}), problems=("not-found",), parameters=(_CHALLENGE,)
+    )
+    async def prove() -> Response:
+        """Prove that this node knows its administrator's token.
+
+        Local commands check this before they send the token, because another program may have the port.
+        """
+        host, port = request.scope["server"] or ("", 0)
+        return json_response(
+            ProofView(own().prove(request.args.get("challenge", ""), host, port or 0)), _HEADERS
+        )
+
+    @blueprint.post(f"{ADMIN_PATHS_PREFIX}reload")
+    @operation(ResponseDoc(200, "Reloaded.", {JSON: DoneView}), problems=("cannot-reload", "not-found"))
+    async def reload() -> Response:
+        """Read the key file again, as on SIGHUP. Needs the administrator's token.
+
+        After an error, the old keys stay in use. `dayfly reload` calls this route.
+        """
+        try:
+            return json_response(DoneView(own().reload()), _HEADERS)
+        except ReloadError as error:
+            raise Problem("cannot-reload", str(error)) from None
+
+    @blueprint.post(f"{ADMIN_PATHS_PREFIX}stop")
+    @operation(ResponseDoc(200, "The node is stopping.", {JSON: DoneView}), problems=("not-found",))
+    async def stop() -> Response:
+        """Stop the node, as on SIGTERM. Needs the administrator's token."""
+        own().stop()
+        return json_response(DoneView("stopping"), _HEADERS)
+
+    return blueprint

@@ -1,0 +1,204 @@
+"""The nodes that run for this user: their files in the state folder, and requests as their administrator.
+
+A node locks its file while it runs. So a file without a lock is a killed node's, even if the pid was reused
+or belongs to another namespace.
+"""
+
+import hmac
+import http.client
+import os
+import secrets
+import socket
+import ssl
+import time
+from base64 import b64decode
+from collections.abc import Generator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import msgspec
+
+from node.client.connection import http_connection
+from node.client.request import NodeAddress, NodeResponse, NodeUnreachable, send
+from node.settings.folders import state_folder
+from node.settings.key_files import KeyFileError, open_secret
+from storage import system
+
+VERSION = 1
+
+RESPONSE_S_MAX = 10.0
+
+# A node promises to stop within 5 s.
+STOP_S_MAX = 10.0
+
+FILE_BYTES_MAX = 64 * 1024
+
+
+class NotThatNode(NodeUnreachable):
+    """Nothing or something else listens at the node's address, as when it is in another network namespace."""
+
+
+class LocalNode(msgspec.Struct, frozen=True):
+    """The content of a node's file. `certificate` is the HTTPS port's own, as DER in base64, or empty."""
+
+    version: int
+    id: str
+    name: str
+    pid: int
+    url: str
+    token: str
+    certificate: str = ""
+
+    def __repr__(self) -> str:
+        return f"{self.name} (pid {self.pid}, {self.url})"
+
+    @property
+    def path(self) -> Path:
+        return nodes_folder() / f"{self.id}.json"
+
+
+def nodes_folder() -> Path:
+    return state_folder() / "running"
+
+
+def proof(token: str, challenge: str, host: str, port: int) -> str:
+    """The listener's address is signed too, so that a program on another port cannot relay the challenge."""
+    message = f"{host.removeprefix('::ffff:')} {port} {challenge}"
+    return hmac.new(token.encode(), message.encode(errors="replace"), "sha256").hexdigest()
+
+
+@contextmanager
+def registered(node: LocalNode) -> Generator[None]:
+    """Keep the file of this process's node. Raises OSError, or RuntimeError if the user has no home."""
+    path = node.path
+    if not path.is_absolute():
+        raise RuntimeError("the user has no home folder")
+    path.parent.parent.mkdir(0o700, parents=True, exist_ok=True)
+    path.parent.mkdir(0o700, exist_ok=True)
+    running_nodes()  # or the files of a node that crashes in a loop pile up
+    try:
+        with open(_create_locked(path), "wb") as file:
+            file.write(msgspec.json.encode(node))
+            file.flush()
+            yield
+    finally:
+        with suppress(OSError):  # after the close, for Windows
+            path.unlink()
+
+
+def _create_locked(path: Path) -> int:
+    # Until it is locked, another process may take the new file for a killed node's, and remove it.
+    for _ in range(20):
+        with ExitStack() as undo, suppress(BlockingIOError):
+            fd = system.open_file(path, os.O_RDWR | os.O_CREAT, 0o600)
+            undo.callback(os.close, fd)
+            system.lock(fd)
+            if path.exists():
+                undo.pop_all()
+                return fd
+        time.sleep(0.01)
+    raise OSError(f"cannot lock {path}")
+
+
+def running_nodes() -> list[LocalNode]:
+    """Return this user's nodes, by name. Remove the files of killed ones."""
+    nodes = []
+    with suppress(OSError, RuntimeError):
+        for path in list(nodes_folder().glob("*.json")):
+            with suppress(KeyFileError, OSError, msgspec.DecodeError):
+                node = msgspec.json.decode(_read_if_running(path), type=LocalNode)
+                if node.version == VERSION:
+                    nodes.append(node)
+    return sorted(nodes, key=lambda node: (node.name, node.pid))
+
+
+def _read_if_running(path: Path) -> bytes:
+    with open_secret(path) as file:
+        data = file.read(FILE_BYTES_MAX)
+    fd = system.open_file(path, os.O_RDWR)  # NFS locks only what is open for writing
+    try:
+        system.lock(fd)
+        path.unlink()  # under the lock, which `_create_locked` counts on
+    except BlockingIOError:
+        return data
+    finally:
+        os.close(fd)
+    return b""
+
+
+def is_elsewhere(node: LocalNode) -> bool:
+    """Return whether it is certain that its URL does not lead to it from here. A hung node is not."""
+    try:
+        _connect(node).close()
+    except NodeUnreachable as error:
+        return isinstance(error, NotThatNode)
+    return False
+
+
+def reload_node(node: LocalNode) -> str:
+    """Return what the node uses now. Raises NodeRefused with the reason, or NodeUnreachable."""
+    return _post(node, "/v1/admin/reload")
+
+
+def stop_node(node: LocalNode) -> None:
+    """Return when the node has released its ports and data directory. Raises NodeUnreachable, NodeRefused."""
+    try:
+        _post(node, "/v1/admin/stop")
+    except NodeUnreachable:
+        if node in running_nodes():
+            raise
+    deadline_s = time.monotonic() + STOP_S_MAX
+    while node in running_nodes():
+        if time.monotonic() > deadline_s:
+            raise NodeUnreachable(f"{node} has not stopped within {STOP_S_MAX:.0f} s")
+        time.sleep(0.05)
+
+
+def _post(node: LocalNode, path: str) -> str:
+    address = NodeAddress(node.url, token=node.token)
+    with closing(_connect(node)) as connection:
+        response = NodeResponse(address, send(address, connection, "POST", path, None, {}))
+        return response.decode(dict[str, str])["detail"]
+
+
+def _connect(node: LocalNode) -> http.client.HTTPConnection:
+    """Return a connection whose other end has proved that it knows the token."""
+    context = None
+    if node.certificate:
+        # The certificate is pinned below. It need not name the local address, nor have a known issuer.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    connection = http_connection(urlsplit(node.url), RESPONSE_S_MAX, context)
+    connection.auto_open = 0  # a second connection would be unproved
+    try:
+        connection.connect()
+        if _has_certificate(connection.sock, node) and _knows_token(connection, node):
+            return connection
+    except (ConnectionRefusedError, ssl.SSLError, http.client.HTTPException, msgspec.DecodeError):
+        pass
+    except OSError as error:
+        connection.close()
+        raise NodeUnreachable(f"{node} does not answer ({error.strerror or error})") from None
+    connection.close()
+    raise NotThatNode(
+        f"{node} is not at that address from here; run the command in its container or network namespace"
+    )
+
+
+def _has_certificate(sock: socket.socket, node: LocalNode) -> bool:
+    if not isinstance(sock, ssl.SSLSocket):
+        return True
+    shown = sock.getpeercert(binary_form=True)
+    # A TRUSTED CERTIFICATE has more data after the DER.
+    return shown is not None and b64decode(node.certificate).startswith(shown)
+
+
+def _knows_token(connection: http.client.HTTPConnection, node: LocalNode) -> bool:
+    challenge, (host, port, *_) = secrets.token_hex(16), connection.sock.getpeername()
+    connection.request("GET", f"/v1/admin/proof?challenge={challenge}")
+    with connection.getresponse() as response:
+        if response.status in (429, 503):
+            raise OSError("it is overloaded")
+        given = msgspec.json.decode(response.read(1024), type=dict[str, str]).get("proof", "")
+    return hmac.compare_digest(given.encode(), proof(node.token, challenge, host, port).encode())
