@@ -8,6 +8,7 @@ import io
 import os
 import signal
 import sys
+import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -239,7 +240,7 @@ def limit_unacknowledged(listener: "socket", timeout_s: float) -> None:
     """Drop a client that acknowledges no data for so long, where possible. See `inherit_options`."""
     from socket import IPPROTO_TCP
 
-    from cluster.links.transport import tune
+    from cluster.system import tune
 
     if sys.platform == "darwin":
         with suppress(OSError):
@@ -261,3 +262,27 @@ def inherit_options(listener: "socket", accepted: "socket") -> None:
 def guards_local_network() -> bool:
     """Whether a program may need the permission "Local Network". A refusal looks like EHOSTUNREACH."""
     return sys.platform == "darwin"
+
+
+# --- the clock ------------------------------------------------------------------------------------------
+
+
+def suspended_s() -> float:
+    """Return for how long `time.monotonic` has stood still in suspends; 0 where that cannot be known."""
+    if sys.platform == "win32":  # its monotonic clock runs on
+        return 0.0
+    running = getattr(time, "CLOCK_MONOTONIC_RAW" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None)
+    return 0.0 if running is None else time.clock_gettime(running) - time.monotonic()
+
+
+# --- files with secrets ---------------------------------------------------------------------------------
+
+# A flag for `os.open`, with which it does not wait for the writer of a named pipe.
+NONBLOCKING: Final[int] = getattr(os, "O_NONBLOCK", 0)
+
+
+def user_id() -> int | None:
+    """Return the effective uid, or None where files have neither uids nor modes."""
+    if sys.platform == "win32":
+        return None
+    return os.geteuid()

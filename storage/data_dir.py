@@ -154,10 +154,9 @@ def _make_private(path: str) -> None:
 
 
 def _unusable(path: Path, exc: OSError) -> StoreUnusable:
-    user = "this user" if (uid := system.user_id()) is None else f"user {uid}"
     reason = {
-        errno.EACCES: f"{user} cannot write to the directory; make this user its owner",
-        errno.EPERM: f"{user} cannot write to the directory; make this user its owner",
+        errno.EACCES: f"{system.this_user()} cannot write to the directory; make this user its owner",
+        errno.EPERM: f"{system.this_user()} cannot write to the directory; make this user its owner",
         errno.EROFS: "it is on a read-only file system",
         errno.ENOTDIR: "it is not a directory",
         errno.EEXIST: "it is not a directory",

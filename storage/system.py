@@ -21,8 +21,6 @@ if sys.platform == "win32":
     import msvcrt
     from ctypes.wintypes import DWORD, HANDLE
 
-    NONBLOCKING = 0
-
     _kernel = ctypes.WinDLL("kernel32", use_last_error=True)
     _kernel.CreateFileW.restype = HANDLE
     _GENERIC_READ, _GENERIC_WRITE = 0x8000_0000, 0x4000_0000
@@ -72,17 +70,14 @@ if sys.platform == "win32":
     def sync_directory(path: Path) -> None:
         """Windows has no documented call for this."""
 
-    def user_id() -> int | None:
-        return None
+    def this_user() -> str:
+        return "this user"
 
     def set_mode(fd: int, mode: int) -> None:
         """A file inherits the access list of its folder."""
 
 else:
     import fcntl
-
-    # A flag for `os.open`, with which it does not wait for the writer of a named pipe.
-    NONBLOCKING = os.O_NONBLOCK
 
     def open_file(path: Path | str, flags: int, mode: int = 0o600) -> int:
         """Open in binary mode, without following a symlink. The open file can be renamed and deleted.
@@ -113,9 +108,9 @@ else:
         finally:
             os.close(fd)
 
-    def user_id() -> int | None:
-        """Return the effective uid, or None where files have neither uids nor modes."""
-        return os.geteuid()
+    def this_user() -> str:
+        """For error messages."""
+        return f"user {os.geteuid()}"
 
     def set_mode(fd: int, mode: int) -> None:
         os.fchmod(fd, mode)

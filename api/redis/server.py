@@ -19,7 +19,7 @@ from api.redis.channels import SubscriberCounts
 from api.redis.resp import CommandReader, RespError, Words, error
 from api.redis.session import RedisSession
 from cluster.address import unmapped
-from cluster.links.transport import tune
+from cluster.system import tune
 
 # The time to log in, if both reading and posting need credentials. After that, a client may idle forever.
 LOGIN_S: Final = 60.0

@@ -9,8 +9,7 @@ from typing import Final
 import trio
 
 from cluster.address import format_address, parse_address, unmapped
-from cluster.system import NO_LINGER, error_text, read_socket, write_socket
-from cluster.system import tune as tune
+from cluster.system import NO_LINGER, error_text, read_socket, tune, write_socket
 
 # The peer port that `--lan` tries first, so that a firewall can allow it.
 LAN_PORT: Final = 7946

@@ -5,9 +5,11 @@ that the node already has the file.
 """
 
 import base64
+import errno
 import hashlib
 import os
 import re
+import stat
 import tempfile
 import time
 from collections import Counter
@@ -87,7 +89,7 @@ def read_file(
         stream = stack.enter_context(open(source, "rb")) if isinstance(source, str | Path) else source
         kept, start, size = stream, 0, None
         try:
-            start = stream.tell()
+            start = _position(stream)
             size = stream.seek(0, os.SEEK_END) - stream.seek(start)
         except OSError:
             start, kept = 0, stack.enter_context(tempfile.TemporaryFile())
@@ -99,6 +101,16 @@ def read_file(
         kept.seek(start)
         type = type_by_content(name, type, kept.read(HEAD_BYTES))
         yield LocalFile(kept, start, hasher.manifest(name, type))
+
+
+def _position(stream: IO[bytes]) -> int:
+    """Raises OSError for a pipe or a terminal, also on Windows, where seeking in them seems to work."""
+    mode = 0
+    with suppress(OSError, AttributeError):  # a stream without a descriptor
+        mode = os.fstat(stream.fileno()).st_mode
+    if stat.S_ISFIFO(mode) or stat.S_ISCHR(mode):
+        raise OSError(errno.ESPIPE, os.strerror(errno.ESPIPE))
+    return stream.tell()
 
 
 class FileMetadata:

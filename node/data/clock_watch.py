@@ -6,7 +6,6 @@ that were posted here in this run, after the last contact with a peer and before
 stamp when a peer agrees with the clock, or else are dropped after a whole TTL by the monotonic clock.
 """
 
-import time
 from collections.abc import Callable, Iterator, Sequence
 
 import structlog
@@ -17,6 +16,7 @@ from cluster.protocol.messages import WireRecord
 from cluster.service import ClusterService
 from eventbus import Event, EventBus, PeerDown, PeerUp, RecordStored
 from node.admission import Admission, is_hidden
+from node.system import suspended_s
 from storage import Inserted, Store
 from validator import FUTURE_MS_MAX, Record, key_bound
 
@@ -27,12 +27,6 @@ FAR_AHEAD_MS = 10 * FUTURE_MS_MAX
 
 PAGE_RECORDS = 1_024
 CHECK_S, CHECK_REFUSING_S = 5.0, 0.5
-
-
-def suspended_s() -> float:
-    """Return how long this machine has been suspended since it booted; 0 where that cannot be known."""
-    boottime = getattr(time, "CLOCK_BOOTTIME", None)
-    return 0.0 if boottime is None else time.clock_gettime(boottime) - time.monotonic()
 
 
 class ClockWatch:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from node.inputs.text import NotText, decode
+from node.system import NONBLOCKING, user_id
 
 if TYPE_CHECKING:
     from cluster.keys.cluster_key import ClusterKey
@@ -49,8 +50,6 @@ def access_problem(path: Path, status: os.stat_result, user: int | None, *, publ
 
 def everybody_can_read(mode: int) -> bool:
     """False on Windows, where the mode says nothing about that."""
-    from storage.system import user_id
-
     return user_id() is not None and bool(mode & 0o007)
 
 
@@ -65,8 +64,6 @@ def open_secret(
         public: whether the file has only public keys, which everybody may read.
         pipe: whether the path may also be a pipe or a device.
     """
-    from storage.system import NONBLOCKING, user_id  # importing `storage` would slow every command
-
     # Without O_NONBLOCK, `open` would wait for ever if the path is a named pipe that nobody writes to.
     more = 0 if pipe else NONBLOCKING
     try:

@@ -4,7 +4,6 @@ The text keeps its source, so that an error can name the place to fix.
 """
 
 import contextlib
-import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -14,6 +13,7 @@ from node.settings import values
 from node.settings.folders import config_folder
 from node.settings.key_files import access_problem
 from node.settings.table import SETTINGS, Setting
+from node.system import user_id
 
 FILE_NAME = "dayfly.toml"
 
@@ -132,7 +132,7 @@ def _read_file(file: Path | None) -> tuple[dict[str, Any], Path | None]:
         raise ConfigError(f"{path}: {getattr(error, 'strerror', None) or error}") from None
     given = [(s, text) for s in SETTINGS if s.key in table for text in _texts(s, table[s.key], path)]
     secret = next((s.key for s, text in given if s.is_secret(text)), None)
-    if secret is not None and (problem := access_problem(path, status, os.geteuid())):
+    if secret is not None and (problem := access_problem(path, status, user_id())):
         raise ConfigError(f"{secret} in {path}: {problem}")
     unknown = sorted(set(table) - {s.key for s in SETTINGS})
     if unknown:

@@ -47,3 +47,22 @@ async def test_interfaces_may_come_and_go() -> None:
 
     assert (at_first, later, at_last, again) == ([], [LOOPBACK_INTERFACE], [], [LOOPBACK_INTERFACE])
     assert heard[0] == beacon
+
+
+def test_without_lan_only_beacons_from_loopback_count() -> None:
+    """On Windows the receiver is bound to all addresses, so datagrams from the network reach it."""
+    codec, heard = BeaconCodec([open_beacon_key("c")]), list[tuple[bool, str]]()
+
+    class Receiver:
+        def __init__(self) -> None:
+            self.sources = ["192.0.2.7", "127.0.0.1"]
+
+        def recvfrom(self, size):
+            if not self.sources:
+                raise BlockingIOError
+            return codec.encode(Beacon(bytes(16), 7946, 1)), (self.sources.pop(0), 1)
+
+    for lan in (False, True):
+        discovery = Discovery(GROUP, 1, lan=lan, codec=codec)
+        discovery._drain(Receiver(), lambda _, source, lan=lan: heard.append((lan, source)), ignore)
+    assert heard == [(False, "127.0.0.1"), (True, "192.0.2.7"), (True, "127.0.0.1")]
