@@ -14,6 +14,7 @@ from threading import Thread
 from typing import Any, TextIO, cast
 
 from node.inputs.names import UNSAFE
+from node.system import takes_colours
 
 # structlog imports rich, if installed, to colour tracebacks. Hiding it saves 50 ms at the start and 3 MB.
 _modules = cast("dict[str, Any]", sys.modules)
@@ -88,7 +89,7 @@ def logging_to_stderr(log_format: str, log_level: str) -> Generator[None]:
         structlog.processors.TimeStamper(fmt="iso", utc=True),
     ]
     if text:
-        colours = sys.stderr.isatty() and not os.environ.get("NO_COLOR")
+        colours = sys.stderr.isatty() and takes_colours() and not os.environ.get("NO_COLOR")
         processors += [_escape_control_characters, structlog.dev.ConsoleRenderer(colors=colours)]
     else:
         processors += [structlog.processors.format_exc_info, structlog.processors.JSONRenderer()]

@@ -3,13 +3,16 @@
 Every command imports this module, so slow imports such as trio are deferred.
 """
 
+# ruff: noqa: RET505 - after a platform check, mypy needs the `else`
+
 import errno
 import io
 import os
+import shlex
 import signal
 import sys
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -64,7 +67,8 @@ def die_with_parent() -> bool:
         pr_set_pdeathsig = 1
         failure: int = ctypes.CDLL(None).prctl(pr_set_pdeathsig, int(signal.SIGKILL), 0, 0, 0)
         return failure == 0
-    return False
+    else:
+        return False
 
 
 async def wait_for_eof(pipe: int) -> None:
@@ -109,10 +113,11 @@ def open_files_max() -> int | None:
     """Return the soft limit, or None if sockets do not count against one."""
     if sys.platform == "win32":
         return None
-    import resource
+    else:
+        import resource
 
-    soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    return None if soft == resource.RLIM_INFINITY else soft
+        soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+        return None if soft == resource.RLIM_INFINITY else soft
 
 
 def raise_open_files_max(wanted: int) -> None:
@@ -134,6 +139,40 @@ def confines_programs() -> bool:
 
 
 # --- the terminal ---------------------------------------------------------------------------------------
+
+# In Windows PowerShell, `curl` is an alias of another command.
+CURL: Final = "curl.exe" if sys.platform == "win32" else "curl"
+END_OF_INPUT: Final = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
+KILL: Final = "taskkill /F /PID" if sys.platform == "win32" else "kill -9"
+
+
+def shell_line(words: Sequence[str]) -> str:
+    """Quote a command for people to paste into their shell."""
+    if sys.platform == "win32":
+        from subprocess import list2cmdline
+
+        return list2cmdline(words)
+    else:
+        return shlex.join(words)
+
+
+def expand_wildcards(pattern: str) -> list[str]:
+    """The shells of Windows leave `*` and `?`, which no file name has there, to the program."""
+    if sys.platform == "win32":
+        from glob import glob
+
+        return sorted(glob(pattern.replace("[", "[[]"))) or [pattern]
+    else:
+        return [pattern]
+
+
+def runs_shell_scripts() -> bool:
+    return sys.platform != "win32"
+
+
+def takes_colours() -> bool:
+    """Whether the log may have ANSI colours. On Windows, structlog would need colorama for them."""
+    return sys.platform != "win32"
 
 
 class _WindowsOutput(io.FileIO):
@@ -171,11 +210,12 @@ def has_terminal() -> bool:
     """Whether the process has a controlling terminal, which sends SIGHUP when it closes."""
     if sys.platform == "win32":
         return False
-    try:
-        os.close(os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY))
-    except OSError:
-        return False
-    return True
+    else:
+        try:
+            os.close(os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY))
+        except OSError:
+            return False
+        return True
 
 
 def moves_cursor() -> bool:
@@ -187,9 +227,10 @@ def in_foreground(terminal: int) -> bool:
     """False after `dayfly demo &`."""
     if sys.platform == "win32":
         return True
-    with suppress(OSError):
-        return os.tcgetpgrp(terminal) == os.getpgrp()
-    return False
+    else:
+        with suppress(OSError):
+            return os.tcgetpgrp(terminal) == os.getpgrp()
+        return False
 
 
 @contextmanager

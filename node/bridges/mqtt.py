@@ -118,7 +118,10 @@ class MqttBridge:
     def carry_in(self, client: Client) -> None:
         """Post the broker's messages for ever. Raises NodeRefused on a permanent error."""
         while True:
-            arrived = [self._arrived.get()]
+            try:
+                arrived = [self._arrived.get(timeout=0.5)]  # on Windows, Ctrl-C does not interrupt the wait
+            except queue.Empty:
+                continue
             while not self._arrived.empty() and sum(a.size for a in arrived) < 64 * 1024:
                 arrived.append(self._arrived.get())
                 if len(arrived) == UNACKNOWLEDGED_MAX:

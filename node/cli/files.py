@@ -1,7 +1,6 @@
 """`dayfly send` and `dayfly get`."""
 
 import json
-import os
 import re
 import sys
 from collections.abc import Iterator
@@ -26,7 +25,9 @@ from node.client.transfer import OnFileProgress, file_path
 from node.inputs.duration import duration_s
 from node.inputs.names import plain
 from node.media.views import play_path
+from node.settings.folders import cache_folder
 from node.settings.values import positive
+from node.system import expand_wildcards
 from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, tell
 
 _STDIN = Path("-")
@@ -40,10 +41,13 @@ def _node_count(text: str) -> str | int:
     return positive(text) if text.isdigit() else text
 
 
+def _existing(ctx: click.Context, param: click.Parameter, patterns: tuple[str, ...]) -> tuple[Path, ...]:
+    kind = click.Path(exists=True, allow_dash=True, path_type=Path)
+    return tuple(kind(name, param, ctx) for each in patterns for name in expand_wildcards(each))
+
+
 @click.command()
-@click.argument(
-    "paths", nargs=-1, metavar="[FILE]...", type=click.Path(exists=True, allow_dash=True, path_type=Path)
-)
+@click.argument("paths", nargs=-1, metavar="[FILE]...", type=click.Path(allow_dash=True), callback=_existing)
 @click.option("--id", callback=text_to_send, metavar="ID", help="Id of the file. By default, its name.")
 @click.option("--name", callback=text_to_send, metavar="NAME", help="Name under which others save the file.")
 @click.option("--type", metavar="TYPE", help="Media type, such as image/png. Default: guessed from the name.")
@@ -133,8 +137,8 @@ def _send_one(client: Client, path: Path, options: dict[str, Any]) -> FileView:
     is_nameless = path == _STDIN or _DESCRIPTOR.fullmatch(str(path)) is not None
     if not is_nameless:
         options = options | {"name": options["name"] or path.name}
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"))
-    resume_dir = cache / "dayfly" / "uploads" if cache.is_absolute() else None  # a user may have no home
+    cache = cache_folder()
+    resume_dir = cache / "uploads" if cache.is_absolute() else None  # a user may have no home
     stdin = cast("BufferedReader", sys.stdin.buffer)
     with nullcontext(stdin) if path == _STDIN else path.open("rb") as source:
         # Usually the program before the pipe has failed, and an empty file would take the id for a day.

@@ -56,7 +56,7 @@ def keygen(output: Path | None, publisher: str | None, hmac: bool) -> None:
 def _write(output: Path, text: str) -> None:
     descriptor = os.open(output, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
-        with open(descriptor, "w") as file:
+        with open(descriptor, "w", encoding="utf-8", newline="") as file:
             file.write(text)
     except BaseException:  # also Ctrl-C: a leftover file would block the next attempt
         output.unlink()

@@ -6,8 +6,9 @@ import sys
 from collections.abc import Callable
 from datetime import datetime
 from functools import partial
+from io import BufferedReader
 from pathlib import Path
-from typing import IO, Any, NoReturn
+from typing import IO, Any, NoReturn, cast
 
 import click
 
@@ -19,6 +20,7 @@ from node.client import Client, Reach, Receipt
 from node.inputs.names import plain
 from node.inputs.text import NotText, decode, sniff
 from node.new_id import new_id, new_ids
+from node.system import END_OF_INPUT
 from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, tell
 from validator import RAW_BYTES_MAX
 
@@ -135,9 +137,11 @@ def _post_lines(
         return {name: value for name, value in record.items() if value not in (None, {})}
 
     with click.open_file(file or "-", "rb") as source:
+        read: Callable[[int], bytes] = partial(os.read, source.fileno())
         if source.isatty():
-            tell("each line that you type is posted; Ctrl-D ends")
-        posted, refused = post_lines(client, partial(os.read, source.fileno()), complete, tell, is_json)
+            tell(f"each line that you type is posted; {END_OF_INPUT} ends")
+            read = cast("BufferedReader", source).read1  # the descriptor of a Windows console is not UTF-8
+        posted, refused = post_lines(client, read, complete, tell, is_json)
     if sys.stdout.isatty():
         click.echo(f"{posted} of {posted + refused} lines posted")
     sys.exit(EXIT_REFUSED if refused else 0)

@@ -182,7 +182,8 @@ def watch(
     id in the environment variable DAYFLY_ID, and the title in DAYFLY_ATTRIBUTE_TITLE. If COMMAND fails, it
     runs again after 1, 2, 4, ... seconds. If the last retry fails, the record is skipped.
     """
-    if command and shutil.which(command[0]) is None:
+    program = shutil.which(command[0]) if command else None
+    if command and program is None:
         hint = f", or write --prefix {command[0]} to see only records whose id begins with that"
         reason = f"there is no program {command[0]!r}; check its name and PATH"
         end(reason + hint * (len(command) == 1), EXIT_USAGE)
@@ -194,7 +195,8 @@ def watch(
     from node.bridges.webhook import Webhook
     from node.cli.watch import run_watch
 
-    sink = Sink(partial(run_command, command), parallel, retries) if command else None
+    # By its path, because Windows finds only .exe files by their name, and no .cmd.
+    sink = Sink(partial(run_command, (program, *command[1:])), parallel, retries) if program else None
     if url is not None:
         sink = Sink(Webhook(url, secret, now_ms, plain=only_text).send, parallel, retries)
     run_watch(client, since, prefix, state, sink, as_json=wants_json(as_json))

@@ -1,7 +1,6 @@
 """The demo's node processes. A killed node keeps its name and ports for its restart."""
 
 import os
-import shlex
 import signal
 import socket
 import subprocess
@@ -14,7 +13,7 @@ import msgspec
 import trio
 
 from node.demo.story import LOOPBACK, NAMES, NodeSnapshot, State
-from node.system import OWN_PROCESS_GROUP, ask_to_stop
+from node.system import OWN_PROCESS_GROUP, ask_to_stop, runs_shell_scripts, shell_line
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -74,9 +73,13 @@ def free_ports(first: int, count: int) -> tuple[list[int], list[int]]:
 def dayfly_command(*, short: bool) -> tuple[str, ...]:
     """Return the argv that starts Dayfly. `short` prefers a relative path, for display."""
     script = ROOT / "scripts" / "dayfly"
-    if script.is_file():
+    if script.is_file() and runs_shell_scripts():
         return ("./scripts/dayfly",) if short and Path.cwd() == ROOT else (str(script),)
-    return ("dayfly",) if Path(sys.argv[0]).name == "dayfly" else (sys.executable, "-m", PROGRAM)
+    return (
+        ("dayfly",)
+        if Path(sys.argv[0]).name.removesuffix(".exe") == "dayfly"
+        else (sys.executable, "-m", PROGRAM)
+    )
 
 
 class NodeStatus(msgspec.Struct, frozen=True):
@@ -117,7 +120,7 @@ class DemoNode:
 
     @property
     def command(self) -> str:
-        return shlex.join([*dayfly_command(short=False), "up", *self.arguments])
+        return shell_line([*dayfly_command(short=False), "up", *self.arguments])
 
     @property
     def state(self) -> State:

@@ -1,11 +1,11 @@
 """Turn changes of the demo's nodes into events, and suggest commands to try. No I/O."""
 
-import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
+from node.system import CURL, KILL, shell_line
 from node.version import VERSION
 
 LOOPBACK = "127.0.0.1"
@@ -131,9 +131,9 @@ class Plan:
         first, last = nodes[0], nodes[-1]
         words = [*self.command, "post", "hello", "--node", first.url]
         return [
-            f"curl -d hello {first.url}/v1/records",
-            f"curl {last.url}/v1/records",
-            shlex.join(words if first.http_port != 8080 else words[:-2]),
+            f"{CURL} -d hello {first.url}/v1/records",
+            f"{CURL} {last.url}/v1/records",
+            shell_line(words if first.http_port != 8080 else words[:-2]),
         ]
 
 
@@ -210,7 +210,7 @@ class Story:
         text = "\n  ".join([start, f"open {page} in a browser", *tries])
         events = [Event(DEMO, "ready", text, {"try": tries, "dashboard": page})]
         for node in nodes:
-            kill = f"kill -9 {node.pid}"
+            kill = f"{KILL} {node.pid}"
             text = f"to kill it: {kill}   to start it again: {node.command}"
             events.append(Event(node.name, "hint", text, {"kill": kill, "command": node.command}))
         return events

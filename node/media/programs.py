@@ -4,7 +4,9 @@ import os
 import shutil
 from importlib.util import find_spec
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+NO_ENCODING: Final = "a Windows node plays videos but encodes none; add a Linux or macOS node with ffmpeg"
 
 
 class Programs(NamedTuple):

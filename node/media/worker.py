@@ -15,7 +15,7 @@ from node.files.files import FileError
 from node.files.uploads import PostedFile, Uploads
 from node.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex
 from node.media.jobs import winner_of
-from node.media.programs import Programs, find_programs
+from node.media.programs import NO_ENCODING, Programs, find_programs
 from node.settings.config import Config
 from node.system import confines_programs
 from node.waiting import Histogram
@@ -84,7 +84,7 @@ class Worker:
         if self._files.mode == "off":
             return "it keeps no files"
         if not confines_programs():
-            return "a Windows node plays videos but encodes none; add a Linux or macOS node with ffmpeg"
+            return NO_ENCODING
         if self.programs is None and self._config.ffmpeg:
             return f"it cannot run {self._config.ffmpeg} or finds no ffprobe; correct --ffmpeg"
         if self.programs is None:

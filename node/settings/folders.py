@@ -11,6 +11,10 @@ from platformdirs import PlatformDirs
 _FOLDERS = PlatformDirs("dayfly", appauthor=False)
 
 
+def cache_folder() -> Path:
+    return _FOLDERS.user_cache_path
+
+
 def config_folder() -> Path:
     return _FOLDERS.user_config_path
 

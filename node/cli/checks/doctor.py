@@ -23,6 +23,7 @@ from node.logs import logging_to_stderr
 from node.settings.config import Config
 from node.settings.key_files import KeyFileError
 from node.settings.signing_keys import read_signature
+from node.system import guards_local_network
 from node.version import VERSION
 
 # A busy node responds slowly.
@@ -82,6 +83,7 @@ async def _gather_facts(config: Config, given: Collection[str], client: Client, 
         key_error=_key_error(config),
         group="" if config.multicast is None else format_address(*config.multicast),
         responses=responses,
+        permission_needed=guards_local_network() and is_here,
         lan=(responses.node or {}).get("lan", config.lan),
         free=[_listen(*port) for port in (config.http, config.peer) if port[1]] if nobody else [],
     )

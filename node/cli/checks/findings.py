@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from shlex import quote
 from typing import Any, Literal
 
 import msgspec
@@ -10,6 +9,7 @@ import msgspec
 from cluster.address import is_loopback
 from node.cli.peer_words import ISOLATED, Peer, listed, undialable
 from node.cli.table import byte_size
+from node.system import shell_line
 from node.terminal import EXIT_UNREACHABLE
 
 Level = Literal["good", "warning", "bad"]
@@ -106,6 +106,7 @@ class Facts:
         joins: a dial of each address of each `--join`.
         own: dials of the node's peer port.
         free: binds of the ports that a new node would use.
+        permission_needed: the node is on a Mac, which can keep a program off the local network.
     """
 
     url: str
@@ -121,6 +122,7 @@ class Facts:
     own: list[Probe] = field(default_factory=list[Probe])
     free: list[Probe] = field(default_factory=list[Probe])
     lan: bool = False
+    permission_needed: bool = False
 
 
 def findings(facts: Facts) -> Iterator[Finding]:
@@ -139,6 +141,7 @@ def findings(facts: Facts) -> Iterator[Finding]:
         yield Finding("key", "bad", facts.key_error, "create a key with: dayfly keygen -o FILE")
     yield from _multicast(facts, node)
     yield from _joins(facts)
+    yield from _permission(facts)
     if node is not None:
         yield from _peers(facts, node)
         yield from _other_clusters(facts)
@@ -246,6 +249,20 @@ def _joins(facts: Facts) -> Iterator[Finding]:
         yield Finding("join", alone, f"{join} does not answer ({tried})", fix)
 
 
+def _permission(facts: Facts) -> Iterator[Finding]:
+    """The node's own errors count too: a terminal may have the permission that a LaunchAgent lacks."""
+    errors = [probe.error for probes in (facts.own, *facts.joins.values()) for probe in probes]
+    errors += [*facts.responses.heard_in_vain.values(), *(peer["error"] for peer in facts.responses.peers)]
+    is_silent = any(on not in facts.heard_on and not is_loopback(on) for on in facts.sent_on)
+    if facts.permission_needed and (is_silent or any("No route to host" in error for error in errors)):
+        found = 'macOS may be keeping Dayfly off the network, for lack of the permission "Local Network"'
+        fix = (
+            "in System Settings > Privacy & Security > Local Network, allow Python or the terminal that"
+            " starts the node; then restart the node"
+        )
+        yield Finding("permission", "warning", found, fix)
+
+
 def _peers(facts: Facts, node: dict[str, Any]) -> Iterator[Finding]:
     known, linked = msgspec.convert(facts.responses.peers, list[Peer]), _linked(facts.responses)
     fault: Level = "warning" if linked else "bad"
@@ -264,7 +281,8 @@ def _peers(facts: Facts, node: dict[str, Any]) -> Iterator[Finding]:
                 peer.code, "bad", peer.departure, FIXES.get(peer.code, "read the logs of both nodes")
             )
         elif peer.state == "lost" and peer.name:
-            fix = f"start it, or check its network; if it is gone for good: dayfly forget {quote(peer.name)}"
+            name = shell_line([peer.name])
+            fix = f"start it, or check its network; if it is gone for good: dayfly forget {name}"
             yield Finding("peer", fault, peer.departure, fix)
         elif peer.state == "lost":
             yield Finding(

@@ -9,8 +9,10 @@ import structlog
 from cluster.address import WILDCARD_HOSTS, format_address, is_loopback
 from cluster.discovery.multicast import own_addresses
 from node.logs import log_output
+from node.media.programs import NO_ENCODING
 from node.node import Node
 from node.settings.config import Config
+from node.system import confines_programs
 
 _log = structlog.get_logger("dayfly.node")
 
@@ -59,6 +61,8 @@ def log_start(node: Node) -> None:
             announced_on=status.announced_on,
             links=str(status.links),
         )
+    if config.encoders and not confines_programs():
+        _log.info(NO_ENCODING)
     alone = config.peer[0] == "localhost" or is_loopback(node.peer_address)
     if not (status.links.key or config.open or alone):
         _log.warning(
