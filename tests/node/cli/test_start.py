@@ -5,6 +5,7 @@ import json
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from node.cli.running.control import Control
 from node.cli.running.serve import _run
 from tests.api.live import make_node
 from tests.processes import free_port
@@ -18,7 +19,7 @@ async def test_an_early_client_learns_the_real_peer_port() -> None:
     threads.total_tokens = 1
     async with trio.open_nursery() as nursery:
         async with threads:
-            nursery.start_soon(_run, node, stopping)
+            nursery.start_soon(_run, node, stopping, Control(node, stopping, listed=False))
             await wait_all_tasks_blocked()
             client = await trio.open_tcp_stream("127.0.0.1", port)
             await client.send_all(b"GET /v1/node HTTP/1.0\r\nHost: localhost\r\n\r\n")
