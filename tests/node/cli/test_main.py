@@ -24,7 +24,7 @@ def test_help_names_every_command() -> None:
     commands = re.findall(r"^  (\w+) +[A-Z]", shown.out, re.MULTILINE)
     assert commands == [
         *("demo", "up", "post", "send", "retract", "get", "list", "watch"),
-        *("bridge", "jobs", "peers", "forget", "doctor", "health", "keygen"),
+        *("bridge", "jobs", "peers", "forget", "doctor", "health", "keygen", "reload"),
     ]
     assert dayfly("-h").out == shown.out
 
