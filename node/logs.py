@@ -5,9 +5,11 @@ A thread does the writing, so that a full disk or pipe never blocks the node. Ne
 
 import logging
 import os
+import shutil
 import sys
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from queue import SimpleQueue
 from select import select
 from threading import Thread
@@ -31,6 +33,9 @@ LINES_WAITING_MAX = 5_000
 # How long shutdown waits for the queue to drain.
 LAST_LINES_S = 1.0
 
+# For a log file, and again for its one predecessor.
+LOG_FILE_BYTES_MAX = 5 * 2**20
+
 
 # The standard library's `QueueListener` does not fit: its `stop` waits for ever when nobody reads the log,
 # and fails when the queue is full.
@@ -39,6 +44,7 @@ class LogOutput:
 
     def __init__(self) -> None:
         self.dropped_total = 0
+        self.file: Path | None = None
         self._waiting = SimpleQueue[str | None]()
 
     def write(self, text: str) -> None:
@@ -67,6 +73,8 @@ class LogOutput:
         while (text := waiting.get()) is not None:
             data = text.encode(errors="backslashreplace")
             try:
+                if self.file is not None:
+                    _rotate(self.file, descriptor)
                 while data:
                     try:
                         data = data[os.write(descriptor, data) :]
@@ -77,6 +85,23 @@ class LogOutput:
 
 
 log_output = LogOutput()
+
+
+def redirect_to_file(path: Path) -> None:
+    """Append all further output of this process to `path`, which is rotated. Raises OSError."""
+    path.parent.mkdir(0o700, parents=True, exist_ok=True)
+    path.touch(0o600)
+    sys.stdout = sys.stderr = path.open("a", buffering=1, encoding="utf-8", errors="backslashreplace")
+    log_output.file = path
+    _rotate(path, sys.stderr.fileno())  # a process that fails at each start never reaches the writer thread
+
+
+def _rotate(path: Path, descriptor: int) -> None:
+    # Copy and truncate, because Windows cannot rename an open file, and launchd holds it open too.
+    if os.fstat(descriptor).st_size >= LOG_FILE_BYTES_MAX:
+        with suppress(OSError):  # on a full disk, the bound matters more than the old lines
+            shutil.copy(path, f"{path}.1")
+        os.ftruncate(descriptor, 0)
 
 
 @contextmanager

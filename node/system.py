@@ -327,3 +327,52 @@ def user_id() -> int | None:
     if sys.platform == "win32":
         return None
     return os.geteuid()
+
+
+# --- start at login -------------------------------------------------------------------------------------
+
+RUN_KEY: Final = r"Software\Microsoft\Windows\CurrentVersion\Run"
+
+# Where Task Manager notes the values of `RUN_KEY` that the user has disabled.
+_RUN_APPROVED_KEY: Final = r"Software\Microsoft\Windows\CurrentVersion\Explorer\StartupApproved\Run"
+
+
+def service_manager() -> str:
+    return {"win32": "run-key", "darwin": "launchd"}.get(sys.platform, "systemd")
+
+
+def has_run_value(name: str) -> bool:
+    if sys.platform == "win32":
+        import winreg
+
+        with suppress(FileNotFoundError), winreg.OpenKey(winreg.HKEY_CURRENT_USER, RUN_KEY) as key:
+            winreg.QueryValueEx(key, name)
+            return True
+    return False
+
+
+def set_run_value(name: str, command_line: str | None) -> None:
+    """None deletes the value."""
+    if sys.platform == "win32":
+        import winreg
+
+        user = winreg.HKEY_CURRENT_USER
+        for path in (RUN_KEY, _RUN_APPROVED_KEY):
+            with suppress(FileNotFoundError), winreg.OpenKey(user, path, access=winreg.KEY_SET_VALUE) as key:
+                winreg.DeleteValue(key, name)
+        if command_line is not None:
+            with winreg.CreateKey(user, RUN_KEY) as key:
+                winreg.SetValueEx(key, name, 0, winreg.REG_SZ, command_line)
+
+
+def start_detached(command_line: str, log: str) -> "Popen[bytes]":
+    """Start a Windows program that outlives this console. Its stderr goes to the end of `log`."""
+    from subprocess import DEVNULL, Popen
+
+    flags = 0x8 | 0x200  # DETACHED_PROCESS, CREATE_NEW_PROCESS_GROUP
+    with open(log, "ab") as file:
+        streams: dict[str, Any] = {"stdin": DEVNULL, "stdout": DEVNULL, "stderr": file}
+        # CREATE_BREAKAWAY_FROM_JOB: SSH and launchers end their job's processes. Not every job allows it.
+        with suppress(PermissionError):
+            return Popen(command_line, creationflags=flags | 0x1000000, **streams)  # noqa: S603 - only Dayfly
+        return Popen(command_line, creationflags=flags, **streams)  # noqa: S603 - only Dayfly

@@ -22,6 +22,7 @@ from node.cli.peers import forget, peers
 from node.cli.post import post, retract
 from node.cli.records import list_records, watch
 from node.cli.reload import reload
+from node.cli.service import service
 from node.client import BadOption, Client, NodeRefused, NodeUnreachable
 from node.demo.command import demo
 from node.settings.config import Config, load
@@ -100,8 +101,13 @@ def cli() -> None:
 @click.option(
     "--parent-pipe", type=int, hidden=True, help="Stop the node when this file descriptor is closed."
 )
+@click.option("--service", "as_service", is_flag=True, hidden=True, help="Use the defaults of a service.")
 def up(
-    flags: dict[str, Sequence[str]], file: Path | None, print_config: bool, parent_pipe: int | None
+    flags: dict[str, Sequence[str]],
+    file: Path | None,
+    print_config: bool,
+    parent_pipe: int | None,
+    as_service: bool,
 ) -> None:
     """Start a node. It runs until you press Ctrl-C.
 
@@ -113,7 +119,12 @@ def up(
     Instead of a flag, you can set the environment variable in brackets, or write the setting into
     dayfly.toml. If you use several, the flag wins, then the variable, then the file.
     """
-    gathered = gather(flags, os.environ, file)
+    if as_service:
+        from node.service.node_service import service_settings
+
+        gathered = service_settings(flags, file)
+    else:
+        gathered = gather(flags, os.environ, file)
     config = load(gathered)
     if print_config:
         _print_config(gathered, config)
@@ -197,6 +208,7 @@ def health(flags: dict[str, Sequence[str]], file: Path | None, ready: bool) -> N
 for _command in (
     demo,
     up,
+    service,
     post,
     send,
     retract,

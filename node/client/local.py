@@ -136,6 +136,14 @@ def is_elsewhere(node: LocalNode) -> bool:
     return False
 
 
+def answers(node: LocalNode) -> bool:
+    try:
+        _connect(node).close()
+    except NodeUnreachable:
+        return False
+    return True
+
+
 def reload_node(node: LocalNode) -> str:
     """Return what the node uses now. Raises NodeRefused with the reason, or NodeUnreachable."""
     return _post(node, "/v1/admin/reload")

@@ -1,0 +1,148 @@
+"""`dayfly service`."""
+
+import os
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
+
+import click
+
+from node.inputs.names import plain
+from node.settings.folders import config_folder, data_folder
+from node.settings.sources import FILE_NAME, usual_file
+from node.settings.table import SETTINGS
+from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end
+
+EXIT_NOT_INSTALLED = 4  # as from `systemctl status`
+
+
+@contextmanager
+def _reported() -> Generator[None]:
+    from node.service.texts import ServiceError
+
+    try:
+        yield
+    except ServiceError as error:
+        end(str(error), EXIT_REFUSED)
+    except OSError as error:
+        end(f"{error.filename}: {error.strerror}" if error.filename else str(error), EXIT_REFUSED)
+
+
+def _say(*lines: str) -> None:
+    click.echo("\n".join(map(plain, lines)))
+
+
+@click.group()
+def service() -> None:
+    """Run a node in the background, from each login on.
+
+    It is a systemd user unit on Linux, a LaunchAgent on macOS, and a Run key on Windows. It needs no root.
+    """
+
+
+class _Install(click.Command):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            for setting in SETTINGS:
+                if error.option_name in (f"--{setting.name}", f"--no-{setting.name}"):
+                    file = usual_file() or config_folder() / FILE_NAME
+                    advice = f"A service takes its settings from a file. Set {setting.key} in {file}"
+                    raise click.UsageError(advice, ctx) from None
+            raise
+
+
+@service.command(cls=_Install)
+@click.option(
+    "--config",
+    "file",
+    type=click.Path(path_type=Path),
+    help="Read the settings from this file instead of dayfly.toml.",
+)
+@click.option("--print", "only_print", is_flag=True, help="Print what would be written, and change nothing.")
+def install(file: Path | None, only_print: bool) -> None:
+    """Start a node now and at each login.
+
+    The node uses the dayfly.toml that `dayfly up` would find here, and keeps its records on disk. Run the
+    command again to apply new settings. The exit code is 0 only if the node answers.
+    """
+    from node.service import node_service
+
+    file = file or usual_file()
+    file = file and file.absolute()
+    with _reported():
+        manager = node_service.node_manager(file)
+        text = manager.text()
+    if only_print:
+        click.echo(plain(f"Would write {manager.place}"), err=True)
+        click.echo(text, nl=False)
+        return
+    with _reported():
+        config = node_service.checked_config(file)
+        node = node_service.install(manager, config)
+        data_dir = config.data_dir and config.data_dir.absolute()
+    _say(
+        f"{node.name} runs at {node.url}, and starts at each login.",
+        f"Settings: {file or f'the defaults; to change them, create {config_folder() / FILE_NAME}'}",
+        f"Data:     {data_dir}",
+        f"Log:      {manager.log}",
+        f"Service:  {manager.place}",
+        manager.advice(),
+    )
+
+
+@service.command()
+def remove() -> None:
+    """Stop the node, and no longer start it. Its data and settings stay."""
+    from node.service.node_service import node_manager
+
+    with _reported():
+        manager = node_manager()
+        if found := manager.is_installed() or manager.is_present():
+            manager.stop()
+            manager.unregister()
+    _say("The service is removed. Its data and settings stay." if found else "No service is installed.")
+
+
+@service.command()
+def status() -> None:
+    """Tell whether the service is installed and its node answers.
+
+    The exit code is 0 if the node answers, 3 if it does not, and 4 if no service is installed.
+    """
+    from node.service.node_service import answering_node, node_manager
+
+    with _reported():
+        manager = node_manager()
+        if not manager.is_installed():
+            end("no service is installed; type: dayfly service install", EXIT_NOT_INSTALLED)
+        if (node := answering_node()) is None:
+            state = "runs, but its node does not answer" if manager.is_present() else "does not run"
+            advice = f"Log: {manager.log}\nTo start it again: dayfly service install"
+            end(f"the service is installed and {state}\n{advice}", EXIT_UNREACHABLE)
+    _say(
+        f"{node.name} runs at {node.url} (pid {node.pid}).",
+        f"Log:      {manager.log}",
+        f"Service:  {manager.place}",
+    )
+
+
+@service.command(hidden=True, context_settings={"allow_interspersed_args": False})
+@click.option("--log", is_flag=True)
+@click.argument("name")
+@click.argument("arguments", nargs=-1, required=True, type=click.UNPROCESSED)
+@click.pass_context
+def run(ctx: click.Context, log: bool, name: str, arguments: tuple[str, ...]) -> None:
+    """Run a command as the service NAME. Installed services call this, so it must stay compatible."""
+    from node.logs import redirect_to_file
+    from node.service.managers import log_file
+    from node.service.presence import present
+
+    with _reported():
+        if log:
+            redirect_to_file(log_file(name))
+        ctx.with_resource(present(name))
+        data_folder().mkdir(0o700, parents=True, exist_ok=True)
+        os.chdir(data_folder())  # each system starts in another folder, which could have a dayfly.toml
+    ctx.find_root().command.main(list(arguments), prog_name="dayfly")

@@ -1,0 +1,118 @@
+"""The node as a service: its settings, and how to tell that it works."""
+
+import contextlib
+import os
+import socket
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from cluster.address import WILDCARD_HOSTS, format_address
+from node.client import NodeRefused, NodeUnreachable
+from node.client.local import LocalNode, answers, running_nodes, stop_node
+from node.service.managers import Manager, manager_of, wait_for
+from node.service.presence import running_pid
+from node.service.texts import Service, ServiceError
+from node.settings.config import Config, load
+from node.settings.folders import config_folder, data_folder
+from node.settings.key_files import KeyFileError
+from node.settings.sources import FILE_NAME, ConfigError, SettingText, gather
+from node.settings.table import SETTINGS
+
+NAME = "dayfly"
+
+# A million records load in well under this.
+START_S_MAX = 120.0
+
+# They say where Dayfly and its folders are. A service inherits nothing from the shell.
+_CARRIED = ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "PYTHONPATH")
+
+
+def node_manager(file: Path | None = None) -> Manager:
+    arguments = ("up", "--service", *(("--config", str(file)) if file else ()))
+    environment = {name: os.environ[name] for name in _CARRIED if os.environ.get(name)}
+    module = __name__.partition(".")[0]  # `node` in a checkout, `dayfly` when installed
+    return manager_of(Service(NAME, "Dayfly node", arguments, sys.executable, module, environment), _stop)
+
+
+def service_settings(flags: Mapping[str, Sequence[str]], file: Path | None) -> dict[str, list[SettingText]]:
+    """Like `gather`, with a data directory by default. Moves to the folder of `file`, for relative paths."""
+    gathered = gather(flags, os.environ, file)
+    if file is not None:
+        os.chdir(file.parent)
+    if not gathered["data_dir"][-1].text:
+        gathered["data_dir"] = [SettingText(str(data_folder() / "node"), "default")]
+    return gathered
+
+
+def checked_config(file: Path | None) -> Config:
+    """Return the settings that the service would have. Raises ConfigError."""
+    if names := [name for setting in SETTINGS for name in setting.envs if name in os.environ]:
+        raise ConfigError(
+            f"a service does not see the variables of this shell; move {', '.join(names)} "
+            f"into {file or config_folder() / FILE_NAME}, and unset {'them' if names[1:] else 'it'}"
+        )
+    config = load(service_settings({}, file))
+    try:
+        config.read_cluster_keys()
+    except KeyFileError as error:
+        raise ConfigError(str(error)) from None
+    return config
+
+
+def answering_node() -> LocalNode | None:
+    return next((node for node in _nodes() if answers(node)), None)
+
+
+def _nodes() -> list[LocalNode]:
+    pid = running_pid(NAME)
+    return [node for node in running_nodes() if node.pid == pid]
+
+
+def _stop() -> None:
+    for node in _nodes():
+        with contextlib.suppress(NodeRefused, NodeUnreachable):  # then the manager kills it
+            stop_node(node)
+
+
+def install(manager: Manager, config: Config) -> LocalNode:
+    """Install or restart the service, and return its node once it answers. Raises ServiceError, OSError.
+
+    A first installation that fails is undone. A later one stays, stopped until the next login.
+    """
+    manager.text()  # whatever can be refused, before a running node is stopped
+    manager.check()
+    if was_installed := manager.is_installed():
+        manager.stop()
+    try:
+        _check_port(*config.http)
+        manager.install()
+        return _started_node(manager)
+    except (ServiceError, OSError) as error:
+        with contextlib.suppress(ServiceError, OSError):
+            manager.stop()
+        if not was_installed and manager.is_installed():
+            with contextlib.suppress(ServiceError):
+                manager.unregister()
+        state = "still installed, but stopped" if manager.is_installed() else "not installed"
+        raise ServiceError(f"{error}\nThe service is {state}.") from None
+
+
+def _check_port(host: str, port: int) -> None:
+    """The node would say so too, but not every user may read the journal."""
+    try:
+        socket.create_connection(("127.0.0.1" if host in WILDCARD_HOSTS else host, port), 1).close()
+    except OSError:
+        return
+    raise ServiceError(
+        f"{format_address(host, port)} is in use, perhaps by a node that you started; "
+        f"stop that, or set another port in {FILE_NAME}: http = {port + 1}"
+    )
+
+
+def _started_node(manager: Manager) -> LocalNode:
+    in_time = wait_for(lambda: answering_node() or not manager.is_running(), START_S_MAX)
+    if node := answering_node():
+        return node
+    what = "ended at its start" if in_time else f"did not answer within {START_S_MAX:.0f} s"
+    raise ServiceError("\n  ".join([f"the node {what}; its log: {manager.log}", *manager.last_lines()]))
