@@ -1,0 +1,43 @@
+"""The main job with Pythons that lack what Debian's has."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.foreign import TOOLS, need
+from tests.platforms.main_job import Machine, main_job
+from tests.processes import ROOT
+
+pytestmark = pytest.mark.heavy
+
+
+def environment(home: Path) -> dict[str, str]:
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(("DAYFLY_", "XDG_"))}
+    return kept | {"HOME": str(home), "PYTHONPATH": str(ROOT)}
+
+
+def test_as_on_a_mac_with_its_256_open_files(tmp_path: Path) -> None:
+    """The node raises the soft limit, so it has no reason to warn."""
+    mac = [sys.executable, "-P", Path(__file__).with_name("as_mac.py"), "darwin"]
+    with Machine(["prlimit", "--nofile=256:", *mac], tmp_path, environment(tmp_path)) as machine:
+        assert "limit for open files" not in main_job(machine)
+
+
+def test_on_linux_without_its_socket_options_and_with_a_hard_limit_of_256_files(tmp_path: Path) -> None:
+    bare = [sys.executable, "-P", Path(__file__).with_name("as_mac.py"), "linux"]
+    with Machine(["prlimit", "--nofile=256:256", *bare], tmp_path, environment(tmp_path)) as machine:
+        assert "limit for open files" in main_job(machine)
+
+
+def test_with_the_python_of_conda_forge(tmp_path: Path) -> None:
+    """It is built against old kernel headers, so its `socket` lacks constants."""
+    need(python := TOOLS / "conda" / "bin" / "python")
+    subprocess.run([python, "-m", "venv", "--without-pip", tmp_path / "venv"], check=True)
+    python = tmp_path / "venv" / "bin" / "python"
+    pip = [sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-compile"]
+    subprocess.run([*pip, "--require-hashes", "-r", ROOT / "requirements.lock"], check=True)
+    with Machine([python, "-m", "node"], tmp_path, environment(tmp_path)) as machine:
+        main_job(machine)

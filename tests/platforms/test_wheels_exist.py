@@ -1,0 +1,48 @@
+"""Nobody needs a compiler: the index has wheels of all dependencies for other machines."""
+
+import subprocess
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+
+from tests.processes import ROOT
+
+pytestmark = pytest.mark.release
+
+MACHINES = (
+    "aarch64-apple-darwin",
+    "x86_64-apple-darwin",
+    "x86_64-pc-windows-msvc",
+    "aarch64-manylinux_2_28",
+    "x86_64-unknown-linux-musl",
+)
+
+
+@pytest.fixture(scope="module")
+def uv(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Unlike pip, uv evaluates environment markers for another machine."""
+    folder = tmp_path_factory.mktemp("uv")
+    venv.create(folder)
+    pip = [sys.executable, "-m", "pip", "--python", folder / "bin" / "python"]
+    subprocess.run([*pip, "install", "--quiet", "uv"], check=True)
+    return folder / "bin" / "uv"
+
+
+def resolve(uv: Path, machine: str, python: str, *arguments: str) -> set[str]:
+    command = [uv, "pip", "compile", "--no-header", "--no-annotate", "--python", sys.executable]
+    command += ["--python-platform", machine, "--python-version", python, *arguments]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return set(done.stdout.split())
+
+
+@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14"])
+@pytest.mark.parametrize("machine", MACHINES)
+@pytest.mark.parametrize("source", ["pyproject.toml --extra s3 --extra mqtt", "requirements-s3.lock"])
+def test_the_versions_that_pip_chooses_have_wheels(uv: Path, source: str, machine: str, python: str) -> None:
+    """pip takes the newest version even if only an older one has a wheel, so both answers must agree."""
+    wheels = resolve(uv, machine, python, *source.split(), "--only-binary", ":all:")
+    assert any(pin.startswith("cryptography==") for pin in wheels)
+    assert wheels == resolve(uv, machine, python, *source.split())
