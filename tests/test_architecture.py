@@ -1,4 +1,4 @@
-"""Rules for the source code: layers, purity, clocks and sizes.
+"""Rules for the source code: layers, purity, clocks, platforms and sizes.
 
 A rule yields one sentence for each violation in a file. `PLANTED` shows that every rule can fail.
 """
@@ -71,6 +71,12 @@ WALL_CLOCK = {
 }
 # Besides the demo: the node, the client, which makes ids, and the commands that show a record's age.
 WALL_CLOCK_READERS = {"node/node.py", "node/client/client.py", "node/cli/records.py"}
+
+PLATFORM_NAMES = (
+    *("sys.platform", "os.name", "os.uname", "platform.system"),
+    *("fcntl", "resource", "termios", "tty", "pwd", "grp", "msvcrt", "winreg", "_winapi"),
+)
+PLATFORM_FILES = {"storage/system.py", "cluster/system.py", "node/system.py", "node/media/confine.py"}
 
 FUNCTION_LINES_MAX = 60
 FILE_LINES_MAX = 520
@@ -201,6 +207,38 @@ def computes_the_end_of_a_record(path: str, tree: ast.Module) -> Iterator[str]:
                 yield f"adds the TTL to a time stamp in line {node.lineno}; use `ends_at`"
 
 
+def depends_on_the_platform(path: str, tree: ast.Module) -> Iterator[str]:
+    """A port to another system reads and changes only `PLATFORM_FILES`."""
+    if path in PLATFORM_FILES:
+        return
+    for name in imported(tree):
+        if name in PLATFORM_NAMES or name.split(".")[0] in PLATFORM_NAMES:
+            yield f"imports {name}; use the layer's system.py"
+    aliases = {n.asname: n.name for n in ast.walk(tree) if isinstance(n, ast.alias) and n.asname}
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
+            name = f"{aliases.get(node.value.id, node.value.id)}.{node.attr}"
+            if name in PLATFORM_NAMES:
+                yield f"reads {name} in line {node.lineno}; use the layer's system.py"
+
+
+def uses_the_locale_encoding(path: str, tree: ast.Module) -> Iterator[str]:
+    """The default is a code page on Windows. ruff's rule misses paths whose type it cannot infer."""
+    for name, call in called(tree):
+        if any(keyword.arg == "encoding" for keyword in call.keywords):
+            continue
+        modes = [*call.args[:2], *(keyword.value for keyword in call.keywords if keyword.arg == "mode")]
+        modes = {mode.value for mode in modes if isinstance(mode, ast.Constant)}
+        opens = name == "open" or name.endswith((".open", ".fdopen"))
+        if (
+            (name.endswith(".read_text") and not call.args)
+            or (name.endswith(".write_text") and len(call.args) == 1)
+            or (opens and modes & {"r", "w", "a", "x", "r+", "w+", "a+", "rt", "wt"})
+            or (name == "open" and len(call.args) == 1 and "mode" not in {k.arg for k in call.keywords})
+        ):
+            yield f"calls {name} without encoding= in line {call.lineno}"
+
+
 def is_too_long(path: str, tree: ast.Module) -> Iterator[str]:
     for node in ast.walk(tree):
         if isinstance(node, Function) and (node.end_lineno or 0) - node.lineno >= FUNCTION_LINES_MAX:
@@ -217,6 +255,8 @@ RULES: tuple[Rule, ...] = (
     hides_a_clock_or_rng,
     reads_the_wall_clock,
     computes_the_end_of_a_record,
+    depends_on_the_platform,
+    uses_the_locale_encoding,
     is_too_long,
 )
 
@@ -245,6 +285,19 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (reads_the_wall_clock, "node/admission.py", "clock = time.time"),
     (reads_the_wall_clock, "node/cli/running/serve.py", "from time import time"),
     (computes_the_end_of_a_record, "api/x.py", "end_ms = record.time_stamp + config.ttl_ms"),
+    (depends_on_the_platform, "api/x.py", "if sys.platform == 'win32': pass"),
+    (depends_on_the_platform, "api/system.py", "from sys import platform"),
+    (depends_on_the_platform, "node/cli/x.py", "import os as o\no.name"),
+    (depends_on_the_platform, "node/x.py", "platform.system()"),
+    (depends_on_the_platform, "storage/x.py", "def f():\n    import fcntl"),
+    (depends_on_the_platform, "cluster/x.py", "from resource import getrlimit"),
+    (depends_on_the_platform, "node/demo/x.py", "import termios"),
+    (depends_on_the_platform, "node/client/x.py", "import msvcrt as m"),
+    (depends_on_the_platform, "node/cli/x.py", "import winreg"),
+    (uses_the_locale_encoding, "node/x.py", "(folder / name).read_text(errors='replace')"),
+    (uses_the_locale_encoding, "node/x.py", "path.write_text(text)"),
+    (uses_the_locale_encoding, "node/x.py", "path.open('a')"),
+    (uses_the_locale_encoding, "node/x.py", "open(path)"),
     (is_too_long, "api/x.py", "def f():\n" + "    g()\n" * FUNCTION_LINES_MAX),
     (is_too_long, "api/x.py", "f()\n" * (FILE_LINES_MAX + 1)),
 ]
@@ -274,6 +327,8 @@ def test_every_rule_finds_what_it_forbids(rule: Rule, path: str, source: str) ->
         ("cluster/links/link.py", "import trio\ntrio.current_time()"),
         ("cluster/config.py", "from cluster.connection import WRITE_TIMEOUT_S"),
         ("storage/journal/file.py", "import os, sqlite3\nfrom storage.journal_format import X"),
+        ("storage/system.py", "import fcntl, msvcrt\nsys.platform"),
+        ("api/x.py", "open(path, 'rb')\npath.read_text(encoding='utf-8')\nresource.name"),
         ("api/x.py", "def _f():\n" + "    g()\n" * (FUNCTION_LINES_MAX - 1)),
     ],
 )
@@ -327,7 +382,7 @@ def test_no_package_has_too_many_entries() -> None:
 
 def test_the_lists_name_existing_code() -> None:
     assert {path.split("/")[0] for path in source_files()} == set(LAYERS)
-    assert set(source_files()) >= WALL_CLOCK_READERS
+    assert set(source_files()) >= WALL_CLOCK_READERS | PLATFORM_FILES
     assert set(PURE) <= {str(Path(path).parent) for path in source_files()}
 
 
