@@ -312,8 +312,9 @@ def suspended_s() -> float:
     """Return for how long `time.monotonic` has stood still in suspends; 0 where that cannot be known."""
     if sys.platform == "win32":  # its monotonic clock runs on
         return 0.0
-    running = getattr(time, "CLOCK_MONOTONIC_RAW" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None)
-    return 0.0 if running is None else time.clock_gettime(running) - time.monotonic()
+    else:
+        running = getattr(time, "CLOCK_MONOTONIC_RAW" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None)
+        return 0.0 if running is None else time.clock_gettime(running) - time.monotonic()
 
 
 # --- files with secrets ---------------------------------------------------------------------------------
@@ -326,7 +327,8 @@ def user_id() -> int | None:
     """Return the effective uid, or None where files have neither uids nor modes."""
     if sys.platform == "win32":
         return None
-    return os.geteuid()
+    else:
+        return os.geteuid()
 
 
 # --- start at login -------------------------------------------------------------------------------------

@@ -344,6 +344,7 @@ def test_bridges_are_only_clients() -> None:
         "node.inputs.",
         "node.new_id.",
         "node.settings.values.",
+        "node.system.",
         "node.version.",
     )
     names = {
