@@ -361,3 +361,13 @@ def test_a_node_that_wants_credentials_is_told_from_one_that_is_not_there() -> N
         assert (without.code, level(without)["bad"]) == (1, {"node"})
         assert "--token" in without.lines[0]["fix"]
         assert dayfly("doctor", *node.arguments, "--token", "secret", "--quiet").code == 0
+
+
+def test_a_mac_that_cannot_reach_its_network_is_told_of_the_permission(shown: dict[str, Any]) -> None:
+    refused = facts(shown, peer(state="lost", error="No route to host"))
+    silent = replace(facts(shown), sent_on=["127.0.0.1", "192.0.2.7"], heard_on=["127.0.0.1"])
+    for each in (refused, silent):
+        assert of("permission", each) == []
+        [(level, fix)] = of("permission", replace(each, permission_needed=True))
+        assert (level, "Local Network" in fix) == ("warning", True)
+    assert of("permission", replace(facts(shown, peer()), permission_needed=True)) == []
