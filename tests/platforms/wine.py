@@ -15,7 +15,7 @@ from typing import Any, Self
 import pytest
 
 from tests.foreign import TOOLS, need
-from tests.processes import ROOT, NodeProcess, free_port
+from tests.processes import ROOT, NodeProcess, free_port, wait_until
 
 PYTHON = TOOLS / "windows/python/python.exe"
 TEMPLATE = TOOLS / "windows/prefix"
@@ -96,6 +96,11 @@ class WindowsNode(NodeProcess):
     def start(self) -> Self:
         self.process = self.wine.start("-m", "node", "up", *self.arguments, log=self.log)
         return self
+
+    def wait_ready(self) -> Self:
+        """A start under Wine takes 4 s of CPU time, so allow a busy machine more than the usual limit."""
+        wait_until(lambda: self.process.poll() is not None or self.answers, f"{self.port} is ready", 180)
+        return super().wait_ready()
 
 
 @pytest.fixture(scope="module")
