@@ -16,7 +16,7 @@ from node.service.texts import Service, ServiceError
 from node.settings.config import Config, load
 from node.settings.folders import config_folder, data_folder
 from node.settings.key_files import KeyFileError
-from node.settings.sources import FILE_NAME, ConfigError, SettingText, gather
+from node.settings.sources import FILE_NAME, ConfigError, SettingText, gather, usual_file
 from node.settings.table import SETTINGS
 
 NAME = "dayfly"
@@ -24,8 +24,8 @@ NAME = "dayfly"
 # A million records load in well under this.
 START_S_MAX = 120.0
 
-# They say where Dayfly and its folders are. A service inherits nothing from the shell.
-_CARRIED = ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "PYTHONPATH")
+# They say where Dayfly, its folders and ffmpeg are. A service inherits nothing from the shell.
+_CARRIED = ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "PYTHONPATH", "PATH")
 
 
 def node_manager(file: Path | None = None) -> Manager:
@@ -36,7 +36,8 @@ def node_manager(file: Path | None = None) -> Manager:
 
 
 def service_settings(flags: Mapping[str, Sequence[str]], file: Path | None) -> dict[str, list[SettingText]]:
-    """Like `gather`, with a data directory by default. Moves to the folder of `file`, for relative paths."""
+    """Like `gather`, with a data directory by default. Moves to the file's folder, for relative paths."""
+    file = file or usual_file()
     gathered = gather(flags, os.environ, file)
     if file is not None:
         os.chdir(file.parent)

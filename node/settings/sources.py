@@ -153,17 +153,17 @@ def _printed_as_unset(content: str) -> set[str]:
     return {key for key, start in starts.items() if f"\n{start}" in f"\n{content}"}
 
 
-def _usual_folders(current: Path) -> Iterator[Path]:
-    yield current
+def _usual_folders() -> Iterator[Path]:
+    yield Path()
     yield Path("~/.config/dayfly")  # on every system, so that one set of dotfiles fits all
     with contextlib.suppress(RuntimeError):  # no home folder
         yield config_folder()
     yield Path("/etc/dayfly")
 
 
-def usual_file(current: Path = Path()) -> Path | None:
-    """Return the first `dayfly.toml` for a command that runs in `current`. The others are not read."""
-    for folder in _usual_folders(current):
+def usual_file() -> Path | None:
+    """Return the first `dayfly.toml` that exists. The others are not read."""
+    for folder in _usual_folders():
         # `~` is an error for a user without a home folder, for example in a container. Try the next place.
         with contextlib.suppress(ValueError, OSError):
             if (found := values.expand_home(folder / FILE_NAME)).is_file():

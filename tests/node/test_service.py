@@ -15,6 +15,7 @@ import pytest
 from node.client import Client
 from node.logs import LOG_FILE_BYTES_MAX
 from node.service import texts
+from node.service.node_service import node_manager, service_settings
 from node.service.texts import Service, ServiceError
 from tests.node.commands import ENVIRONMENT, Result
 from tests.processes import ROOT, wait_until
@@ -53,6 +54,23 @@ def test_the_run_value_is_quoted_for_windows_and_not_too_long():
 def test_a_path_cannot_add_a_line_to_the_unit():
     with pytest.raises(ServiceError, match="control character"):
         texts.systemd_unit(SERVICE._replace(arguments=("a\nExecStartPre=b",)))
+
+
+def test_a_service_finds_the_programs_that_the_shell_finds(monkeypatch):
+    monkeypatch.setattr("node.system.service_manager", lambda: "launchd")
+    monkeypatch.setenv("PATH", "/opt/homebrew/bin:/usr/bin")
+    agent = plistlib.loads(node_manager().text().encode())
+    assert agent["EnvironmentVariables"]["PATH"] == "/opt/homebrew/bin:/usr/bin"
+
+
+def test_relative_paths_start_at_a_settings_file_that_was_created_after_the_installation(
+    tmp_path, monkeypatch
+):
+    (folder := tmp_path / ".config/dayfly").mkdir(parents=True)
+    (folder / "dayfly.toml").write_text('data_dir = "here"')
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    assert Path(service_settings({}, None)["data_dir"][-1].text).absolute() == folder / "here"
 
 
 class User:
