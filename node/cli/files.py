@@ -133,19 +133,26 @@ def _shown(path: Path) -> str:
     return "standard input" if path == _STDIN else plain(str(path))
 
 
+def _resume_dir() -> Path | None:
+    """None for a user without a home folder. Older versions of platformdirs then return `~/...`."""
+    try:
+        cache = cache_folder()
+    except RuntimeError:
+        return None
+    return cache / "uploads" if cache.is_absolute() else None
+
+
 def _send_one(client: Client, path: Path, options: dict[str, Any]) -> FileView:
     is_nameless = path == _STDIN or _DESCRIPTOR.fullmatch(str(path)) is not None
     if not is_nameless:
         options = options | {"name": options["name"] or path.name}
-    cache = cache_folder()
-    resume_dir = cache / "uploads" if cache.is_absolute() else None  # a user may have no home
     stdin = cast("BufferedReader", sys.stdin.buffer)
     with nullcontext(stdin) if path == _STDIN else path.open("rb") as source:
         # Usually the program before the pipe has failed, and an empty file would take the id for a day.
         if (is_nameless or not path.is_file()) and not source.peek(1):
             raise NodeRefused(400, "empty-field", f"nothing to send: {_shown(path)} is empty")
         with _bars(options["name"] or _shown(path)) as on_progress:
-            return client.send(source, on_progress=on_progress, resume_dir=resume_dir, **options)
+            return client.send(source, on_progress=on_progress, resume_dir=_resume_dir(), **options)
 
 
 def _print_sent(file: FileView, as_json: bool) -> None:

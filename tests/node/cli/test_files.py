@@ -4,6 +4,7 @@ import os
 import re
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
@@ -126,3 +127,14 @@ def test_the_commands_are_killed_at_ten_random_moments(tmp_path: Path) -> None:
         assert len(folders(tmp_path / "node")) == 1
     assert (tmp_path / "copy").read_bytes() == data
     assert (os.listdir(tmp_path / "dayfly" / "uploads"), [*tmp_path.glob("*.part")]) == ([], [])
+
+
+def test_a_user_without_a_home_folder_can_send(tmp_path: Path, node: NodeProcess) -> None:
+    """A user id without a passwd entry is common in containers."""
+    program = "import pwd, runpy; pwd.getpwuid = {}.__getitem__; runpy.run_module('node', None, '__main__')"
+    environment = {k: v for k, v in ENVIRONMENT.items() if k != "HOME" and not k.startswith("XDG_")}
+    send = [sys.executable, "-c", program, "send", "--name", "homeless.txt", "--node", node.url]
+    done = subprocess.run(send, input=b"hi", cwd=tmp_path, env=environment, capture_output=True, timeout=60)
+    assert done.returncode == 0, done.stderr.decode()
+    assert node.ask("GET", "/v1/files/homeless.txt").body == b"hi"
+    assert not list(tmp_path.iterdir())
