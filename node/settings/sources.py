@@ -158,7 +158,9 @@ def _usual_folders() -> Iterator[Path]:
     yield Path("~/.config/dayfly")  # on every system, so that one set of dotfiles fits all
     with contextlib.suppress(RuntimeError):  # no home folder
         yield config_folder()
-    yield Path("/etc/dayfly")
+    # On Windows this is relative to the current drive, where any user can create it.
+    if (shared := Path("/etc/dayfly")).is_absolute():
+        yield shared
 
 
 def usual_file() -> Path | None:

@@ -219,6 +219,12 @@ def test_a_second_node_cannot_take_the_data_directory(wine, pair):
     assert b"in use" in done.stderr
 
 
+def test_settings_are_not_read_from_a_folder_that_any_user_can_create(wine):
+    (planted := wine.c / "etc/dayfly").mkdir(parents=True)
+    (planted / "dayfly.toml").write_text('name = "planted"')
+    assert b"planted" not in wine.dayfly("up", "--print-config").stdout
+
+
 def test_https(wine):
     certificate, key = make_certificate(wine.c)
     node = wine.node("--no-multicast", "--http-cert", certificate.name, "--http-key", key.name)
