@@ -77,9 +77,8 @@ def bind_to_group(sock: socket.socket, group: str, port: int) -> None:
 
 def error_text(error: OSError) -> str:
     """Return the system's words for a socket error, without what `socket.create_server` appends."""
-    if sys.platform != "win32" and error.errno and error.errno > 0:  # `strerror` knows no Winsock code
-        return os.strerror(error.errno)
-    return (error.strerror or str(error)).partition(" (while attempting")[0]
+    # `os.strerror` knows neither Winsock's codes nor those of `getaddrinfo`, which are positive on macOS.
+    return (error.strerror or str(error)).partition(" (while attempting")[0].rstrip(".")
 
 
 def load_certificate(context: ssl.SSLContext, certificate: bytes, private_key: bytes) -> None:

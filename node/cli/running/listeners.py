@@ -22,6 +22,7 @@ from api import (
 )
 from api.http.state import ServerState
 from cluster.address import format_address, is_loopback
+from cluster.system import error_text
 from node.cli.running.control import Control
 from node.node import Node
 from node.settings.config import Config
@@ -74,7 +75,7 @@ async def start_listeners(
         # Bound before the node starts, because it advertises its HTTP address to peers.
         node.serving(await nursery.start(run_http))
     except OSError as error:
-        why = _bind_failure(error)
+        why = error_text(error)
         raise StartError(
             f"cannot listen for clients on {bind}: {why}; choose another port with --http"
         ) from None
@@ -101,7 +102,7 @@ async def _run_redis(
         try:
             port = await nursery.start(serve_redis, feeds, state, bind, _tls(feeds.node.config))
         except OSError as error:
-            why = _bind_failure(error)
+            why = error_text(error)
             raise StartError(f"cannot listen on {bind}: {why}; choose another address with --redis") from None
         _log.info("clients of Redis can connect", address=format_address(address[0], port))
         if not (
@@ -115,11 +116,6 @@ async def _run_redis(
         task_status.started()
         await stopping.wait()
         nursery.cancel_scope.cancel()
-
-
-def _bind_failure(error: OSError) -> str:
-    # `socket.create_server` appends the address. `os.strerror` does not know the socket errors of Windows.
-    return (error.strerror or str(error)).partition(" (while attempting")[0].rstrip(".")
 
 
 def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> Access:
