@@ -57,7 +57,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "cluster/sync": (),
     "node/inputs": (),
     "node/media": ("programs", "confine", "process", "encoder", "worker", "videos"),
-    "node/service": ("managers", "node_service", "presence"),
+    "node/cli/service": ("command", "managers", "node_service", "presence"),
     "api/access": (),
     "api/feeds": ("hub",),
     "api/ntfy": ("routes", "reading", "series", "resume"),

@@ -22,7 +22,7 @@ from node.cli.peers import forget, peers
 from node.cli.post import post, retract
 from node.cli.records import list_records, watch
 from node.cli.reload import reload
-from node.cli.service import service
+from node.cli.service.command import service
 from node.client import BadOption, Client, NodeRefused, NodeUnreachable
 from node.demo.command import demo
 from node.settings.config import Config, load
@@ -120,7 +120,7 @@ def up(
     dayfly.toml. If you use several, the flag wins, then the variable, then the file.
     """
     if as_service:
-        from node.service.node_service import service_settings
+        from node.cli.service.node_service import service_settings
 
         gathered = service_settings(flags, file)
     else:

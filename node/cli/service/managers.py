@@ -10,9 +10,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from node import system
-from node.service import texts
-from node.service.presence import running_pid
-from node.service.texts import STOP_S, Service, ServiceError
+from node.cli.service import texts
+from node.cli.service.presence import running_pid
+from node.cli.service.texts import STOP_S, Service, ServiceError
 from node.settings.folders import config_folder, log_folder
 
 POLL_S = 0.1

@@ -6,7 +6,7 @@ import time
 from collections.abc import Generator
 from pathlib import Path
 
-from node.service.texts import ServiceError
+from node.cli.service.texts import ServiceError
 from node.settings.folders import state_folder
 from storage import system
 

@@ -18,7 +18,7 @@ EXIT_NOT_INSTALLED = 4  # as from `systemctl status`
 
 @contextmanager
 def _reported() -> Generator[None]:
-    from node.service.texts import ServiceError
+    from node.cli.service.texts import ServiceError
 
     try:
         yield
@@ -67,7 +67,7 @@ def install(file: Path | None, only_print: bool) -> None:
     The node uses the dayfly.toml that `dayfly up` would find here, and keeps its records on disk. Run the
     command again to apply new settings. The exit code is 0 only if the node answers.
     """
-    from node.service import node_service
+    from node.cli.service import node_service
 
     file = file or usual_file()
     file = file and file.absolute()
@@ -95,7 +95,7 @@ def install(file: Path | None, only_print: bool) -> None:
 @service.command()
 def remove() -> None:
     """Stop the node, and no longer start it. Its data and settings stay."""
-    from node.service.node_service import node_manager
+    from node.cli.service.node_service import node_manager
 
     with _reported():
         manager = node_manager()
@@ -111,7 +111,7 @@ def status() -> None:
 
     The exit code is 0 if the node answers, 3 if it does not, and 4 if no service is installed.
     """
-    from node.service.node_service import answering_node, node_manager
+    from node.cli.service.node_service import answering_node, node_manager
 
     with _reported():
         manager = node_manager()
@@ -135,9 +135,9 @@ def status() -> None:
 @click.pass_context
 def run(ctx: click.Context, log: bool, name: str, arguments: tuple[str, ...]) -> None:
     """Run a command as the service NAME. Installed services call this, so it must stay compatible."""
+    from node.cli.service.managers import log_file
+    from node.cli.service.presence import present
     from node.logs import redirect_to_file
-    from node.service.managers import log_file
-    from node.service.presence import present
 
     with _reported():
         if log:

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
+from node.cli.service import texts
+from node.cli.service.node_service import node_manager, service_settings
+from node.cli.service.texts import Service, ServiceError
 from node.client import Client
 from node.logs import LOG_FILE_BYTES_MAX
-from node.service import texts
-from node.service.node_service import node_manager, service_settings
-from node.service.texts import Service, ServiceError
 from tests.node.commands import ENVIRONMENT, Result
 from tests.processes import ROOT, wait_until
 

@@ -8,11 +8,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from cluster.address import WILDCARD_HOSTS, format_address
+from node.cli.service.managers import Manager, manager_of, wait_for
+from node.cli.service.presence import running_pid
+from node.cli.service.texts import Service, ServiceError
 from node.client import NodeRefused, NodeUnreachable
 from node.client.local import LocalNode, answers, running_nodes, stop_node
-from node.service.managers import Manager, manager_of, wait_for
-from node.service.presence import running_pid
-from node.service.texts import Service, ServiceError
 from node.settings.config import Config, load
 from node.settings.folders import config_folder, data_folder
 from node.settings.key_files import KeyFileError
