@@ -160,7 +160,7 @@ REFUSED = [
     Case((40024, "$.tags"), (), b'{"topic":"t","Tags":"a"}', "POST /"),
     Case((40024, "twice"), (), b'{"topic":"t","message":"a","Message":"b"}', "POST /"),
     Case((40024, "actions"), (), b'{"topic":"t","actions":7}', "POST /"),
-    Case((40024, "nested"), (), b'{"topic":"t","x":' + b"[" * 100_000, "POST /"),
+    Case((40024, "nested"), (), b'{"topic":"t","x":' + b"[" * 400_000, "POST /"),
     Case((40018, "65536"), (), b'{"topic":"t","actions":[' + b"{}," * 30_000 + b"{}]}", "POST /"),
     Case((40014, "no files"), body=b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR"),
     Case((40014, "no files"), body=b"\xff\xd8\xff\xe0"),

@@ -94,7 +94,7 @@ CASES = [
     Case("a million small strings", record("strings", more='"x":[' + '"",' * MIB + '""]'), ""),
     Case("a million pairs", record("pairs", more='"x":[' + "[]," * MIB + "[]]"), ""),
     Case("100 levels", levels(100), ""),
-    Case("100,000 levels", levels(100_000), "bad-json"),
+    Case("400,000 levels", levels(400_000), "bad-json"),
     # --- JSON with the wrong structure
     *(
         Case(f"{top} at the top", top.encode(), "bad-json")
@@ -212,7 +212,7 @@ def test_the_messages_name_the_field() -> None:
     assert "$.id" in said["id is []"]
     assert "$.signature" in said["signature is true"]
     assert "`raw`" in said["no raw"]
-    assert "nested too deeply" in said["100,000 levels"]
+    assert "nested too deeply" in said["400,000 levels"]
     assert "control character" in said["U+0000 in id"]
     assert "256 bytes" in said["id of 257 bytes"]
     assert str(MIB) in said["raw of 1 MiB and a byte"]

@@ -13,7 +13,7 @@ NESTED = {
     "list.toml": "join = " + "[" * 5000,
     "table.toml": "join = " + "{a=" * 5000,
     "dots.toml": "a" + '.a . "b"' * 30_000 + " = 1",
-    "deep.json": '{"raw":"a","cursors":{},"x":' + "[" * 100_000,
+    "deep.json": '{"raw":"a","cursors":{},"x":' + "[" * 400_000,
 }
 
 
