@@ -116,6 +116,9 @@ class NtfyParams:
         self._query = query
         self._json = json or {}
 
+    def with_fields(self, json: Mapping[str, str]) -> "NtfyParams":
+        return NtfyParams(self._headers, self._query, json)
+
     def text(self, *names: str) -> str:
         """Return the first non-empty header or URL parameter with one of these names. Headers come first."""
         for name in names:

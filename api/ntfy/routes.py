@@ -1,8 +1,6 @@
 """ntfy's HTTP routes. docs/notifications.md lists the differences."""
 
 import re
-import secrets
-from collections.abc import Mapping
 from functools import partial
 from typing import cast
 
@@ -11,18 +9,15 @@ from quart import Blueprint, Response, request
 from werkzeug.routing import BaseConverter
 
 from api.access.topics import NAME, TopicPaths, is_name
+from api.access.visitor import Visitor
 from api.errors import NtfyProblemView, Problem
 from api.feeds.cursor import SINCE_FORMS
-from api.feeds.encodings import record_view
 from api.http.body import client_address
 from api.http.params import Query
-from api.http.reply import media_type
 from api.ntfy.account import json_answer
-from api.ntfy.bodies import read_form, read_json
-from api.ntfy.message_id import ENTROPY_BITS, make_id
-from api.ntfy.messages import Form, Message, message_of
-from api.ntfy.old_login import refuse_old_login
-from api.ntfy.posting import JsonMessage, NtfyParams, end_of, merged, record_of
+from api.ntfy.messages import Form, Message
+from api.ntfy.posting import JsonMessage, NtfyParams, merged
+from api.ntfy.publishing import Publication, Publishing
 from api.ntfy.reading import TopicFeeds
 from api.openapi.declare import (
     EXTENDED_RECORD,
@@ -35,11 +30,9 @@ from api.openapi.declare import (
     ResponseDoc,
     operation,
 )
-from api.publish import publish
 from api.routes.posting import body_bytes
 from api.routes.stream import SSE
 from api.websockets.routes import SocketRoutes
-from node.admission import PostedRecord
 from node.node import Node
 
 _NAMED = {"type": "string", "pattern": f"^{NAME}$"}
@@ -84,28 +77,28 @@ def topic_converter(paths: TopicPaths) -> type[BaseConverter]:
 def make_blueprint(topics: TopicFeeds, node: Node, sockets: SocketRoutes) -> Blueprint:
     sockets.add_matching(topics.is_socket_path, topics.serve_socket)
     routes = Blueprint("ntfy", __name__)
-    _add_posting(routes, topics, node)
-    _add_ending(routes, topics, node)
+    publishing = Publishing(node, topics)
+    _add_posting(routes, publishing, node)
+    _add_ending(routes, publishing)
     _add_reading(routes, topics)
     return routes
 
 
-def _add_posting(routes: Blueprint, topics: TopicFeeds, node: Node) -> None:
+def _add_posting(routes: Blueprint, publishing: Publishing, node: Node) -> None:
     async def post(topic: str, series: str = "") -> Response:
         body, content_type = await body_bytes(), request.headers.get("content-type", "")
-        refuse_old_login(topic, body)
-        id = _new_id(topics, node, topic)
-        if body and media_type(content_type) == "multipart/form-data":
-            fields = await read_form(body, content_type)
-            return await _store(node, record_of(id, _params(fields), b"", "", series))
-        return await _store(node, record_of(id, _params(), body, content_type, series))
+
+        def base_url() -> str:
+            return Visitor.of(request.scope, node.config.public_url).own_url
+
+        sent = Publication(topic, series, _params(), body, content_type, base_url)
+        return json_answer(await publishing.publish(sent))
 
     @routes.route("/", methods=["POST", "PUT"])
     @_posts(body={JSON: JsonMessage})
     async def post_json() -> Response:
         """Post a message to a topic of ntfy, as JSON."""
-        topic, fields = read_json(await body_bytes(), request.headers.get("content-type", ""))
-        return await _store(node, record_of(_new_id(topics, node, topic), _params(fields), b"", ""))
+        return await post("")
 
     @routes.route("/<topic:topic>", methods=["POST", "PUT"], strict_slashes=False)
     @_posts(parameters=(_TOPIC,), body={PLAIN: TEXT}, optional_body=True)
@@ -134,19 +127,19 @@ def _add_posting(routes: Blueprint, topics: TopicFeeds, node: Node) -> None:
         return await post(topic, series)
 
 
-def _add_ending(routes: Blueprint, topics: TopicFeeds, node: Node) -> None:
+def _add_ending(routes: Blueprint, publishing: Publishing) -> None:
     @routes.put("/<topic:topic>/<series>/clear")
     @routes.put("/<topic:topic>/<series>/read")
     @_posts(parameters=(_TOPIC, _SERIES))
     async def clear_message(topic: str, series: str) -> Response:
         """Mark a notification as read, and take it off the screens of all phones."""
-        return await _store(node, end_of(_new_id(topics, node, topic), series, "clear"))
+        return json_answer(await publishing.end(topic, series, "clear"))
 
     @routes.delete("/<topic:topic>/<series>")
     @_posts(parameters=(_TOPIC, _SERIES))
     async def delete_message(topic: str, series: str) -> Response:
         """Remove a notification from all phones. The record stays until it expires."""
-        return await _store(node, end_of(_new_id(topics, node, topic), series, "delete"))
+        return json_answer(await publishing.end(topic, series, "delete"))
 
 
 def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
@@ -205,16 +198,5 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
         raise Problem("upgrade-required", "connect to this route with a WebSocket client", ntfy=40016)
 
 
-def _new_id(topics: TopicFeeds, node: Node, topic: str) -> str:
-    """Raises Problem if the topic name is not allowed."""
-    message_id = make_id(node.wall_ms(), secrets.randbits(ENTROPY_BITS))
-    return f"{topics.check_topic(topic)}/{message_id}"
-
-
-async def _store(node: Node, posted: PostedRecord) -> Response:
-    record, _ = await publish(node, posted)
-    return json_answer(message_of(record_view(node, record)))
-
-
-def _params(json: Mapping[str, str] | None = None) -> NtfyParams:
-    return NtfyParams(merged(request.headers), Query(request.query_string, merged), json)
+def _params() -> NtfyParams:
+    return NtfyParams(merged(request.headers), Query(request.query_string, merged))
