@@ -148,7 +148,9 @@ class Query(Mapping[str, str]):
     def __init__(
         self, query: bytes, merge: Callable[[list[tuple[str, str]]], dict[str, str]] | None = None
     ) -> None:
-        pairs = parse_qsl(query.decode("latin-1"), keep_blank_values=True, encoding="latin-1")
+        pairs = (
+            parse_qsl(query.decode("latin-1"), keep_blank_values=True, encoding="latin-1") if query else []
+        )
         self._latin1 = merge(pairs) if merge else {name.lower(): value for name, value in reversed(pairs)}
 
     def __getitem__(self, name: str) -> str:

@@ -56,6 +56,8 @@ _OBJECTS = msgspec.json.Decoder(list[msgspec.Raw])
 
 def parse_actions(text: str) -> list[Action]:
     """Parse either form. Raises Problem if any part is invalid."""
+    if not text:
+        return []
     # Do not guess what invalid text means: the button could then send a request to the wrong address.
     try:
         if len(text) > ACTIONS_CHARS_MAX:
@@ -72,14 +74,16 @@ def parse_actions(text: str) -> list[Action]:
 
 def write_actions(actions: Sequence[Action]) -> str:
     """Return the attribute `actions`. JSON allows DEL and the C1 controls unescaped, and a label does not."""
-    text = msgspec.json.encode(actions).decode() if actions else ""
+    if not actions:
+        return ""
+    text = msgspec.json.encode(actions).decode()
     return re.sub(r"[\x7f-\x9f]", lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 def read_actions(text: str) -> Sequence[Action]:
     """Parse a stored `actions` attribute. Invalid text gives no actions."""
     try:
-        return parse_actions(text) if text else ()
+        return parse_actions(text) or ()
     except Problem:
         return ()
 

@@ -35,6 +35,8 @@ UNCACHED_S: Final = 60
 # A longer attribute is refused before its blanks and controls are removed, which takes 60 ms a megabyte.
 _CLEANED_CHARS_MAX: Final = 65_536
 
+_CONTROLS: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]+")
+
 # The header `Priority` of RFC 9218 has another meaning. Browsers and proxies send it by themselves.
 _TRAFFIC_PRIORITY: Final = re.compile(r"(u=[0-7]|i)(\s*,\s*(u=[0-7]|i))*")
 
@@ -115,6 +117,8 @@ class NtfyParams:
         self._headers = headers
         self._query = query
         self._json = json or {}
+        # Most fields are absent, and to try all their aliases would take longer than to store the record.
+        self._sent = {*self._json, *map(FIELD_BY_NAME.get, (*headers, *query))}
 
     def with_fields(self, json: Mapping[str, str]) -> "NtfyParams":
         return NtfyParams(self._headers, self._query, json)
@@ -129,10 +133,14 @@ class NtfyParams:
 
     def value(self, name: str) -> str:
         """Return a field of `_NAMES`, or an empty string."""
+        if name not in self._sent:
+            return ""
         return self._json.get(name, "").strip() or self.text(*_NAMES[name])
 
     def message(self) -> str:
         """Return the field `message`. `\\n` is a line break only in headers and the query, as in ntfy."""
+        if "message" not in self._sent:
+            return ""
         return self._json.get("message", "").strip() or self.text(*_NAMES["message"]).replace("\\n", "\n")
 
     def is_encrypted(self) -> bool:
@@ -255,7 +263,7 @@ def _icon(url: str) -> str:
 
 def _without_empty(attributes: Mapping[str, str]) -> dict[str, str] | None:
     """Drop empty attributes, and replace control characters with spaces, because attributes forbid them."""
-    cleaned = {name: re.sub(r"[\x00-\x1f\x7f-\x9f]+", " ", text).strip() for name, text in attributes.items()}
+    cleaned = {name: _CONTROLS.sub(" ", text).strip() for name, text in attributes.items() if text}
     return {name: text for name, text in cleaned.items() if text} or None
 
 
