@@ -39,7 +39,7 @@ from node.settings.config import Config
 from node.settings.signing_keys import read_signature
 from node.version import VERSION
 from node.waiting import Waiters
-from storage import Store, StoreLimits, StoreStatistics, durability_of, open_store
+from storage import Kind, Store, StoreLimits, StoreStatistics, candidates_of, durability_of, open_store
 from storage.files import BlobStore
 from validator import Record, default_chain, key_bound
 from validator.series_note import SeriesNote, note_id, read_note
@@ -112,6 +112,7 @@ class Node(StoreReplica):
         admission = Admission(store, self._chain, self.bus, config.ttl_ms, lambda: self.cluster.old_peer)
         # Hot path: each record reads the wall clock more than once, and rarely needs the monotonic one.
         super().__init__(store, admission, _wall_ms if clock is system_clock else lambda: clock().wall_ms)
+        self._candidates = candidates_of(store)
         self._durability = durability_of(store)
         self._commits = None if self._durability is None else Commits(self._durability.writer)
         data_dir = config.data_dir if self._commits else None
@@ -281,15 +282,35 @@ class Node(StoreReplica):
         return fingerprint(living, 0, len(living)).hex()
 
     def arrivals(
-        self, seq: int, count_max: int, *, backwards: bool = False, tombstones: bool = False
+        self,
+        seq: int,
+        count_max: int,
+        *,
+        backwards: bool = False,
+        tombstones: bool = False,
+        prefix: str | tuple[str, ...] = "",
+        kinds: tuple[Kind, ...] = (),
+        floor_ms: int = 0,
     ) -> list[tuple[int, Record | None]]:
         """Return (sequence number, record) pairs after `seq`, in arrival order. Hidden records are None.
+
+        `prefix`, `kinds` and `floor_ms` let the store skip records (see `storage.base.Candidates`). It may
+        return others too, so the caller still filters. Fewer than `count_max` pairs mean that none is left.
 
         Args:
             backwards: go back from `seq` instead, newest first.
             tombstones: do not hide tombstones.
         """
-        arrived = self._store.arrivals(seq, self.wall_ms(), count_max, backwards=backwards)
+        prefixes = (prefix,) if prefix and isinstance(prefix, str) else prefix or ()
+        arrived = self._candidates(
+            seq,
+            self.wall_ms(),
+            count_max,
+            backwards=backwards,
+            prefixes=prefixes,
+            kinds=kinds,
+            floor_ms=floor_ms,
+        )
         leave_out = is_reserved if tombstones else is_hidden
         return [(seq, None if leave_out(record) else record) for seq, record in arrived]
 

@@ -5,10 +5,12 @@ from pathlib import Path
 from storage.base import (
     IdTaken,
     Inserted,
+    Kind,
     Store,
     StoreFull,
     StoreLimits,
     StoreStatistics,
+    candidates_of,
     durability_of,
 )
 from storage.data_dir import PEERS_NAME, DataDir, StoreUnusable
@@ -32,6 +34,7 @@ __all__ = [
     "JournalReport",
     "JournalStore",
     "JournalWriter",
+    "Kind",
     "MemoryStore",
     "OnProgress",
     "Store",
@@ -40,6 +43,7 @@ __all__ = [
     "StoreStatistics",
     "StoreUnusable",
     "Writer",
+    "candidates_of",
     "durability_of",
     "open_store",
     "read_peers",

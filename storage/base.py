@@ -10,7 +10,7 @@ No method is async, so nothing happens between a check and an insertion. The cal
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Literal, Protocol
 
 import msgspec
 
@@ -23,6 +23,8 @@ STORE_RECORDS_MAX = 1_000_000
 
 # Even a small machine can spare this much memory.
 STORE_BYTES_MAX = 512 * 1024 * 1024
+
+Kind = Literal["file", "tombstone"]
 
 
 class Inserted(msgspec.Struct, frozen=True, gc=False):
@@ -172,6 +174,43 @@ class Store(Protocol):
             OSError: some records could not be saved. The files are closed nevertheless.
         """
         ...
+
+
+class Candidates(Protocol):
+    """The optional method `candidates` of a store that has indexes. Get it with `candidates_of`."""
+
+    def __call__(
+        self,
+        seq: int,
+        wall_ms: int,
+        count_max: int,
+        *,
+        backwards: bool = False,
+        prefixes: tuple[str, ...] = (),
+        kinds: tuple[Kind, ...] = (),
+        floor_ms: int = 0,
+    ) -> list[tuple[int, Record]]:
+        """Like `Store.arrivals`, but may skip the records that fail one of the conditions.
+
+        The caller still filters, so the work of one call is bounded by `count_max`.
+
+        Args:
+            prefixes: the id begins with one of them, if any are given.
+            kinds: the record is of one of them, if any are given.
+            floor_ms: the time stamp is at least this.
+        """
+        ...
+
+
+def candidates_of(store: Store) -> Candidates:
+    """Return `store.candidates`. For a store without it, every record is a candidate."""
+
+    def scan(
+        seq: int, wall_ms: int, count_max: int, *, backwards: bool = False, **_: object
+    ) -> list[tuple[int, Record]]:
+        return store.arrivals(seq, wall_ms, count_max, backwards=backwards)
+
+    return getattr(store, "candidates", scan)
 
 
 def durability_of(store: Store) -> Durability | None:

@@ -1,16 +1,21 @@
 """Records by sequence number, for feeds that read on from a cursor.
 
 The log is a list of small dicts. The garbage collector does not track them, which keeps its pauses short.
-Neighbours merge when they fit into one, so removals waste little memory.
+Neighbours merge when they fit into one, so removals waste little memory. Each has an upper
+bound of its time stamps, so that a reader of recent records can skip it.
 """
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping
+from operator import attrgetter
 
+from storage.sums import TIME_BYTES
 from validator import Record
 
 # The most entries that a dict of 256 slots takes before it doubles.
 SEGMENT_RECORDS_MAX = 170
+
+_KEY, _CUT_MS = attrgetter("key"), attrgetter("cut_ms")
 
 
 class ArrivalLog:
@@ -18,6 +23,10 @@ class ArrivalLog:
         self._segment_records_max = segment_records_max
         self._segments: list[dict[int, Record]] = []
         self._firsts: list[int] = []  # no number in segment i is smaller than _firsts[i]
+        # Upper bounds of the time stamps in segment i, and in segments 0 to i. The last segment has neither,
+        # so that an insertion need not update them.
+        self._newest_ms: list[int] = []
+        self._peak_ms: list[int] = []
 
     def extend(self, records: Mapping[int, Record]) -> None:
         """The sequence numbers must ascend."""
@@ -27,6 +36,8 @@ class ArrivalLog:
             return
         for seq, record in records.items():
             if segment is None or len(segment) >= self._segment_records_max:
+                if segment is not None:
+                    self._seal(segment)
                 segment = dict[int, Record]()
                 self._segments.append(segment)
                 self._firsts.append(seq)
@@ -41,28 +52,54 @@ class ArrivalLog:
         segment = self._segments[i]
         del segment[seq]
         if not segment:
-            del self._segments[i], self._firsts[i]
+            self._delete(i)
             return
         for left in (i, i - 1):
             if left < 0 or left + 1 >= len(self._segments):
                 continue
             if len(self._segments[left]) + len(self._segments[left + 1]) <= self._segment_records_max:
                 self._segments[left] = self._segments[left] | self._segments[left + 1]
-                del self._segments[left + 1], self._firsts[left + 1]
+                if left + 1 < len(self._newest_ms):
+                    self._newest_ms[left] = max(self._newest_ms[left : left + 2])
+                    self._peak_ms[left] = self._peak_ms[left + 1]
+                self._delete(left + 1)
                 return
 
-    def after(self, seq: int) -> Iterator[tuple[int, Record]]:
-        """The log must not change during the iteration."""
-        i = max(bisect_right(self._firsts, seq) - 1, 0)
-        while i < len(self._segments):
-            for entry in self._segments[i].items():
-                if entry[0] > seq:
-                    yield entry
-            i += 1
+    def after(self, seq: int, floor_ms: int = 0) -> Iterator[tuple[int, Record]]:
+        """Skips segments that are wholly older than `floor_ms`. The log must not change meanwhile."""
+        start = max(bisect_right(self._firsts, seq) - 1, bisect_left(self._peak_ms, floor_ms))
+        for i in range(start, len(self._segments)):
+            if self._reaches(i, floor_ms):
+                for entry in self._segments[i].items():
+                    if entry[0] > seq:
+                        yield entry
 
-    def before(self, seq: int) -> Iterator[tuple[int, Record]]:
-        """Newest first. The log must not change during the iteration."""
-        for i in reversed(range(bisect_left(self._firsts, seq))):
-            for entry in reversed(self._segments[i].items()):
-                if entry[0] < seq:
-                    yield entry
+    def before(self, seq: int, floor_ms: int = 0) -> Iterator[tuple[int, Record]]:
+        """Like `after`, but newest first."""
+        for i in reversed(range(bisect_left(self._peak_ms, floor_ms), bisect_left(self._firsts, seq))):
+            if self._reaches(i, floor_ms):
+                for entry in reversed(self._segments[i].items()):
+                    if entry[0] < seq:
+                        yield entry
+
+    def older_until(self, floor_ms: int) -> int:
+        """Return a sequence number up to which all records are older than `floor_ms`."""
+        return self._firsts[bisect_left(self._peak_ms, floor_ms)] - 1 if self._segments else 0
+
+    def _reaches(self, i: int, floor_ms: int) -> bool:
+        return i == len(self._newest_ms) or self._newest_ms[i] >= floor_ms
+
+    def _seal(self, segment: dict[int, Record]) -> None:
+        records = segment.values()
+        if any(map(_CUT_MS, records)):
+            newest_ms = max(record.time_stamp for record in records)
+        else:  # keys sort by time stamp then, and compare faster
+            newest_ms = int.from_bytes(max(map(_KEY, records))[:TIME_BYTES], "big")
+        self._newest_ms.append(newest_ms)
+        self._peak_ms.append(max([newest_ms, *self._peak_ms[-1:]]))
+
+    def _delete(self, i: int) -> None:
+        del self._segments[i], self._firsts[i]
+        if self._newest_ms:
+            i = min(i, len(self._newest_ms) - 1)  # the segment that becomes the last one loses its bounds
+            del self._newest_ms[i], self._peak_ms[i]

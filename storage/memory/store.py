@@ -2,15 +2,18 @@
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from heapq import merge
 
-from storage.base import IdTaken, Inserted, StoreFull, StoreLimits, StoreStatistics
+from storage.base import IdTaken, Inserted, Kind, StoreFull, StoreLimits, StoreStatistics
 from storage.durability import Durability
 from storage.index import Index, IndexWindow
 from storage.memory.arrivals import ArrivalLog
 from storage.memory.by_digest import SHARDS, DigestTable
+from storage.memory.by_topic import SeqList, TopicIndex
 from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
+from validator.manifest import FILE_TYPE
 
 # Tombstones may exceed the limits by 1/16. Otherwise a full node would forget retractions.
 RESERVE_PARTS = 16
@@ -28,6 +31,8 @@ class MemoryStore:
         self._seq_by_id: list[dict[str, int]] = [{} for _ in range(SHARDS)]
         self._index = Index()
         self._log = ArrivalLog()
+        self._by_topic = TopicIndex()
+        self._by_kind: dict[Kind, SeqList] = {"file": SeqList(), "tombstone": SeqList()}
         self._dropped = deque[Record]()  # expired and removed, but not yet returned by `expire`
         self._bytes = 0
         self._tombstones = 0
@@ -115,6 +120,20 @@ class MemoryStore:
     def arrivals(
         self, seq: int, wall_ms: int, count_max: int, *, backwards: bool = False
     ) -> list[tuple[int, Record]]:
+        return self.candidates(seq, wall_ms, count_max, backwards=backwards)
+
+    def candidates(
+        self,
+        seq: int,
+        wall_ms: int,
+        count_max: int,
+        *,
+        backwards: bool = False,
+        prefixes: tuple[str, ...] = (),
+        kinds: tuple[Kind, ...] = (),
+        floor_ms: int = 0,
+    ) -> list[tuple[int, Record]]:
+        """See `Candidates`. Prefixes help only if each has a slash."""
         found: list[tuple[int, Record]] = []
         if count_max < 1:
             return found
@@ -123,7 +142,13 @@ class MemoryStore:
         if seq >= self._seq - 1 and not backwards:  # most readers lack only the newest record
             newest = self._log.get(seq + 1)
             return [(seq + 1, newest)] if newest is not None and newest.key >= oldest else found
-        for entry in self._log.before(seq) if backwards else self._log.after(seq):
+        if kinds:
+            entries = self._listed([(self._by_kind[kind], 0) for kind in kinds], seq, backwards, floor_ms)
+        elif prefixes and all("/" in prefix for prefix in prefixes):
+            entries = self._listed(self._by_topic.lists(prefixes), seq, backwards, floor_ms)
+        else:
+            entries = self._log.before(seq, floor_ms) if backwards else self._log.after(seq, floor_ms)
+        for entry in entries:
             if entry[1].key >= oldest:
                 found.append(entry)
                 if len(found) == count_max:
@@ -148,6 +173,20 @@ class MemoryStore:
 
     def close(self) -> None:
         """There is nothing to close."""
+
+    def _listed(
+        self, lists: list[tuple[SeqList, int]], seq: int, backwards: bool, floor_ms: int
+    ) -> Iterator[tuple[int, Record]]:
+        old_seq = self._log.older_until(floor_ms) if floor_ms else 0
+        runs = [
+            seqs.before(seq, tag) if backwards else seqs.after(max(seq, old_seq), tag) for seqs, tag in lists
+        ]
+        for number in runs[0] if len(runs) == 1 else merge(*runs, reverse=backwards):
+            if number <= old_seq:
+                return
+            record = self._log.get(number)
+            assert record is not None  # `_remove` keeps the lists exact
+            yield number, record
 
     def _is_over(self, record: Record, wall_ms: int) -> bool:
         return record.ends_at(self._ttl_ms) <= wall_ms
@@ -221,11 +260,15 @@ class MemoryStore:
             return
         self._by_digest.add(*run.values())
         keys: list[bytes] = []
-        for record in run.values():
+        for seq, record in run.items():
             keys.append(record.key)
+            if "/" in record.id:
+                self._by_topic.add(record.id, seq)
             if type(record) is ExtendedRecord:
                 self._extended += 1
                 self._tombstones += record.is_tombstone
+                if kind := _kind(record):
+                    self._by_kind[kind].append(seq)
         self._index.extend(keys)
         self._log.extend(run)
         self._bytes += run_bytes
@@ -233,16 +276,26 @@ class MemoryStore:
 
     def _remove(self, record: Record) -> None:
         self._by_digest.remove(record)
-        self._log.remove(self._ids(record.id).pop(record.id))
+        seq = self._ids(record.id).pop(record.id)
+        self._log.remove(seq)
+        if "/" in record.id:
+            self._by_topic.remove(record.id, seq)
         self._index.discard(record.key)
         self._bytes -= record.size_bytes
         if isinstance(record, ExtendedRecord):
             self._extended -= 1
             self._tombstones -= record.is_tombstone
+            if kind := _kind(record):
+                self._by_kind[kind].remove(seq)
 
     def _ids(self, id: str) -> dict[str, int]:
         # By the high bits, because each dict itself uses the low bits.
         return self._seq_by_id[(hash(id) >> 24) % SHARDS]
+
+
+def _kind(record: Record) -> Kind | None:
+    """A text that only mentions the type of files in its label counts as one, too."""
+    return "tombstone" if not record.raw else "file" if FILE_TYPE in record.label else None
 
 
 def _stays(held: Record, offered: Record) -> bool:

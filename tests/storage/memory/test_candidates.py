@@ -1,0 +1,78 @@
+"""The store's indexes by topic, kind and time never skip a record that was asked for."""
+
+import random
+import tracemalloc
+
+import pytest
+
+from storage import MemoryStore
+from storage.memory import by_topic
+from storage.memory.arrivals import ArrivalLog
+from validator import Record
+from validator.manifest import FILE_TYPE
+
+T0 = 1_800_000_000_000
+TTL_MS = 100_000
+
+
+def read(store, now, backwards, **conditions):
+    seq, found = 10**9 if backwards else 0, []
+    while piece := store.candidates(seq, now, 7, backwards=backwards, **conditions):
+        found += piece
+        seq = piece[-1][0]
+    return found[::-1] if backwards else found
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_candidates_include_every_match_once_and_in_order(seed, monkeypatch):
+    monkeypatch.setattr(by_topic, "BUCKETS", 2)
+    monkeypatch.setattr(by_topic, "SEGMENT_NUMBERS_MAX", 20 if seed % 2 else 3)
+    rng, store, now = random.Random(seed), MemoryStore(TTL_MS), T0
+    store._log = ArrivalLog(4)
+    for _ in range(400):
+        now += rng.choice([300] * 100 + [TTL_MS])
+        id = rng.choice(["a/", "a/b/", "ab/", "c/", "/", "a"]) + str(rng.randrange(20))
+        raw, label = rng.choice(
+            [("x", "")] * 3 + [("", ""), ("x", "ttl: 10\n"), ("x", f"type: {FILE_TYPE}\n")]
+        )
+        store.add(Record.of(id, raw, "", now + rng.randrange(-5_000, 1_000), label, TTL_MS), now)
+        store.expire(now, rng.randrange(3))
+        prefixes = tuple(rng.sample(["a/", "a/b", "a/1", "ab/", "c/", "/", "a", "none/"], rng.randrange(4)))
+        kinds = rng.choice([(), (), (), ("file",), ("file", "tombstone")])
+        floor_ms = rng.choice([0, now - rng.randrange(20_000)])
+        wanted = [
+            (seq, r)
+            for seq, r in store.arrivals(0, now, 1_000)
+            if r.id.startswith(prefixes or "") and r.time_stamp >= floor_ms
+            if not kinds or FILE_TYPE in r.label or (r.is_tombstone and "tombstone" in kinds)
+        ]
+        found = read(store, now, rng.random() < 0.5, prefixes=prefixes, kinds=kinds, floor_ms=floor_ms)
+        assert [entry for entry in found if entry in wanted] == wanted
+
+
+def test_a_small_topic_in_the_bucket_of_a_huge_one_reads_only_its_own(monkeypatch):
+    monkeypatch.setattr(by_topic, "BUCKETS", 1)
+    small = next(p for n in range(99) if by_topic._place(p := f"t{n}/") != by_topic._place("huge/"))
+    store = MemoryStore(TTL_MS)
+    store.add_many([Record.of(f"{'huge/' if n % 1000 else small}{n}", "x", "", T0) for n in range(3000)], T0)
+    assert [seq for seq, _ in store.candidates(0, T0, 100, prefixes=(small,))] == [1, 1001, 2001]
+
+
+def test_one_recent_record_before_many_old_ones_does_not_make_them_candidates():
+    store = MemoryStore(TTL_MS)
+    store.add_many([Record.of(str(n), "x", "", T0 - 9_000 * bool(n)) for n in range(3000)], T0)
+    assert len(store.candidates(0, T0, 3000, floor_ms=T0)) <= 340
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("topics", [1, 1_000, 100_000])
+def test_the_index_takes_at_most_20_bytes_for_a_record(topics):
+    tracemalloc.start()
+    try:
+        index = by_topic.TopicIndex()
+        for n in range(100_000):
+            index.add(f"{n % topics}/x", n)
+        used, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert used / 100_000 < 20
