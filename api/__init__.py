@@ -4,7 +4,7 @@ Which records are accepted is decided by admission, in `node`.
 """
 
 from api.access.rules import Access, Credentials
-from api.app import create_app, fast_routes
+from api.app import create_app, fast_routes, fast_topics
 from api.feeds.hub import FeedLimits, Feeds
 from api.http.limits import HttpLimits
 from api.http.server import fit_to_files, serve
@@ -20,6 +20,7 @@ __all__ = [
     "ServerStatistics",
     "create_app",
     "fast_routes",
+    "fast_topics",
     "fit_to_files",
     "serve",
     "server_context",

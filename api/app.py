@@ -1,6 +1,7 @@
 """Assemble the Quart application: blueprints, WebSocket paths and error handlers."""
 
 from functools import partial
+from typing import cast
 
 import structlog
 from quart import Response, has_websocket_context, request, websocket
@@ -10,7 +11,7 @@ from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
 from api.access.rules import Access
 from api.access.topics import TopicPaths
 from api.dashboard import page
-from api.errors import Problem, internal
+from api.errors import Problem, file_problem, internal
 from api.feeds.hub import Feeds
 from api.files import routes as file_routes
 from api.files import tus
@@ -19,11 +20,12 @@ from api.files.receive import Receiver
 from api.http.body import LeanHTTP
 from api.http.exchange import Exchange
 from api.http.limits import HttpLimits
-from api.http.reply import Handler
+from api.http.reply import FastTopics, Handler
 from api.legacy import broadcaster, gossip, uploads
 from api.media import jobs, player, videos
 from api.ntfy import account, reading
 from api.ntfy import routes as ntfy_routes
+from api.ntfy.publishing import Publishing
 from api.routes import admin, listing, metrics, posting, records, status, stream
 from api.routes.docs import REFERENCE_PATHS, add_reference
 from api.statistics import ServerStatistics
@@ -78,12 +80,7 @@ def create_app(
     app.register_blueprint(gossip.make_blueprint(node))
     app.register_blueprint(uploads.make_blueprint(receiver, downloads))
     app.register_blueprint(page.make_blueprint())
-    paths = TopicPaths([*(rule.rule for rule in app.url_map.iter_rules()), *REFERENCE_PATHS])
-    access.ntfy_paths = paths
-    topics = reading.TopicFeeds(feeds, paths)
-    app.url_map.converters["topic"] = ntfy_routes.topic_converter(paths)
-    app.register_blueprint(account.make_blueprint(node, access.credentials))
-    app.register_blueprint(ntfy_routes.make_blueprint(topics, node, sockets))
+    paths = _add_ntfy(app, feeds, access, sockets)
     add_reference(app, access.credentials)  # last, because it describes all routes that are registered
     # Quart expects a class, but only calls it. So a function that returns an instance works too.
     app.asgi_websocket_class = partial(websocket_routes.LiveWebSocket, sockets)  # type: ignore[assignment]
@@ -94,6 +91,24 @@ def create_app(
     return app
 
 
+def _add_ntfy(
+    app: QuartTrio, feeds: Feeds, access: Access, sockets: websocket_routes.SocketRoutes
+) -> TopicPaths:
+    """Call after all other blueprints are registered: their names cannot be topics."""
+    node = feeds.node
+    paths = TopicPaths([*(rule.rule for rule in app.url_map.iter_rules()), *REFERENCE_PATHS])
+    access.ntfy_paths = paths
+    topics = reading.TopicFeeds(feeds, paths)
+    app.url_map.converters["topic"] = ntfy_routes.topic_converter(paths)
+    app.register_blueprint(account.make_blueprint(node, access.credentials))
+    publishing = Publishing(node, topics)
+    app.register_blueprint(ntfy_routes.make_blueprint(topics, publishing, node, sockets))
+    app.extensions["fast_topics"] = FastTopics(
+        paths.reserved, partial(ntfy_routes.answer_post, publishing, node)
+    )
+    return paths
+
+
 def fast_routes(node: Node) -> dict[bytes, Handler]:
     """Return the handlers of the most frequent POSTs, by path. The server calls them without Quart."""
     return {
@@ -102,14 +117,18 @@ def fast_routes(node: Node) -> dict[bytes, Handler]:
     }
 
 
+def fast_topics(app: QuartTrio) -> FastTopics:
+    """Return the handler of small publishes to ntfy topics, for an application from `create_app`."""
+    return cast("FastTopics", app.extensions["fast_topics"])
+
+
 async def _show_problem(problem: Problem) -> Response:
     scope = websocket.scope if has_websocket_context() else request.scope
     return Exchange.of(scope).state.refuse(problem, scope["path"]).response()
 
 
 async def _show_file_error(error: FileError) -> Response:
-    headers = {"retry-after": "5"} if error.code in ("no-source", "busy") else {}
-    return await _show_problem(Problem(error.code, error.detail, headers))
+    return await _show_problem(file_problem(error))
 
 
 async def _show_http(paths: TopicPaths, error: HTTPException) -> Response:

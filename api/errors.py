@@ -7,6 +7,8 @@ from typing import Final
 
 import msgspec
 
+from node.files.files import FileError
+
 Rendered = tuple[int, str, bytes]  # status, content type, body
 
 PROBLEM_JSON: Final = "application/problem+json"
@@ -133,6 +135,11 @@ class Problem(Exception):
     @property
     def status(self) -> int:
         return STATUS_BY_CODE[self.code]
+
+
+def file_problem(error: FileError) -> Problem:
+    headers = {"retry-after": "5"} if error.code in ("no-source", "busy") else {}
+    return Problem(error.code, error.detail, headers)
 
 
 def internal(error: Exception) -> Problem:

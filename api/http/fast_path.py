@@ -1,12 +1,13 @@
-"""Answer small, ordinary POSTs without hypercorn and Quart.
+"""Answer small, ordinary posts and ntfy publishes without hypercorn and Quart.
 
 The task that reads the connection parses them with llhttp (httptools). Anything large, unusual or malformed
 goes unchanged to hypercorn (docs/decisions/0018). There, a plain post can still bypass Quart (`skips_quart`).
 """
 
-from functools import lru_cache
+import re
+from functools import lru_cache, partial
 from http import HTTPStatus
-from typing import Final
+from typing import Final, cast
 
 import httptools
 import trio
@@ -14,10 +15,13 @@ from hypercorn.config import Config
 from hypercorn.typing import HTTPScope
 
 from api.access.proxies import FORWARDED
-from api.errors import Problem, internal
+from api.access.topics import NAME
+from api.errors import Problem, file_problem, internal
 from api.http.exchange import log_failure
-from api.http.reply import Reply
+from api.http.http1 import GuardedH11
+from api.http.reply import Reply, TopicPost
 from api.http.state import ClientSlot, ServerState
+from node.files.files import FileError
 
 # Half of one socket read, so head and body can arrive together. For a larger body the saving is negligible.
 FAST_BYTES_MAX: Final = 32 * 1024
@@ -29,25 +33,31 @@ NTFY_HEADERS: Final = frozenset(
     for name in (b"title", b"priority", b"tags", b"click", b"icon", b"ttl")
 )
 
-_UNUSUAL: Final = NTFY_HEADERS | {b"transfer-encoding", b"expect", b"upgrade", b"proxy-connection"}
+_UNUSUAL: Final = frozenset({b"transfer-encoding", b"expect", b"upgrade", b"proxy-connection"})
 
-# One test rules out both sets for a plain post.
-_NOT_PLAIN: Final = _UNUSUAL | FORWARDED
+# One test rules out all three sets for a plain post.
+_NOT_PLAIN: Final = _UNUSUAL | NTFY_HEADERS | FORWARDED
+
+# The path needs no decoding, and the query has only printable ASCII, without a fragment.
+_TOPIC_LINE: Final = re.compile(rf'(POST|PUT) (/(?:({NAME})(?:/{NAME})?)?)(?:\?([!"$-~]*))? HTTP/1\.1')
 
 # Prefix of the headers that set attributes. Only the Quart views read them.
 ATTRIBUTE_HEADER: Final = b"dayfly-"
 
 
 class FastPost:
-    """The head of a small POST; also the callback object of httptools.
+    """The head of a small post; also the callback object of httptools.
 
     Attributes:
         start, end: offsets of the body in the request.
         closes: whether the connection ends after the response.
         is_forwarded: whether it has a header in `FORWARDED`.
+        is_topic: whether it is for `ServerState.fast_topics`. Only then can it be a PUT or have a query.
     """
 
-    is_forwarded = False
+    is_forwarded = is_topic = False
+    method = "POST"
+    query = b""
 
     def __init__(self, path: str, start: int) -> None:
         self.path = path
@@ -66,10 +76,11 @@ def parse_post(state: ServerState, data: bytes) -> FastPost | None:
     # hypercorn counts the size of headers differently, so it gets all that come near the limit.
     start = data.find(b"\r\n\r\n", 0, limits.header_bytes_max // 2) + 4
     head = data[:start]
-    path = state.fast_lines.get(head[: head.find(b"\r\n")])
-    if path is None or b"\n" + ATTRIBUTE_HEADER in head.lower():
+    line = head[: head.find(b"\r\n")]
+    path = state.fast_lines.get(line)
+    post = _topic_post(state, line, start) if path is None else FastPost(path, start)
+    if post is None or (path is not None and b"\n" + ATTRIBUTE_HEADER in head.lower()):
         return None
-    post = FastPost(path, start)
     try:
         httptools.HttpRequestParser(post).feed_data(head)
     except (httptools.HttpParserError, httptools.HttpParserUpgrade):
@@ -86,29 +97,48 @@ def parse_post(state: ServerState, data: bytes) -> FastPost | None:
     ):
         return None
     if not _NOT_PLAIN.isdisjoint(values):
-        if not _UNUSUAL.isdisjoint(values):
+        if not (_UNUSUAL.isdisjoint(values) and (post.is_topic or NTFY_HEADERS.isdisjoint(values))):
             return None
-        post.is_forwarded = True
+        post.is_forwarded = not FORWARDED.isdisjoint(values)
     post.end += size
     post.content_type, post.closes = values.get(b"content-type", b""), connection == b"close"
     return post
 
 
-async def answer_small(state: ServerState, post: FastPost, body: bytes, slot: ClientSlot) -> bytes:
+def _topic_post(state: ServerState, line: bytes, start: int) -> FastPost | None:
+    match = _TOPIC_LINE.fullmatch(line.decode("latin-1"))
+    if match is None or state.fast_topics is None or (match[3] and match[3] in state.fast_topics.reserved):
+        return None
+    post = FastPost(match[2], start)
+    post.is_topic, post.method, post.query = True, match[1], (match[4] or "").encode()
+    return post
+
+
+async def answer_small(
+    state: ServerState, post: FastPost, body: bytes, slot: ClientSlot, http: GuardedH11
+) -> bytes:
     """Check access, store, and return the serialised response."""
     now_s, sender = trio.current_time(), slot.sender
     address = sender.client(post.headers) if post.is_forwarded else sender.plain_client
     try:
         if sender.is_trusted and (problem := slot.acquire(address)):
             raise problem
-        if problem := state.access.check(post.headers, "POST", post.path, address, now_s, is_websocket=False):
+        if problem := state.access.check(
+            post.headers, post.method, post.path, address, now_s, is_websocket=False, query=post.query
+        ):
             raise problem
         state.reserve_body(len(body))
     except Problem as problem:
-        reply = Reply.refusing(problem, post.path)
+        reply = state.refuse(problem, post.path)
     else:
         try:
-            reply = await answer_whole(state, post.path, post.content_type, body, address, now_s)
+            if post.is_topic:
+                sent = TopicPost(
+                    post.path, post.query, post.headers, body, partial(_scope, post, address, slot, http)
+                )
+                reply = await _answer_topic(state, sent, address, now_s)
+            else:
+                reply = await answer_whole(state, post.path, post.content_type, body, address, now_s)
         finally:
             state.release_body(len(body))
     if sender.is_trusted:
@@ -122,6 +152,21 @@ async def answer_small(state: ServerState, post: FastPost, body: bytes, slot: Cl
     if post.closes:
         head += b"connection: close\r\n"
     return b"%bcontent-length: %d\r\n\r\n%b" % (head, len(reply.body), reply.body)
+
+
+async def _answer_topic(state: ServerState, post: TopicPost, address: str, now_s: float) -> Reply:
+    assert state.fast_topics is not None
+    try:
+        state.access.charge_records(address, 1, now_s)
+        return await state.fast_topics.answer(post)
+    except Exception as error:
+        return _failure(state, error, post.path)
+
+
+def _scope(post: FastPost, address: str, slot: ClientSlot, http: GuardedH11) -> HTTPScope:
+    scheme = "https" if http.ssl or slot.sender.terminates_tls(post.headers) else "http"
+    scope = {"headers": post.headers, "scheme": scheme, "client": (address, 0), "server": http.server}
+    return cast("HTTPScope", scope)
 
 
 @lru_cache(16)
@@ -146,8 +191,14 @@ async def answer_whole(
     try:
         state.access.charge_post(address, path, content_type, body, now_s)
         return await state.fast_routes[path.encode()](body, content_type.decode("latin-1"))
-    except Problem as problem:
-        return Reply.refusing(problem, path)
-    except Exception as error:  # a bug in a handler ends only its request
-        log_failure("request handler failed", error)
-        return Reply.refusing(internal(error), path)
+    except Exception as error:
+        return _failure(state, error, path)
+
+
+def _failure(state: ServerState, error: Exception, path: str) -> Reply:
+    if isinstance(error, Problem):
+        return state.refuse(error, path)
+    if isinstance(error, FileError):
+        return state.refuse(file_problem(error), path)
+    log_failure("request handler failed", error)  # a bug in a handler ends only its request
+    return state.refuse(internal(error), path)

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Container, Mapping
 from typing import Final, NamedTuple
 
 import msgspec
-from hypercorn.typing import ASGISendCallable
+from hypercorn.typing import ASGISendCallable, HTTPScope
 from quart import Response, request
 
 from api.errors import PROBLEM_JSON, Problem, problem_json, render_ntfy
@@ -53,6 +53,28 @@ async def send_handshake_refusal(reply: Reply, send: ASGISendCallable) -> None:
 
 # Takes the body and the Content-Type of a POST.
 Handler = Callable[[bytes, str], Awaitable[Reply]]
+
+
+class TopicPost(NamedTuple):
+    """A small POST or PUT to an ntfy topic.
+
+    Attributes:
+        headers: names are in lower case, and none is repeated.
+        scope: builds the headers, scheme, client and server of an ASGI scope.
+    """
+
+    path: str
+    query: bytes
+    headers: list[tuple[bytes, bytes]]
+    body: bytes
+    scope: Callable[[], HTTPScope]
+
+
+class FastTopics(NamedTuple):
+    """The fast path's handler for `/`, `/TOPIC` and `/TOPIC/SERIES`, unless TOPIC is `reserved`."""
+
+    reserved: Container[str]
+    answer: Callable[[TopicPost], Awaitable[Reply]]
 
 
 def media_type(content_type: str) -> str:

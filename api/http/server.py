@@ -26,7 +26,7 @@ from hypercorn.typing import ASGIFramework
 from api.access.rules import Access
 from api.http.connection import ClientConnection
 from api.http.limits import HttpLimits
-from api.http.reply import Handler
+from api.http.reply import FastTopics, Handler
 from api.http.state import ServerState
 from api.statistics import ServerStatistics
 from cluster.links.transport import listening_socket
@@ -55,6 +55,7 @@ async def serve(
     tls: ssl.SSLContext | None = None,
     statistics: ServerStatistics | None = None,
     fast_routes: Mapping[bytes, Handler] | None = None,
+    fast_topics: FastTopics | None = None,
     task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve until `shutdown` returns, then give open requests `graceful_timeout_s` to end.
@@ -64,13 +65,17 @@ async def serve(
         begin: if given, accepted connections wait for it.
         access: by default, every request is allowed.
         fast_routes: the handlers of the fast path, by path.
+        fast_topics: its handler for ntfy topics.
         task_status: receives the server's URL once it listens.
 
     Raises:
         OSError: the address cannot be bound.
         ValueError: `bind` is not `host:port`.
     """
-    state, wrapped = ServerState(fit_to_files(limits), statistics, access, fast_routes), ASGIWrapper(app)
+    state, wrapped = (
+        ServerState(fit_to_files(limits), statistics, access, fast_routes, fast_topics),
+        ASGIWrapper(app),
+    )
 
     async def run_connection(stream: trio.SocketStream) -> None:
         if begin is not None and not begin.is_set():

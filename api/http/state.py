@@ -11,7 +11,7 @@ from api.access.proxies import Sender
 from api.access.rules import Access
 from api.errors import Problem
 from api.http.limits import HttpLimits
-from api.http.reply import Handler, Reply
+from api.http.reply import FastTopics, Handler, Reply
 from api.statistics import ServerStatistics
 
 
@@ -31,11 +31,13 @@ class ServerState:
         statistics: ServerStatistics | None = None,
         access: Access | None = None,
         fast_routes: Mapping[bytes, Handler] | None = None,
+        fast_topics: FastTopics | None = None,
     ) -> None:
         self.limits = limits
         self.statistics = statistics or ServerStatistics()
         self.access = access or Access()
         self.fast_routes = fast_routes or {}
+        self.fast_topics = fast_topics
         self.fast_lines = {b"POST %b HTTP/1.1" % path: path.decode() for path in self.fast_routes}
         self.idle: set[trio.CancelScope] = set()
         self.connections_by_address = AddressCounter()

@@ -12,6 +12,8 @@ from node.node import Node
 # The user name if the node needs no credentials.
 ANONYMOUS = "*"
 
+ANSWER_HEADERS = {"content-type": JSON, "cache-control": "no-store"}
+
 
 class HealthView(msgspec.Struct, frozen=True):
     """Says that the node runs."""
@@ -90,7 +92,7 @@ def make_blueprint(node: Node, credentials: Credentials) -> Blueprint:
 
 
 def json_answer(view: msgspec.Struct) -> Response:
-    return json_response(view, {"content-type": JSON, "cache-control": "no-store"})
+    return json_response(view, ANSWER_HEADERS)
 
 
 def _given(credentials: Credentials) -> str:

@@ -14,7 +14,8 @@ from api.errors import NtfyProblemView, Problem
 from api.feeds.cursor import SINCE_FORMS
 from api.http.body import client_address
 from api.http.params import Query
-from api.ntfy.account import json_answer
+from api.http.reply import Reply, TopicPost
+from api.ntfy.account import ANSWER_HEADERS, json_answer
 from api.ntfy.messages import Form, Message
 from api.ntfy.posting import JsonMessage, NtfyParams, merged
 from api.ntfy.publishing import Publication, Publishing
@@ -74,14 +75,28 @@ def topic_converter(paths: TopicPaths) -> type[BaseConverter]:
     return TopicConverter
 
 
-def make_blueprint(topics: TopicFeeds, node: Node, sockets: SocketRoutes) -> Blueprint:
+def make_blueprint(
+    topics: TopicFeeds, publishing: Publishing, node: Node, sockets: SocketRoutes
+) -> Blueprint:
     sockets.add_matching(topics.is_socket_path, topics.serve_socket)
     routes = Blueprint("ntfy", __name__)
-    publishing = Publishing(node, topics)
     _add_posting(routes, publishing, node)
     _add_ending(routes, publishing)
     _add_reading(routes, topics)
     return routes
+
+
+async def answer_post(publishing: Publishing, node: Node, post: TopicPost) -> Reply:
+    """The fast path's form of the views that publish by POST or PUT."""
+    headers = {name.decode(): value.decode("latin-1") for name, value in post.headers}
+    topic, _, series = post.path[1:].partition("/")
+
+    def base_url() -> str:
+        return Visitor.of(post.scope(), node.config.public_url).own_url
+
+    params = NtfyParams(headers, Query(post.query, merged))
+    sent = Publication(topic, series, params, post.body, headers.get("content-type", ""), base_url)
+    return Reply(200, ANSWER_HEADERS, msgspec.json.encode(await publishing.publish(sent)) + b"\n")
 
 
 def _add_posting(routes: Blueprint, publishing: Publishing, node: Node) -> None:

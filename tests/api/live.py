@@ -11,7 +11,7 @@ from typing import Any, cast
 import trio
 from hypercorn.typing import ASGIFramework
 
-from api import FeedLimits, Feeds, HttpLimits, ServerStatistics, create_app
+from api import FeedLimits, Feeds, HttpLimits, ServerStatistics, create_app, fast_topics
 from api.access.rules import Access
 from node.admission import PostResult
 from node.node import Node
@@ -145,16 +145,18 @@ async def live(
     limits: HttpLimits | None = None,
     feed_limits: FeedLimits | None = None,
     access: Access | None = None,
+    fast: bool = False,
     **settings: str,
 ) -> AsyncGenerator[Live]:
-    """Run a node and its HTTP server until the block ends."""
+    """Run a node and its HTTP server until the block ends. `fast`: publishes take the fast path."""
     node = make_node(**settings)
     feeds = Feeds(node, feed_limits)
     limits, access = limits or HttpLimits(), access or Access()
     app = create_app(feeds, limits, ServerStatistics(), access)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(feeds.run)
-        async with running(cast("ASGIFramework", app), limits, access) as server:
+        topics = fast_topics(app) if fast else None
+        async with running(cast("ASGIFramework", app), limits, access, fast_topics=topics) as server:
             yield Live(node, feeds, server, access)
             feeds.close()
         node.close()

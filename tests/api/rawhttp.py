@@ -15,7 +15,7 @@ from hypercorn.typing import ASGIFramework
 
 from api.access.rules import Access
 from api.http.limits import HttpLimits
-from api.http.reply import Handler
+from api.http.reply import FastTopics, Handler
 from api.http.server import serve
 from api.statistics import ServerStatistics
 
@@ -200,6 +200,7 @@ async def running(
     access: Access | None = None,
     tls: ssl.SSLContext | None = None,
     fast_routes: Mapping[bytes, Handler] | None = None,
+    fast_topics: FastTopics | None = None,
 ) -> AsyncGenerator[Running]:
     """Run a server until the block ends."""
     statistics, ended, stop = ServerStatistics(), trio.Event(), trio.Event()
@@ -214,6 +215,7 @@ async def running(
             tls=tls,
             statistics=statistics,
             fast_routes=fast_routes,
+            fast_topics=fast_topics,
             task_status=task_status,
         )
         ended.set()

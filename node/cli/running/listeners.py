@@ -16,6 +16,7 @@ from api import (
     ServerStatistics,
     create_app,
     fast_routes,
+    fast_topics,
     fit_to_files,
     serve,
     server_context,
@@ -52,9 +53,10 @@ async def start_listeners(
         feeds.close()
 
     bind = format_address(*config.http)
+    app = create_app(feeds, limits, statistics, access, control)
     server = partial(
         serve,
-        create_app(feeds, limits, statistics, access, control),
+        app,
         bind,
         limits,
         shutdown=shutdown,
@@ -63,6 +65,7 @@ async def start_listeners(
         tls=_tls(config),
         statistics=statistics,
         fast_routes=fast_routes(node),
+        fast_topics=fast_topics(app),
     )
 
     async def run_http(task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED) -> None:

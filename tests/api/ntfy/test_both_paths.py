@@ -1,0 +1,144 @@
+"""A publish has the same outcome on the fast path and through Quart."""
+
+import base64
+import json
+from dataclasses import replace
+from hashlib import sha256
+from ipaddress import ip_network
+
+import pytest
+
+from api import Access, Credentials, HttpLimits, ServerStatistics
+from api.http.fast_path import FAST_BYTES_MAX, parse_post
+from api.http.http1 import GuardedH11
+from api.http.reply import FastTopics
+from api.http.state import ServerState
+from api.ntfy.publishing import Publishing
+from node.files.files import FileError
+from tests.api.live import live
+from tests.api.ntfy import cases
+
+
+def request(line, *headers, body=b"x"):
+    host = [] if any(header.startswith(b"Host:") for header in headers) else [b"Host: localhost:1"]
+    lines = [f"{line} HTTP/1.1".encode(), *host, b"Content-Length: %d" % len(body), *headers]
+    return b"\r\n".join(lines) + b"\r\n\r\n" + body
+
+
+def parse(data):
+    return parse_post(ServerState(HttpLimits(), fast_topics=FastTopics({"v1"}, None)), data)
+
+
+def comparable(answer):
+    body = json.loads(answer.body)
+    for part in (body, *body.get("actions", ())):
+        part.update(dict.fromkeys(part.keys() & {"id", "time", "expires"}))
+    if "attachment" in body:
+        body["attachment"].update(url=body["attachment"]["url"].split("/")[:3], expires=None)
+    return answer.status, answer.headers | {"date": ""}, body
+
+
+@pytest.fixture
+def on_both(monkeypatch):
+    """Send requests to a node with the fast path and to one without. Return the answers, which are equal."""
+    slow_requests, begin = [], GuardedH11._begin
+
+    async def counting(self, head):
+        slow_requests.append(head)
+        await begin(self, head)
+
+    monkeypatch.setattr(GuardedH11, "_begin", counting)
+
+    async def send(requests, limits=None, **rules):
+        outcomes = []
+        for fast in (True, False):
+            refusals = ServerStatistics()
+            async with live(limits, access=Access(statistics=refusals, **rules), fast=fast) as node:
+                client = await node.server.client()
+                answers = [comparable(await client.ask(data)) for data in requests]
+                stored = node.node.arrivals(0, 1000)
+                outcomes.append((answers, len(stored), refusals, replace(node.server.statistics)))
+            assert len(slow_requests) == (0 if fast else len(requests))
+        slow_requests.clear()
+        assert outcomes[0] == outcomes[1]
+        return outcomes[0][0]
+
+    return send
+
+
+def statuses(answers):
+    return [status for status, _, _ in answers]
+
+
+async def test_messages_and_errors(on_both):
+    lists = [found for name, found in vars(cases).items() if name.isupper() and isinstance(found, list)]
+    sent = [request(case.request, *case.headers, body=case.body) for found in lists for case in found]
+    sent = [data for data in sent if (post := parse(data)) and post.path.split("/")[1] in ("", "t")]
+    assert len(sent) > 50
+    sent += [
+        request("PUT /t?Title=K%C3%BCche&tags=a&tags=b&p=5", b"Dayfly-Click: https://a.lan"),
+        request("POST /t/series", b"X-Title:  a \t", b"Cache: no"),
+        request("POST /t?", body=b""),
+        request("PUT /?title=a", body=b'{"topic":"t"}'),
+        request("POST /", body=b'{"topic":"v1"}'),
+        request("POST /t?title=%81%00%ff"),
+        request("POST /user", body=b'{"user_name":"a","pwd":"b"}'),
+        request("POST /t", b"Origin: https://other.example"),
+        request("POST /t", b"Host: other.example"),
+    ]
+    assert {200, 400, 403} <= set(statuses(await on_both(sent)))
+
+
+async def test_credentials_and_guesses(on_both):
+    credentials = Credentials(write_token=sha256(b"pen").digest(), read_token=sha256(b"eye").digest())
+    right, page = b"Authorization: Bearer pen", b"Origin: https://page.example"
+    sent = [
+        request("POST /t", page),
+        request("POST /t", right, page),
+        request("PUT /t", b"Authorization: Basic " + base64.b64encode(b":pen")),
+        request("POST /t?auth=" + base64.urlsafe_b64encode(b"Bearer pen").decode()),
+        request("POST /t", b"Authorization: Bearer eye"),
+        *[request("POST /t", b"Authorization: Bearer no")] * 10,
+        request("POST /t", right),
+    ]
+    origins = frozenset({"https://page.example"})
+    answers = await on_both(sent, credentials=credentials, origins_allowed=origins)
+    assert statuses(answers) == [401, 200, 200, 200, 403, *[401] * 10, 429]
+
+
+async def test_each_client_of_a_proxy_has_its_rate(on_both):
+    sent = [request("POST /t", b"X-Forwarded-For: 192.0.2.%d" % last) for last in (1, 1, 2)]
+    answers = await on_both(sent, posts_per_s=0.001, trusted_proxies=[ip_network("127.0.0.1")])
+    assert statuses(answers) == [200, 429, 200]
+
+
+async def test_the_memory_for_bodies(on_both):
+    sent = [request("POST /t"), request("POST /t", body=b"x" * 11)]
+    assert statuses(await on_both(sent, HttpLimits(bodies_bytes_max=10))) == [200, 503]
+
+
+async def test_the_base_url_and_failures(on_both, monkeypatch):
+    async def publish(self, sent):
+        raise FileError("busy", sent.base_url()) if sent.topic == "url" else RuntimeError()
+
+    monkeypatch.setattr(Publishing, "publish", publish)
+    sent = [request("POST /url"), request("POST /url", b"X-Forwarded-Proto: https"), request("POST /bug")]
+    answers = await on_both(sent)
+    assert statuses(answers) == [503, 503, 500]
+    assert "http://localhost:1" in answers[0][2]["error"]
+    assert "https://localhost:1" in answers[1][2]["error"]
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        *map(request, ("POST /v1", "POST /v1/files", "POST //t", "POST /%74", "POST /t/", "POST /a,b")),
+        *map(request, ("PUT /t/s/clear", "DELETE /t/s", "POST /t?m=ü", "POST /t?m=a#b", "POST /" + "t" * 65)),
+        request("POST /t", b"Tags: a", b"Tags: b"),
+        request("POST /t", b"Expect: 100-continue"),
+        request("POST /t", body=bytes(FAST_BYTES_MAX + 1)),
+    ],
+    ids=lambda data: repr(data[:20]),
+)
+def test_unusual_requests_are_left_to_quart(data):
+    assert parse(data) is None
