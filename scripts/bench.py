@@ -74,6 +74,7 @@ from scripts.benches.throughput import (
 from tests.hosts import namespaces
 
 EXIT_NOT_PERMITTED = 3
+NTFY_ROWS = ("publish", "subscribers", "poll", "subscriber-growth", "record-growth")
 
 
 def _seconds(context: click.Context, parameter: click.Parameter, text: str) -> float:
@@ -422,6 +423,50 @@ def videos(name: str, **report: Any) -> None:
     except namespaces.NotPermitted as reason:
         click.echo(f"bench: {reason}", err=True)
         sys.exit(EXIT_NOT_PERMITTED)
+
+
+@bench.command(context_settings={"default_map": {"rounds": 3}})
+@click.option("--only", multiple=True, type=click.Choice(NTFY_ROWS), help="Can be given several times.")
+@click.option(
+    "--requests",
+    default=2_000,
+    show_default=True,
+    type=click.IntRange(20),
+    help="Publishes in a case. Polls are half as many.",
+)
+@click.option("--subscribers", type=click.IntRange(10, 60_000), help="Instead of 3,000 and 10,000.")
+@click.option("--records", type=click.IntRange(1_000, 900_000), help="Instead of 20,000 and 200,000.")
+@reported
+def ntfy(
+    only: tuple[str, ...], requests: int, subscribers: int | None, records: int | None, **report: Any
+) -> None:
+    """Measure a node beside the real ntfy server. This needs ntfy.
+
+    \b
+    publish            a message with a title
+    subscribers        the same, to one of 3,000 subscribers; their memory
+    poll               10 messages among 20,000
+    subscriber-growth  a node with 10,000 subscribers, against a tenth
+    record-growth      a node with 200,000 records, against a tenth
+    """
+    from scripts.benches.ntfy import allow_open_files, ntfy_row  # needs the packages for tests
+    from tests.api.ntfy.original import PATH
+
+    rows = only or NTFY_ROWS
+    if not all(row.endswith("growth") for row in rows) and shutil.which("ntfy", path=PATH) is None:
+        raise click.UsageError("ntfy is not installed; run .ci/install")
+    sockets = subscribers or (10_000 if "subscriber-growth" in rows else 3_000 * ("subscribers" in rows))
+    if not allow_open_files(sockets + 100):
+        click.echo(f"bench: `ulimit -Hn` is too low for {sockets:,} subscribers; use --subscribers", err=True)
+        sys.exit(EXIT_NOT_PERMITTED)
+    exit_code = None
+    for row in rows:
+        cases, compared = ntfy_row(row, requests, subscribers, records)
+        try:
+            run_cases(f"ntfy, {row}", cases, compared=compared, **report)
+        except SystemExit as missed:  # with --strict, still measure the other rows
+            exit_code = missed.code
+    sys.exit(exit_code)
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ import pytest
 from scripts.benches.nodes import RECORD_BYTES, raw_of
 from scripts.benches.posts import WARM_UP_POSTS, load_posts, measure_bare
 from scripts.benches.report import Case, Figures, Step, percentile, run_cases
+from tests.foreign import need
 from tests.processes import cluster
 from validator import sign
 
@@ -155,6 +156,20 @@ def test_catchup_tells_when_a_fresh_node_has_all() -> None:
     assert 0 < figures["post_p50_before_ms"] <= figures["post_p99_before_ms"]
     assert figures["posts_during"] > 0
     assert 0.9 < figures["payloads_per_record"] < 1.5
+
+
+@pytest.mark.heavy
+def test_ntfy_compares_a_node_with_the_real_server() -> None:
+    """The measurement fails unless each poll is complete and each message reaches its subscriber."""
+    need("ntfy")
+    sizes = ("--requests=20", "--subscribers=100", "--records=1000", "--rounds=1", "--json")
+    ended = bench("ntfy", "--only=record-growth", "--only=subscribers", *sizes)
+    told = summary(ended, 8)
+    assert told["case"] == "dayfly, 100 subscribers"
+    assert told["required"] == {"publish_cpu_us_ratio": 2.0, "kb_per_subscriber_ratio": 1.0}
+    assert told["median"]["publish_cpu_us_ratio"] > 0
+    growth = json.loads(ended.stdout.splitlines()[3])
+    assert (growth["case"], growth["required"]["poll_cpu_us_ratio"]) == ("1,000 records", 1.3)
 
 
 @pytest.mark.heavy

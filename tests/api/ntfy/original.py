@@ -1,0 +1,46 @@
+"""Run the real ntfy server, for comparisons and benchmarks."""
+
+import contextlib
+import os
+import socket
+import subprocess
+import tempfile
+from collections.abc import Generator
+from pathlib import Path
+
+from tests.foreign import TOOLS
+from tests.processes import NodeProcess, free_port, wait_until
+
+PATH = f"{TOOLS / 'bin'}{os.pathsep}{os.environ.get('PATH', '')}"
+_UNLIMITED = (
+    "--visitor-request-limit-exempt-hosts=127.0.0.0/8",
+    "--visitor-subscription-limit=1000000",
+    "--global-topic-limit=1000000",
+)
+
+
+@contextlib.contextmanager
+def ntfy_server(*, attachments: bool = False) -> Generator[NodeProcess, None, None]:
+    """Messages stay in memory, as in a node without a data directory. Rate limits are lifted."""
+    port = free_port()
+    command = ["ntfy", "serve", "--config=server.yml", f"--listen-http=127.0.0.1:{port}", *_UNLIMITED]
+    if attachments:
+        command += [f"--base-url=http://127.0.0.1:{port}", "--attachment-cache-dir=files"]
+    with tempfile.TemporaryDirectory(prefix="dayfly-ntfy-") as folder:
+        Path(folder, "server.yml").touch()
+        log = Path(folder, "log")
+        with (
+            log.open("wb") as output,
+            subprocess.Popen(command, cwd=folder, env={"PATH": PATH}, stdout=output, stderr=output) as server,
+        ):
+
+            def listens() -> bool:
+                assert server.poll() is None, f"ntfy ended: {log.read_text()}"
+                with socket.socket() as probe:
+                    return probe.connect_ex(("127.0.0.1", port)) == 0
+
+            try:
+                wait_until(listens, "ntfy listens")
+                yield NodeProcess([], port, process=server, log=log)
+            finally:
+                server.kill()
