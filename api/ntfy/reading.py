@@ -81,9 +81,7 @@ class TopicFeeds:
         headers = {"content-type": _TYPES[form], "cache-control": "no-store", "x-accel-buffering": "no"}
         headers["x-content-type-options"] = "nosniff"  # or a page of another site could run it as a script
         if wanted.polls:
-            response = Response(_stored(wanted.feed), 200, headers)
-            response.timeout = None
-            return response
+            return _poll_response(wanted.feed, headers)
 
         def begin() -> Live:
             reader = self._feeds.open("ntfy", address)
@@ -157,7 +155,22 @@ class TopicFeeds:
                 del data  # a retracted text must not stay in memory
 
 
-async def _stored(feed: Feed) -> AsyncGenerator[bytes]:
+def _poll_response(feed: Feed, headers: dict[str, str]) -> Response:
+    """Most polls have one chunk. Sent whole, it takes one write instead of two, and no task switch."""
+    first = feed.next_chunk()
+    second = None if first is None else feed.next_chunk()
+    if first is None or second is None:
+        return Response(b"" if first is None else first.data, 200, headers)
+    response = Response(_stored(feed, first.data + second.data), 200, headers)
+    response.timeout = None
+    return response
+
+
+async def _stored(feed: Feed, taken: bytes = b"") -> AsyncGenerator[bytes]:
+    """Yield `taken`, which was read from `feed` already, and then the rest."""
+    if taken:
+        yield taken
+    del taken  # a retracted text must not stay in memory
     while (chunk := feed.next_chunk()) is not None:
         yield chunk.data
         del chunk

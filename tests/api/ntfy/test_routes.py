@@ -12,10 +12,11 @@ from trio.testing import MockClock
 
 from api import Access, Credentials, Feeds
 from api.access.topics import FILE_ROUTES, TopicPaths
+from api.feeds.feed import CHUNK_RECORDS
 from api.http.body import LiveResponse
 from api.ntfy.posting import NtfyParams
 from api.ntfy.reading import KEEP_ALIVE_S, TOPICS_MAX, TopicFeeds
-from tests.api.live import Lines, Live, live, make_node
+from tests.api.live import Lines, Live, live, make_node, post
 from tests.api.rawhttp import Answer, frame
 
 TOKEN = "eye"
@@ -293,3 +294,12 @@ async def test_the_login_of_the_old_video_site_is_not_published() -> None:
             ("/users", login),
         ):
             assert json.loads((await ask(node, "POST", target, body=text.encode())).body)["message"] == text
+
+
+@pytest.mark.parametrize("count", [0, 10, CHUNK_RECORDS + 1, 2 * CHUNK_RECORDS + 1])
+async def test_a_poll_of_one_chunk_is_sent_whole_and_a_longer_one_streamed(count: int) -> None:
+    async with live() as node:
+        texts = [post(node.node, str(number), f"t/{number}").raw for number in range(count)]
+        answer = await ask(node, "GET", "/t/json?poll=1")
+        assert [event["message"] for event in events(answer)] == texts
+        assert ("content-length" in answer.headers) == (count <= CHUNK_RECORDS)
