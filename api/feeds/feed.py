@@ -29,6 +29,7 @@ from api.feeds.encodings import (
 )
 from eventbus import Event, PeerDown, PeerUp, RecordExpired, RecordSuperseded
 from node.node import Node
+from validator import Record
 
 # About 1 ms of encoding before other tasks run.
 CHUNK_RECORDS = 250
@@ -172,9 +173,17 @@ class ChunkCache:
     def cursor(self, position: FeedPosition, start_ms: int = 0) -> str:
         return make_cursor(self._node.boot, position.seq, position.floor_ms, start_ms)
 
+    def _arrivals(self, position: FeedPosition, prefix: Prefix) -> list[tuple[int, Record | None]]:
+        """Return the candidates for a chunk. The last chunk reaches the newest record of any topic."""
+        seq, floor_ms = position.seq, 0 if position.floor_until else position.floor_ms
+        arrived = self._node.arrivals(seq, CHUNK_RECORDS, tombstones=True, prefix=prefix, floor_ms=floor_ms)
+        if len(arrived) < CHUNK_RECORDS and (arrived[-1][0] if arrived else seq) < self.newest_seq:
+            arrived.append((self.newest_seq, None))
+        return arrived
+
     def _make(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
         node, floor_ms, quiet_until = self._node, position.floor_ms, position.quiet_until
-        arrived = node.arrivals(position.seq, CHUNK_RECORDS, tombstones=True)
+        arrived = self._arrivals(position, prefix)
         notices, lost, notice = self.notices.after(position.notice, CHUNK_RECORDS)
         if not arrived and not notices:
             return None

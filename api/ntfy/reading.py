@@ -132,14 +132,14 @@ class TopicFeeds:
         if since == "latest":
             start, latest = await self._resume.latest(topics)
         else:
-            start, latest = await self._start(since, polls=polls), None
+            start, latest = await self._start(since, topics, polls=polls), None
         encoding = MessageEncoding(form, topics, wanted, self._series, latest, polls)
         await self._series.load()
         return WantedMessages(self._feeds.follow(start, encoding.prefixes, encoding), encoding, polls)
 
-    async def _start(self, since: str, *, polls: bool) -> Position:
+    async def _start(self, since: str, topics: tuple[str, ...], *, polls: bool) -> Position:
         if is_id(since):
-            return await self._resume.after(since, exact=polls)
+            return await self._resume.after(since, exact=polls, topics=topics)
         try:
             return self._feeds.position("now" if since == "none" else since)
         except Problem as problem:

@@ -4,7 +4,7 @@ It may have seen that message on another node, and arrival order differs between
 before the message are sent again; clients drop duplicates by id.
 """
 
-from bisect import bisect_left
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 import trio
@@ -17,9 +17,6 @@ from validator import FUTURE_MS_MAX, Record
 
 # How far before the client's last message to resend.
 MARGIN_MS: Final = 10_000
-
-# The spacing of index entries: 1 MB for a day. Smaller steps resend less but need more memory.
-STEP_MS: Final = 10_000
 
 # Records read between checkpoints.
 SCAN_RECORDS: Final = 250
@@ -36,15 +33,12 @@ class Latest(NamedTuple):
 
 
 class ResumeIndex:
-    """A sparse index from time stamp to sequence number, extended on demand. Each record is indexed once."""
+    """Finds positions through the store's indexes by topic and time."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._times: list[int] = []
-        self._seqs: list[int] = []
-        self._read = 0
 
-    async def after(self, message_id: str, *, exact: bool) -> Position:
+    async def after(self, message_id: str, *, exact: bool, topics: tuple[str, ...] = ()) -> Position:
         """Return where a client continues reading, if the last message that it saw was `message_id`.
 
         Normally, the client gets the few seconds before that message again. An older record is sent only if
@@ -53,13 +47,14 @@ class ResumeIndex:
         Args:
             exact: if this node has the message, resume directly after it and resend nothing. The client can
                 then miss messages that its previous node received in a different order.
+            topics: those of the client, which bound the search for the message.
         """
         time_ms = time_of(message_id)
         if time_ms > self._node.wall_ms() + FUTURE_MS_MAX:  # no node has made this id
             return Position(quiet_until=self._node.store_statistics().seq)
         floor_ms = max(time_ms - MARGIN_MS, 0)
-        first = await self._before(floor_ms)
-        last_seen, is_held = await self._find(message_id, first)
+        first, _ = await self._first(0, floor_ms, lambda record: True)
+        last_seen, is_held = await self._find(message_id, first, topics)
         if exact and is_held:
             return Position(last_seen)
         if not (is_held or self._node.cluster.ready):  # or all that it has yet to fetch would count as late
@@ -71,58 +66,69 @@ class ResumeIndex:
 
     async def latest(self, topics: tuple[str, ...]) -> tuple[Position, Latest]:
         """Return where to read from to get the latest message of each topic, and what to skip on the way."""
+        until = self._node.store_statistics().seq
+        found = [newest for topic in topics if (newest := await self._newest(topic, until))]
+        first = min((seq for _, seq, _ in found), default=until + 1)
+        return Position(first - 1), Latest(frozenset(id for _, _, id in found), until)
+
+    async def _newest(self, topic: str, until: int) -> tuple[int, int, str] | None:
+        """Return the time stamp, seq and id of the topic's latest message up to sequence number `until`."""
         # By time stamp, because a node that catches up receives old records after new ones.
-        found: dict[str, tuple[int, int, str]] = {}
-        number = 0
-        while arrived := self._node.arrivals(number, SCAN_RECORDS):
-            for number, record in arrived:
-                if record is None or (topic := record.id.rpartition("/")[0]) not in topics:
+        best, seq, count = (0, 0, ""), until + 1, 1
+        while arrived := self._node.arrivals(
+            seq, count, backwards=True, prefix=f"{topic}/", floor_ms=best[0]
+        ):
+            for seq, record in arrived:
+                if record is None or record.id.rpartition("/")[0] != topic:
                     continue
                 if not (record.cut_ms and is_uncached(record.id, _id(record), record.attributes)):
-                    this = record.time_stamp, number, record.id
-                    found[topic] = max(this, found.get(topic, this))
+                    best = max(best, (record.time_stamp, seq, record.id))
+            count = SCAN_RECORDS
+            if len(arrived) == count:
+                await trio.lowlevel.checkpoint()
+        return best if best[1] else None
+
+    async def _first(
+        self, seq: int, floor_ms: int, matches: Callable[[Record], bool], prefixes: tuple[str, ...] = ()
+    ) -> tuple[int, bool]:
+        """Search after `seq` for a record that is not older than `floor_ms` and matches.
+
+        Return the sequence number before it and True, or else the newest sequence number and False.
+        """
+        node = self._node
+        while True:
+            arrived = node.arrivals(seq, SCAN_RECORDS, tombstones=True, prefix=prefixes, floor_ms=floor_ms)
+            for seq, record in arrived:
+                if record is not None and record.time_stamp >= floor_ms and matches(record):
+                    return seq - 1, True
+            if len(arrived) < SCAN_RECORDS:
+                return node.store_statistics().seq, False
             await trio.lowlevel.checkpoint()
-        first = min((seq for _, seq, _ in found.values()), default=number + 1)
-        return Position(first - 1), Latest(frozenset(id for _, _, id in found.values()), number)
 
-    async def _before(self, time_ms: int) -> int:
-        """Return a sequence number such that all records posted since `time_ms` have higher numbers."""
-        await self._update()
-        # An entry has a later time than all records that arrived before it. So no record that arrived earlier
-        # than the last entry before `time_ms` was posted after that time.
-        index = bisect_left(self._times, time_ms)
-        return self._seqs[index - 1] if index else 0
-
-    async def _update(self) -> None:
-        """Index new arrivals, and drop expired entries."""
-        while arrived := self._node.arrivals(self._read, SCAN_RECORDS, tombstones=True):
-            for number, record in arrived:
-                if record is None or (self._times and record.time_stamp < self._times[-1] + STEP_MS):
-                    continue
-                self._times.append(record.time_stamp)
-                self._seqs.append(number)
-            self._read = arrived[-1][0]
-            await trio.lowlevel.checkpoint()
-        over = bisect_left(self._times, self._node.wall_ms() - self._node.config.ttl_ms)
-        del self._times[:over], self._seqs[:over]
-
-    async def _find(self, message_id: str, number: int) -> tuple[int, bool]:
-        """Search the records after `number` for the message.
+    async def _find(self, message_id: str, seq: int, topics: tuple[str, ...]) -> tuple[int, bool]:
+        """Search the records after `seq` for the message.
 
         Return its seq and True, or else the seq after which it would have arrived and False.
         """
-        time_ms, newer = time_of(message_id), 0
-        while arrived := self._node.arrivals(number, SCAN_RECORDS, tombstones=True):
-            for number, record in arrived:
-                if record is None:
-                    continue
-                if abs(record.time_stamp - time_ms) <= CHOSEN_MS_MAX and _id(record) == message_id:
-                    return number, True
-                # Catch-up goes in order of expiry, so a record with a short TTL arrives early.
-                if not newer and record.time_stamp > time_ms and not record.cut_ms:
-                    newer = number
-            await trio.lowlevel.checkpoint()
-        return newer - 1 if newer else number, False
+        time_ms = time_of(message_id)
+
+        def is_it(record: Record) -> bool:
+            return record.time_stamp <= time_ms + CHOSEN_MS_MAX and _id(record) == message_id
+
+        prefixes = tuple(f"{topic}/" for topic in topics)
+        before, is_held = await self._first(seq, time_ms - CHOSEN_MS_MAX, is_it, prefixes)
+        if not is_held:
+            # Catch-up goes in order of expiry, so a record with a short TTL arrives early. The message may
+            # also be one of another topic, which is looked for only this far.
+            before, _ = await self._first(
+                seq,
+                time_ms,
+                lambda record: is_it(record) or (record.time_stamp > time_ms and not record.cut_ms),
+            )
+            is_held = any(
+                record and is_it(record) for _, record in self._node.arrivals(before, 1, tombstones=True)
+            )
+        return before + is_held, is_held
 
 
 def _id(record: Record) -> str:

@@ -197,6 +197,8 @@ class Listing:
                     lines, size = [], 0
                 if count == limit:
                     break
+        if lines:
+            yield b"".join(lines)
 
     async def wait_for_record(self, wait_s: float) -> None:
         """Long poll: wait until there is a record to list. The list then begins with it."""

@@ -10,6 +10,7 @@ import trio
 from api.feeds.backlog import Backlog
 from api.feeds.cursor import Position
 from node.node import Node
+from storage import Kind
 from validator import Record
 from validator.manifest import manifest_of
 
@@ -63,7 +64,7 @@ class Selection:
         found: list[tuple[int, Record]] = []
         floor_ms, backwards = position.floor_ms, position.before_seq is not None
         last_seq, chars = None, 0
-        arrived = node.arrivals(seq, PIECE_RECORDS, backwards=backwards, tombstones=self.tombstones)
+        arrived = self._candidates(node, seq, backwards)
         for last_seq, record in arrived:
             if last_seq <= position.after_seq:  # only if the client reads backwards
                 return found, None
@@ -92,6 +93,32 @@ class Selection:
             if chars > PIECE_CHARS:
                 break
         return found, last_seq
+
+    def _candidates(self, node: Node, seq: int, backwards: bool) -> list[tuple[int, Record | None]]:
+        """Return the next piece. Going forward, the last piece ends at the newest sequence number."""
+        end = node.store_statistics().seq
+        kinds: tuple[Kind, ...] = ("file",) if self.only_files else ()
+        if kinds and self.tombstones:
+            if seq < self.position.quiet_until:
+                end = self.position.quiet_until
+            else:
+                kinds += ("tombstone",)
+        arrived = node.arrivals(
+            seq,
+            PIECE_RECORDS,
+            backwards=backwards,
+            tombstones=self.tombstones,
+            prefix=self.prefix,
+            kinds=kinds,
+            floor_ms=self.position.floor_ms,
+        )
+        if backwards:
+            return arrived
+        while arrived and arrived[-1][0] > end:
+            arrived.pop()
+        if len(arrived) < PIECE_RECORDS and (arrived[-1][0] if arrived else seq) < end:
+            arrived.append((end, None))
+        return arrived
 
 
 def _folded(text: str, search: str) -> str:

@@ -6,7 +6,7 @@ import pytest
 
 from api.feeds.cursor import Position
 from api.ntfy.message_id import make_id
-from api.ntfy.resume import MARGIN_MS, STEP_MS, ResumeIndex
+from api.ntfy.resume import MARGIN_MS, ResumeIndex
 from cluster.protocol.messages import WireRecord
 from node.node import Node
 from tests.api.live import make_node
@@ -67,7 +67,7 @@ async def test_an_id_from_another_server_means_everything() -> None:
 
 
 async def test_positions_stay_right_while_records_arrive() -> None:
-    """The node remembers what it has read. It always begins early enough, but never much too early."""
+    """A client always begins early enough, but never much too early."""
     node = make_node()
     places = ResumeIndex(node)
     for start in range(3600, 0, -600):
@@ -79,7 +79,7 @@ async def test_positions_stay_right_while_records_arrive() -> None:
             skipped = [now_ms - r.time_stamp for r in arrived[: position.after_seq]]
             assert all(age_ms > age_s * 1000 + MARGIN_MS - 100 for age_ms in skipped)
             rest = arrived[position.after_seq :]
-            assert not rest or now_ms - rest[0].time_stamp < age_s * 1000 + MARGIN_MS + STEP_MS + 3_100
+            assert not rest or now_ms - rest[0].time_stamp < age_s * 1000 + MARGIN_MS + 3_100
     node.close()
 
 

@@ -1,0 +1,105 @@
+"""A small answer reads about as many records in a large store as in a small one."""
+
+import json
+import re
+
+import pytest
+
+from api.ntfy.message_id import make_id
+from tests.api.live import live, post
+from validator import Record
+
+
+class Filled:
+    """A node with `count` older records: ten in `rare`, a third in `busy`, and some tombstones."""
+
+    def __init__(self, running, count):
+        self.running, node = running, running.node
+        self.node = node
+        now, records = node.wall_ms(), []
+        for n in range(count):
+            stamp = now - 7_200_000 + n * 3_600_000 // count
+            topic = "rare" if n % (count // 10) == 0 else "busy" if n % 3 else f"t{n}"
+            raw = "" if topic[0] == "t" and n % 2 else "x"
+            records.append(Record.of(f"{topic}/{make_id(stamp, n)}", raw, "", stamp))
+        node._store.add_many(records, now)
+        post(node, "x", "busy/new")
+        self.rare = [record.id[5:] for record in records if record.id.startswith("rare/")]
+        self.busy = [record.id[5:] for record in records if record.id.startswith("busy/")]
+        self.visited, candidates = 0, node._candidates
+
+        def counting(*args, **kwargs):
+            found = candidates(*args, **kwargs)
+            self.visited += len(found)
+            return found
+
+        node._candidates = counting
+
+    async def get(self, target, *headers):
+        self.visited = 0
+        client = await self.running.get(target, *headers)
+        head = (await client.until(b"\r\n\r\n")).lower()
+        assert head.startswith(b"http/1.1 200 "), target
+        if length := re.search(rb"content-length: (\d+)", head):
+            return (await client.take(int(length[1]))).decode()
+        body = b""
+        while size := int(await client.until(b"\r\n"), 16):
+            body += (await client.take(size + 2))[:size]
+        return body.decode()
+
+
+@pytest.fixture
+async def running():
+    async with live() as it:
+        yield it
+
+
+@pytest.mark.parametrize("count", [6_000, pytest.param(200_000, marks=pytest.mark.heavy)])
+async def test_cost_follows_the_answer(running, count):
+    it = Filled(running, count)
+    await it.get("/none/json?poll=1")  # the first subscription loads the series
+    elsewhere = make_id(it.node.wall_ms() - 7_000_000, 1)
+    for target, records, visited_max in [
+        ("/v1/records?prefix=rare/", 10, 30),
+        ("/v1/records?prefix=rare/&before=now", 10, 30),
+        ("/v1/records?prefix=none/x", 0, 30),
+        ("/v1/records?since=1m", 1, 400),
+        ("/v1/records?since=1m&before=now", 1, 400),
+        ("/v1/records?since=1m&prefix=busy/", 1, 400),
+        ("/v1/records?since=1m&prefix=bu", 1, 400),
+        ("/v1/files", 0, 0),
+        ("/rare/json?poll=1", 10, 30),
+        ("/rare,none/json?poll=1&since=all", 10, 30),
+        ("/rare/json?poll=1&since=latest", 1, 30),
+        ("/busy/json?poll=1&since=latest", 1, 400),
+        ("/busy/json?poll=1&since=1m", 1, 400),
+        (f"/busy/json?poll=1&since={it.node.wall_ms() // 1000 - 60}", 1, 400),
+        (f"/rare/json?poll=1&since={it.rare[0]}", 9, 400),
+        (f"/rare/json?poll=1&since={elsewhere}", 9, 700),
+        (f"/busy/json?poll=1&since={it.busy[-1]}", 1, 700),
+    ]:
+        text = await it.get(target)
+        assert (text.count('"id":'), max(it.visited, visited_max)) == (records, visited_max), target
+
+
+async def test_the_cursor_of_a_filtered_list_passes_all_other_records(running):
+    it = Filled(running, 60)
+    for target in ("/v1/records?prefix=rare/", "/v1/files"):
+        assert json.loads(await it.get(target))["next"] == f"{it.node.boot}.61.0"
+
+
+async def test_ndjson_between_two_cursors_is_complete(running):
+    it = Filled(running, 60)
+    text = await it.get(
+        f"/v1/records?prefix=rare/&before=now&since={it.node.boot}.1.0", "Accept: application/x-ndjson"
+    )
+    assert len(text.splitlines()) == 9
+
+
+async def test_the_list_of_files_reports_retractions_after_the_cursor(running):
+    it = Filled(running, 60)
+    page = json.loads(await it.get("/v1/files"))
+    assert not page.get("retracted")
+    post(it.node, "x", "gone")
+    it.node.retract("gone")
+    assert json.loads(await it.get(f"/v1/files?since={page['next']}"))["retracted"] == ["gone"]
