@@ -15,7 +15,7 @@ from validator import Record
 # The most entries that a dict of 256 slots takes before it doubles.
 SEGMENT_RECORDS_MAX = 170
 
-_KEY, _CUT_MS = attrgetter("key"), attrgetter("cut_ms")
+_KEY = attrgetter("key")
 
 
 class ArrivalLog:
@@ -27,6 +27,7 @@ class ArrivalLog:
         # so that an insertion need not update them.
         self._newest_ms: list[int] = []
         self._peak_ms: list[int] = []
+        self.has_short_ttls = False  # to be set before the first record with `cut_ms` is added
 
     def extend(self, records: Mapping[int, Record]) -> None:
         """The sequence numbers must ascend."""
@@ -91,7 +92,7 @@ class ArrivalLog:
 
     def _seal(self, segment: dict[int, Record]) -> None:
         records = segment.values()
-        if any(map(_CUT_MS, records)):
+        if self.has_short_ttls:
             newest_ms = max(record.time_stamp for record in records)
         else:  # keys sort by time stamp then, and compare faster
             newest_ms = int.from_bytes(max(map(_KEY, records))[:TIME_BYTES], "big")

@@ -260,15 +260,19 @@ class MemoryStore:
             return
         self._by_digest.add(*run.values())
         keys: list[bytes] = []
-        for seq, record in run.items():
+        has_topics = False
+        for record in run.values():
             keys.append(record.key)
             if "/" in record.id:
-                self._by_topic.add(record.id, seq)
+                has_topics = True
             if type(record) is ExtendedRecord:
                 self._extended += 1
                 self._tombstones += record.is_tombstone
+                self._log.has_short_ttls |= record.cut_ms > 0
                 if kind := _kind(record):
-                    self._by_kind[kind].append(seq)
+                    self._by_kind[kind].append(self._seq + len(keys))
+        if has_topics:
+            self._by_topic.extend(run)
         self._index.extend(keys)
         self._log.extend(run)
         self._bytes += run_bytes

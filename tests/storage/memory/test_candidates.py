@@ -71,7 +71,7 @@ def test_the_index_takes_at_most_20_bytes_for_a_record(topics):
     try:
         index = by_topic.TopicIndex()
         for n in range(100_000):
-            index.add(f"{n % topics}/x", n)
+            index.extend({n: Record(f"{n % topics}/x", "x", "", b"")})
         used, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
