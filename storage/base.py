@@ -24,7 +24,7 @@ STORE_RECORDS_MAX = 1_000_000
 # Even a small machine can spare this much memory.
 STORE_BYTES_MAX = 512 * 1024 * 1024
 
-Kind = Literal["file", "tombstone"]
+Kind = Literal["file", "series", "tombstone"]
 
 
 class Inserted(msgspec.Struct, frozen=True, gc=False):

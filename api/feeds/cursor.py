@@ -55,6 +55,7 @@ class Position:
         start_ms: when a `since=now` feed began, else 0. It becomes `floor_ms` on another node. Here it
             applies only to the `Backlog`: any other record that is late, or from a slow clock, is still new.
         floor_until: the last seq to which `floor_ms` applies; 0 if it applies to all.
+        picks, picks_until: up to the seq `picks_until`, only the seqs in `picks` are read. They ascend.
     """
 
     after_seq: int = 0
@@ -64,6 +65,8 @@ class Position:
     quiet_until: int = 0
     start_ms: int = 0
     floor_until: int = 0
+    picks: tuple[int, ...] = ()
+    picks_until: int = 0
 
 
 def make_cursor(boot: str, seq: int, floor_ms: int, start_ms: int = 0) -> str:

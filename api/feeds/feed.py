@@ -75,6 +75,9 @@ class FeedPosition(Struct, frozen=True, gc=False):
     start: str = ""
     # See `Position.start_ms`. Once the client has read past the `Backlog`, this is 0.
     start_ms: int = 0
+    # See `Position.picks`. Once the client has read that far, they are empty and 0.
+    picks: tuple[int, ...] = ()
+    picks_until: int = 0
 
 
 class Chunk(Struct, frozen=True, gc=False):
@@ -176,6 +179,15 @@ class ChunkCache:
     def _arrivals(self, position: FeedPosition, prefix: Prefix) -> list[tuple[int, Record | None]]:
         """Return the candidates for a chunk. The last chunk reaches the newest record of any topic."""
         seq, floor_ms = position.seq, 0 if position.floor_until else position.floor_ms
+        if seq < position.picks_until:
+            found = [
+                entry
+                for pick in position.picks
+                if pick > seq
+                for entry in self._node.arrivals(pick - 1, 1)
+                if entry[0] == pick
+            ]
+            return [*found, (position.picks_until, None)]
         arrived = self._node.arrivals(seq, CHUNK_RECORDS, tombstones=True, prefix=prefix, floor_ms=floor_ms)
         if len(arrived) < CHUNK_RECORDS and (arrived[-1][0] if arrived else seq) < self.newest_seq:
             arrived.append((self.newest_seq, None))
@@ -226,6 +238,8 @@ class ChunkCache:
         if start_ms and not backlog.reaches_past(seq):
             start_ms = 0
         end = FeedPosition(seq, floor_ms, notice, quiet_until, floor_until, position.start, start_ms)
+        if seq < position.picks_until:
+            end = replace(end, picks=position.picks, picks_until=position.picks_until)
         return Chunk(encoding.encode(events), end, records, valid_until_ms)
 
 
@@ -244,6 +258,8 @@ class Feed:
             start.floor_until,
             blank if start.start_ms else "",
             start.start_ms if chunks.backlog.reaches_past(start.after_seq) else 0,
+            start.picks,
+            start.picks_until,
         )
         self._start_ms = start.start_ms
         self._fill = blank.encode(), digits.encode()

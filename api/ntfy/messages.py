@@ -16,7 +16,6 @@ from api.http.reply import media_type
 from api.ntfy.actions import read_actions
 from api.ntfy.message_id import id_of, make_id, tombstone_id
 from api.ntfy.posting import BINARY, is_uncached
-from api.ntfy.resume import Latest
 from api.ntfy.series import Series
 from node.inputs.priority import priority_level
 
@@ -135,7 +134,6 @@ class MessageEncoding:
     topics: tuple[str, ...]
     wanted: Filter = Filter()
     series: Series | None = field(default=None, repr=False)
-    latest: Latest | None = None
     polls: bool = False
 
     @property
@@ -158,8 +156,6 @@ class MessageEncoding:
 
     def _message(self, event: RecordView | RetractedEvent) -> Message | None:
         """Convert an event. Return None if it is not wanted, or would remove a later notification."""
-        if self.latest is not None and self.latest.hides(event.id, event.cursor):
-            return None
         time_stamp = event.time_stamp
         if isinstance(event, RecordView):
             message = message_of(event)

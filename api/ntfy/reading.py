@@ -129,15 +129,14 @@ class TopicFeeds:
         )
         polls = is_true(params.text("x-poll", "poll", "po"))
         since = last_id or params.text("x-since", "since", "si") or ("all" if polls else "none")
-        if since == "latest":
-            start, latest = await self._resume.latest(topics)
-        else:
-            start, latest = await self._start(since, topics, polls=polls), None
-        encoding = MessageEncoding(form, topics, wanted, self._series, latest, polls)
+        start = await self._start(since, topics, polls=polls)
+        encoding = MessageEncoding(form, topics, wanted, self._series, polls)
         await self._series.load()
         return WantedMessages(self._feeds.follow(start, encoding.prefixes, encoding), encoding, polls)
 
     async def _start(self, since: str, topics: tuple[str, ...], *, polls: bool) -> Position:
+        if since == "latest":
+            return await self._resume.latest(topics)
         if is_id(since):
             return await self._resume.after(since, exact=polls, topics=topics)
         try:

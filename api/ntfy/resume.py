@@ -5,7 +5,7 @@ before the message are sent again; clients drop duplicates by id.
 """
 
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final
 
 import trio
 
@@ -20,16 +20,6 @@ MARGIN_MS: Final = 10_000
 
 # Records read between checkpoints.
 SCAN_RECORDS: Final = 250
-
-
-class Latest(NamedTuple):
-    """The ids of the newest record of each topic, among the records up to sequence number `until`."""
-
-    ids: frozenset[str]
-    until: int
-
-    def hides(self, id: str, cursor: str) -> bool:
-        return id not in self.ids and int(cursor.split(".")[1]) <= self.until
 
 
 class ResumeIndex:
@@ -64,17 +54,16 @@ class ResumeIndex:
             return Position(last_seen)
         return Position(first, floor_ms, floor_until=last_seen)
 
-    async def latest(self, topics: tuple[str, ...]) -> tuple[Position, Latest]:
-        """Return where to read from to get the latest message of each topic, and what to skip on the way."""
+    async def latest(self, topics: tuple[str, ...]) -> Position:
+        """Return a position that gives the latest message of each topic, and then the new ones."""
         until = self._node.store_statistics().seq
-        found = [newest for topic in topics if (newest := await self._newest(topic, until))]
-        first = min((seq for _, seq, _ in found), default=until + 1)
-        return Position(first - 1), Latest(frozenset(id for _, _, id in found), until)
+        picks = sorted([seq for topic in topics if (seq := await self._newest(topic, until))])
+        return Position(picks[0] - 1, picks=tuple(picks), picks_until=until) if picks else Position(until)
 
-    async def _newest(self, topic: str, until: int) -> tuple[int, int, str] | None:
-        """Return the time stamp, seq and id of the topic's latest message up to sequence number `until`."""
+    async def _newest(self, topic: str, until: int) -> int:
+        """Return the seq of the topic's latest message up to sequence number `until`, or 0."""
         # By time stamp, because a node that catches up receives old records after new ones.
-        best, seq, count = (0, 0, ""), until + 1, 1
+        best, seq, count = (0, 0), until + 1, 1
         while arrived := self._node.arrivals(
             seq, count, backwards=True, prefix=f"{topic}/", floor_ms=best[0]
         ):
@@ -82,11 +71,11 @@ class ResumeIndex:
                 if record is None or record.id.rpartition("/")[0] != topic:
                     continue
                 if not (record.cut_ms and is_uncached(record.id, _id(record), record.attributes)):
-                    best = max(best, (record.time_stamp, seq, record.id))
+                    best = max(best, (record.time_stamp, seq))
             count = SCAN_RECORDS
             if len(arrived) == count:
                 await trio.lowlevel.checkpoint()
-        return best if best[1] else None
+        return best[1]
 
     async def _first(
         self, seq: int, floor_ms: int, matches: Callable[[Record], bool], prefixes: tuple[str, ...] = ()

@@ -32,7 +32,7 @@ class Series:
     async def load(self) -> None:
         """Index the stored records, and from then on each new one. Later calls return at once."""
         while not self._is_loaded:
-            arrived = self._node.arrivals(self._read, SCAN_RECORDS)
+            arrived = self._node.arrivals(self._read, SCAN_RECORDS, kinds=("series",))
             if not arrived:
                 self._is_loaded = True
                 self._node.bus.listen(self._on_events)

@@ -4,13 +4,13 @@ import re
 import unicodedata
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
+from typing import Literal
 
 import trio
 
 from api.feeds.backlog import Backlog
 from api.feeds.cursor import Position
 from node.node import Node
-from storage import Kind
 from validator import Record
 from validator.manifest import manifest_of
 
@@ -97,7 +97,7 @@ class Selection:
     def _candidates(self, node: Node, seq: int, backwards: bool) -> list[tuple[int, Record | None]]:
         """Return the next piece. Going forward, the last piece ends at the newest sequence number."""
         end = node.store_statistics().seq
-        kinds: tuple[Kind, ...] = ("file",) if self.only_files else ()
+        kinds: tuple[Literal["file", "tombstone"], ...] = ("file",) if self.only_files else ()
         if kinds and self.tombstones:
             if seq < self.position.quiet_until:
                 end = self.position.quiet_until

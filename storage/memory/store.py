@@ -4,6 +4,8 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from heapq import merge
+from itertools import groupby
+from typing import get_args
 
 from storage.base import IdTaken, Inserted, Kind, StoreFull, StoreLimits, StoreStatistics
 from storage.durability import Durability
@@ -32,7 +34,7 @@ class MemoryStore:
         self._index = Index()
         self._log = ArrivalLog()
         self._by_topic = TopicIndex()
-        self._by_kind: dict[Kind, SeqList] = {"file": SeqList(), "tombstone": SeqList()}
+        self._by_kind: dict[Kind, SeqList] = {kind: SeqList() for kind in get_args(Kind)}
         self._dropped = deque[Record]()  # expired and removed, but not yet returned by `expire`
         self._bytes = 0
         self._tombstones = 0
@@ -181,7 +183,9 @@ class MemoryStore:
         runs = [
             seqs.before(seq, tag) if backwards else seqs.after(max(seq, old_seq), tag) for seqs, tag in lists
         ]
-        for number in runs[0] if len(runs) == 1 else merge(*runs, reverse=backwards):
+        # A record may be of two kinds.
+        numbers = runs[0] if len(runs) == 1 else (n for n, _ in groupby(merge(*runs, reverse=backwards)))
+        for number in numbers:
             if number <= old_seq:
                 return
             record = self._log.get(number)
@@ -269,7 +273,7 @@ class MemoryStore:
                 self._extended += 1
                 self._tombstones += record.is_tombstone
                 self._log.has_short_ttls |= record.cut_ms > 0
-                if kind := _kind(record):
+                for kind in _kinds(record):
                     self._by_kind[kind].append(self._seq + len(keys))
         if has_topics:
             self._by_topic.extend(run)
@@ -289,7 +293,7 @@ class MemoryStore:
         if isinstance(record, ExtendedRecord):
             self._extended -= 1
             self._tombstones -= record.is_tombstone
-            if kind := _kind(record):
+            for kind in _kinds(record):
                 self._by_kind[kind].remove(seq)
 
     def _ids(self, id: str) -> dict[str, int]:
@@ -297,9 +301,12 @@ class MemoryStore:
         return self._seq_by_id[(hash(id) >> 24) % SHARDS]
 
 
-def _kind(record: Record) -> Kind | None:
-    """A text that only mentions the type of files in its label counts as one, too."""
-    return "tombstone" if not record.raw else "file" if FILE_TYPE in record.label else None
+def _kinds(record: Record) -> tuple[Kind, ...]:
+    """May name too many, as it does not parse the label."""
+    if not record.raw:
+        return ("tombstone",)
+    kinds: tuple[Kind, ...] = ("file",) if FILE_TYPE in record.label else ()
+    return (*kinds, "series") if "series: " in record.label else kinds
 
 
 def _stays(held: Record, offered: Record) -> bool:

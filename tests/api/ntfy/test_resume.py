@@ -87,6 +87,8 @@ async def test_the_latest_message_of_each_topic() -> None:
     """If there is none, only new messages follow."""
     node = make_node()
     arrive(node, 30, 20, 10)
-    for topics, seq in {("t",): 2, ("t", "u"): 2, ("u",): 3}.items():
-        assert (await ResumeIndex(node).latest(topics))[0] == Position(seq)
+    arrive(node, 40)  # late, so not the latest
+    for topics in [("t",), ("t", "u")]:
+        assert await ResumeIndex(node).latest(topics) == Position(2, picks=(3,), picks_until=4)
+    assert await ResumeIndex(node).latest(("u",)) == Position(4)
     node.close()

@@ -57,7 +57,6 @@ async def running():
 @pytest.mark.parametrize("count", [6_000, pytest.param(200_000, marks=pytest.mark.heavy)])
 async def test_cost_follows_the_answer(running, count):
     it = Filled(running, count)
-    await it.get("/none/json?poll=1")  # the first subscription loads the series
     elsewhere = make_id(it.node.wall_ms() - 7_000_000, 1)
     for target, records, visited_max in [
         ("/v1/records?prefix=rare/", 10, 30),
@@ -72,6 +71,7 @@ async def test_cost_follows_the_answer(running, count):
         ("/rare,none/json?poll=1&since=all", 10, 30),
         ("/rare/json?poll=1&since=latest", 1, 30),
         ("/busy/json?poll=1&since=latest", 1, 400),
+        ("/rare,busy/json?poll=1&since=latest", 2, 400),
         ("/busy/json?poll=1&since=1m", 1, 400),
         (f"/busy/json?poll=1&since={it.node.wall_ms() // 1000 - 60}", 1, 400),
         (f"/rare/json?poll=1&since={it.rare[0]}", 9, 400),
