@@ -23,8 +23,9 @@ from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler
 from api.legacy import broadcaster, gossip, uploads
 from api.media import jobs, player, videos
-from api.ntfy import account, reading
+from api.ntfy import account, links, reading
 from api.ntfy import routes as ntfy_routes
+from api.ntfy.attachments import Attachments
 from api.ntfy.publishing import Publishing
 from api.routes import admin, listing, metrics, posting, records, status, stream
 from api.routes.docs import REFERENCE_PATHS, add_reference
@@ -80,7 +81,8 @@ def create_app(
     app.register_blueprint(gossip.make_blueprint(node))
     app.register_blueprint(uploads.make_blueprint(receiver, downloads))
     app.register_blueprint(page.make_blueprint())
-    paths = _add_ntfy(app, feeds, access, sockets)
+    paths = _add_ntfy(app, feeds, access, sockets, receiver)
+    app.register_blueprint(links.make_blueprint(node, downloads))
     add_reference(app, access.credentials)  # last, because it describes all routes that are registered
     # Quart expects a class, but only calls it. So a function that returns an instance works too.
     app.asgi_websocket_class = partial(websocket_routes.LiveWebSocket, sockets)  # type: ignore[assignment]
@@ -92,7 +94,7 @@ def create_app(
 
 
 def _add_ntfy(
-    app: QuartTrio, feeds: Feeds, access: Access, sockets: websocket_routes.SocketRoutes
+    app: QuartTrio, feeds: Feeds, access: Access, sockets: websocket_routes.SocketRoutes, receiver: Receiver
 ) -> TopicPaths:
     """Call after all other blueprints are registered: their names cannot be topics."""
     node = feeds.node
@@ -101,8 +103,8 @@ def _add_ntfy(
     topics = reading.TopicFeeds(feeds, paths)
     app.url_map.converters["topic"] = ntfy_routes.topic_converter(paths)
     app.register_blueprint(account.make_blueprint(node, access.credentials))
-    publishing = Publishing(node, topics)
-    app.register_blueprint(ntfy_routes.make_blueprint(topics, publishing, node, sockets))
+    publishing = Publishing(node, topics, Attachments(receiver))
+    app.register_blueprint(ntfy_routes.make_blueprint(topics, publishing, receiver, sockets))
     app.extensions["fast_topics"] = FastTopics(
         paths.reserved, partial(ntfy_routes.answer_post, publishing, node)
     )

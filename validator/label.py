@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-# What clients may set. Peers may send other names, since a later release may add some.
+# The attributes that routes also take as a parameter, or beside `raw` in JSON.
 LABEL_NAMES: Final = (
     "title",
     "priority",
@@ -21,6 +21,10 @@ LABEL_NAMES: Final = (
     "type",
     "ttl",
 )
+
+# What clients may set. Peers may send other names, since a later release may add some. The last two are not
+# in `LABEL_NAMES`, because programs may already send a field `filename` that means something else.
+ATTRIBUTE_NAMES: Final = (*LABEL_NAMES, "attach", "filename")
 
 # In UTF-8. One value may fill all of it.
 LABEL_BYTES_MAX: Final = 2_048
@@ -48,8 +52,8 @@ def write_label(attributes: Mapping[str, str]) -> str:
         UnicodeEncodeError: a value has a lone surrogate.
     """
     for name in attributes:
-        if name not in LABEL_NAMES:
-            raise LabelError(f"there is no attribute {name[:32]!r}; use {', '.join(LABEL_NAMES)}")
+        if name not in ATTRIBUTE_NAMES:
+            raise LabelError(f"there is no attribute {name[:32]!r}; use {', '.join(ATTRIBUTE_NAMES)}")
     label = "".join(f"{name}: {attributes[name]}\n" for name in sorted(attributes))
     if label and (error := _attributes_error(label, list(attributes.items()))):
         raise LabelError(error)

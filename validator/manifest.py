@@ -28,6 +28,9 @@ FILE_BYTES_MAX: Final = 1024**4
 # Longer texts are not parsed. The manifest of the largest file needs a third of this.
 MANIFEST_CHARS_MAX: Final = 8 * 1024
 
+# For `message`, written as JSON. It leaves room for the longest name and type, and a file of 64 GiB.
+MESSAGE_CHARS_MAX: Final = 7_000
+
 # In UTF-8; the limit of most file systems.
 FILE_NAME_BYTES_MAX: Final = 255
 
@@ -41,7 +44,8 @@ _Hash = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     """`sha256` is the hash of the whole file. `pages` has the hash of each page; a one-chunk file has none.
 
-    `charset` is set only for text that is not UTF-8. Nodes that do not know the field ignore it.
+    `charset` is set only for text that is not UTF-8. `message` is a text that was posted with the file, and
+    `markdown` its format. Nodes that do not know these fields ignore them.
     """
 
     name: Annotated[str, Meta(pattern=r"\A[^\x00-\x1f\x7f-\x9f]+\Z", max_length=FILE_NAME_BYTES_MAX)]
@@ -50,6 +54,8 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     sha256: _Hash
     pages: tuple[_Hash, ...] = ()
     charset: Annotated[str, Meta(pattern=rf"\A({CHARSET})?\Z")] = ""
+    message: str = ""
+    markdown: bool = False
 
     @property
     def content_type(self) -> str:

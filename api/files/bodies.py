@@ -9,6 +9,7 @@ import trio
 from werkzeug.http import parse_options_header
 
 from api.errors import Problem
+from api.http.body import UPLOAD_BYTES_MIN
 from api.http.exchange import Exchange
 from node.inputs.names import decode_name
 from node.inputs.text import NotText, charset_of, decode
@@ -16,9 +17,6 @@ from validator.manifest import CHUNK_BYTES
 
 # Returns the next bytes, or `b""` at the end.
 Read = Callable[[], Awaitable[bytes]]
-
-# Must arrive within each `HttpLimits.upload_timeout_s`.
-UPLOAD_BYTES_MIN: Final = 64 * 1024
 
 # After one piece arrives, further ones are collected for this long, to be written together.
 COLLECT_S: Final = 0.2

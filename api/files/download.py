@@ -6,6 +6,7 @@ Files are untrusted and share the dashboard's origin, so a browser must never ru
 import re
 from base64 import b64encode
 from contextlib import ExitStack, aclosing
+from hashlib import sha256
 from typing import Final
 from urllib.parse import quote
 
@@ -131,6 +132,14 @@ class Downloads:
                 raise
             return Response(b"", 307, {"location": url + quote(request.scope["raw_path"], "/%")})
         return None
+
+
+def text_response(text: str) -> Response:
+    """Serve the text of a record like a text file."""
+    data = text.encode()
+    headers = _headers(Manifest("message.txt", len(data), "text/plain", sha256(data).hexdigest()))
+    del headers["accept-ranges"]
+    return not_modified(headers) or Response(data, 200, headers)
 
 
 def _headers(manifest: Manifest) -> dict[str, str]:

@@ -62,6 +62,7 @@ class ReceivedFile(NamedTuple):
 class Receiver:
     def __init__(self, node: Node, limits: HttpLimits) -> None:
         self.node = node
+        self.attachment_bytes_max = limits.attachment_bytes_max
         self._limits = limits
         self._slots = Slots("uploads", limits.uploads_max, limits.uploads_per_address_max)
 
@@ -110,8 +111,10 @@ class Receiver:
         return received
 
     @asynccontextmanager
-    async def body(self, full_code: str = "too-many") -> AsyncGenerator[Read]:
-        """Take an upload slot, and yield the reader of the request body.
+    async def body(
+        self, full_code: str = "too-many", stream: StreamedBody | None = None
+    ) -> AsyncGenerator[Read]:
+        """Take an upload slot, and yield the reader of the request body, or of `stream` if that is begun.
 
         Raises Problem, with `full_code` if no slot becomes free in time.
         """
@@ -122,7 +125,7 @@ class Receiver:
         address = client_address(request.scope)
         await self._slots.wait(address, self._limits.upload_wait_s)
         with self._slots.one(address, full_code):
-            yield StreamedBody(Exchange.of(request.scope)).read
+            yield (stream or StreamedBody(Exchange.of(request.scope))).read
 
     async def begin(self, posted: PostedFile, length: int | None) -> Upload:
         """Raises Problem or FileError if the upload is already bound to fail."""
@@ -130,11 +133,14 @@ class Receiver:
             accepted(self.node, refusal)
         return await self.node.uploads.begin(posted, length)
 
-    async def publish(self, upload: Upload) -> ReceivedFile:
-        """Post the manifest, and wait until file and record are durable."""
+    async def publish(self, upload: Upload, *, to_targets: bool = False) -> ReceivedFile:
+        """Post the manifest, and wait until file and record are durable.
+
+        Without `to_targets`, the current Quart request decides whether the file goes to the targets.
+        """
         record, is_new = accepted(self.node, await upload.publish())
         # Do this before the wait, in which the request can be cancelled.
-        if _goes_to_targets() and (file := self.node.files.get(record.id)):
+        if (to_targets or _goes_to_targets()) and (file := self.node.files.get(record.id)):
             self.node.targets.add(file)
         if is_new and not upload.posted.encode:
             self.node.videos.forbid(record)

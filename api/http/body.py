@@ -4,12 +4,13 @@
 cancels the view on a disconnect, although the record may be stored already; it never releases a connection
 whose client leaves during the end of the response; and it does not bound the memory of bodies.
 
-Only uploads read their bodies themselves (api/files/bodies.py).
+Only uploads read their bodies themselves (api/files/bodies.py). A post to an ntfy topic may be a text or a
+file, so it is read like any other until it proves too long or too slow, and the view reads the rest.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterable, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
-from typing import NamedTuple, cast
+from typing import Final, NamedTuple, cast
 
 import trio
 from hypercorn.typing import ASGIReceiveCallable, ASGISendCallable, HTTPScope, WebsocketScope
@@ -22,9 +23,16 @@ from api.access.rules import is_writing
 from api.errors import Problem
 from api.http.exchange import CUT, Exchange
 from api.http.fast_path import answer_whole, skips_quart
-from api.http.heads import is_upload
+from api.http.heads import is_upload, may_be_attachment
 from api.http.reply import Reply
 from node.files.files import FileError
+from validator import RAW_BYTES_MAX
+
+# Must arrive within each `HttpLimits.upload_timeout_s`.
+UPLOAD_BYTES_MIN: Final = 64 * 1024
+
+# A key in the extensions of the ASGI scope.
+_UNREAD: Final = "dayfly.unread"
 
 
 class Live(NamedTuple):
@@ -106,7 +114,18 @@ class LeanHTTP(TrioASGIHTTPConnection):
                 pieces.append(piece)
                 if not message["more_body"]:
                     return b"".join(pieces)
+                if self._body_bytes > RAW_BYTES_MAX and self._leave_rest():
+                    return b"".join(pieces)
+        if self._body_bytes >= UPLOAD_BYTES_MIN and self._leave_rest():
+            return b"".join(pieces)
         raise Problem("timeout", f"the body did not arrive within {timeout_s:g} seconds; send it faster")
+
+    def _leave_rest(self) -> bool:
+        """Leave the rest of the body to the view, if it is one that asks `has_unread_body`."""
+        scope, paths = self.scope, Exchange.of(self.scope).state.access.ntfy_paths
+        if may_be_attachment(scope["method"].encode(), scope["raw_path"], list(scope["headers"]), paths):
+            scope["extensions"][_UNREAD] = {}
+        return has_unread_body(scope)
 
     async def _send_response(self, send: ASGISendCallable, response: Response | WerkzeugResponse) -> None:
         await _send_head(send, response)
@@ -187,6 +206,10 @@ async def watching(
         nursery.start_soon(watch)
         yield
         nursery.cancel_scope.cancel()
+
+
+def has_unread_body(scope: HTTPScope | WebsocketScope) -> bool:
+    return _UNREAD in scope["extensions"]
 
 
 def client_address(scope: HTTPScope | WebsocketScope) -> str:

@@ -1,15 +1,19 @@
 """Validate the request line and the headers before anything else sees them."""
 
 import re
+from collections.abc import Container
 from urllib.parse import unquote_to_bytes
 
 import h11
 
 from api.access.rules import Headers
+from api.access.topics import NAME
 from api.errors import Problem
 from api.http.limits import HttpLimits
+from validator import RAW_BYTES_MAX
 
 _UPLOAD_PATH = re.compile(rb"/(v1/files|v1/uploads|upload|broadcast)([/?]|$)")
+_TOPIC_PATH = re.compile(f"/+{NAME}(/{NAME}|/)?")
 
 
 def is_upload(method: bytes, target: bytes) -> bool:
@@ -18,7 +22,29 @@ def is_upload(method: bytes, target: bytes) -> bool:
     return method in (b"POST", b"PUT", b"PATCH") and _UPLOAD_PATH.match(unquote_to_bytes(target)) is not None
 
 
-def check_head(request: h11.Request, headers: Headers, limits: HttpLimits) -> Problem | None:
+def may_be_attachment(method: bytes, target: bytes, headers: Headers, ntfy_paths: Container[str]) -> bool:
+    """Return whether the body goes to an ntfy topic, and is no form. Its route can read the end itself."""
+    path = unquote_to_bytes(target.partition(b"?")[0]).decode("latin-1")
+    return (
+        method in (b"POST", b"PUT")
+        and _TOPIC_PATH.fullmatch(path) is not None
+        and "/" + path.lstrip("/") in ntfy_paths
+        and not path.startswith("/v1/")
+        and not dict(headers).get(b"content-type", b"").lower().startswith(b"multipart/form-data")
+    )
+
+
+def attachment_too_large(bytes_max: int) -> Problem:
+    detail = (
+        f"the file is too large; at most {bytes_max} bytes are allowed (--attachment-max);"
+        " upload it with `dayfly send --id TOPIC/NAME`, or send a link in Attach"
+    )
+    return Problem("too-large", detail)
+
+
+def check_head(
+    request: h11.Request, headers: Headers, limits: HttpLimits, ntfy_paths: Container[str] = ()
+) -> Problem | None:
     """RFC 9112 section 6.1, RFC 6585 section 5, RFC 6455 section 4.2.1."""
     if request.http_version not in (b"1.1", b"1.0"):
         version = request.http_version.decode("ascii")
@@ -33,7 +59,10 @@ def check_head(request: h11.Request, headers: Headers, limits: HttpLimits) -> Pr
     if b"transfer-encoding" in values and (b"content-length" in values or request.http_version == b"1.0"):
         return Problem("bad-request", "Transfer-Encoding cannot be used with Content-Length or HTTP/1.0")
     size = int(values.get(b"content-length", 0))  # h11 allows only digits
-    if size > limits.body_bytes_max and not is_upload(request.method, request.target):
+    if size > RAW_BYTES_MAX and may_be_attachment(request.method, request.target, headers, ntfy_paths):
+        if size > limits.attachment_bytes_max:
+            return attachment_too_large(limits.attachment_bytes_max)
+    elif size > limits.body_bytes_max and not is_upload(request.method, request.target):
         return Problem("too-large", f"the body has {size} bytes; at most {limits.body_bytes_max} are allowed")
     if is_websocket(request, headers) and not _is_valid_handshake(request, headers, values):
         return Problem("bad-request", "the WebSocket handshake is not valid (RFC 6455 section 4.2.1)")

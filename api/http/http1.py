@@ -170,7 +170,7 @@ class GuardedH11(H11Protocol):
     async def _begin(self, request: h11.Request) -> None:
         await self.send(Updated(idle=False))
         headers = list(request.headers)
-        problem = check_head(request, headers, self._state.limits)
+        problem = check_head(request, headers, self._state.limits, self._state.access.ntfy_paths)
         if problem is not None:
             await self._refuse(problem, request)
             return

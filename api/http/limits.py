@@ -33,6 +33,9 @@ class HttpLimits:
     # byte a second for ever.
     body_timeout_s: float = 15.0
 
+    # For a file that is posted to an ntfy topic; then 413. The same as in ntfy. 0 refuses all.
+    attachment_bytes_max: int = 15 * MIB
+
     # Further uploads wait. Each keeps about 3 MiB in memory, and more do not make a disk faster.
     uploads_max: int = 12
 

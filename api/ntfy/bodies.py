@@ -56,9 +56,7 @@ async def read_form(body: bytes, content_type: str) -> dict[str, str]:
     while part := await form.next_part():
         field = FIELD_BY_NAME.get(part.field.lower())
         if part.filename and field != "message":
-            detail = (
-                "the form has a file, and this node passes on texts, but no files; put a link into `click`"
-            )
+            detail = "the form has a file; send the file as the whole body, as with curl -T FILE"
             raise Problem("bad-request", detail, ntfy=40014)
         if field is None:
             detail = (

@@ -1,4 +1,4 @@
-"""Convert an ntfy publish request to a record.
+"""Convert an ntfy publish request to a record, or to the description of a file.
 
 A field in a JSON or form body wins over a header, and a header over the query.
 """
@@ -7,6 +7,7 @@ import re
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Final
+from urllib.parse import unquote
 
 import msgspec
 
@@ -16,9 +17,14 @@ from api.http.params import header_text
 from api.http.reply import media_type
 from api.ntfy.actions import Action, parse_actions, write_actions
 from node.admission import PostedRecord
+from node.files.media_types import HEAD_BYTES, type_by_name, type_by_signature
+from node.files.uploads import PostedFile
+from node.inputs.names import base_name, safe_name
 from node.inputs.priority import PRIORITIES, required_level
 from node.inputs.text import NotText, charset_of, decode
+from validator import RAW_BYTES_MAX
 from validator.label import LABEL_BYTES_MAX
+from validator.manifest import FILE_NAME_BYTES_MAX, FILE_TYPE, MESSAGE_CHARS_MAX
 
 # Stands for an empty message, since a record cannot be empty.
 EMPTY_MESSAGE: Final = "triggered"
@@ -28,6 +34,12 @@ BINARY: Final = "application/octet-stream;base64"
 
 # The UnifiedPush specification requires this size, and phones rely on it.
 ENCRYPTED_BYTES_MAX: Final = 4_096
+
+# From this size on, ntfy takes every body for a file. Here only one that begins like a file, even if it is
+# valid UTF-8.
+_SNIFFED_FROM_BYTES: Final = 4_096
+
+_OCTETS: Final = "application/octet-stream"
 
 # The TTL for `Cache: no`: long enough to reach all connected phones.
 UNCACHED_S: Final = 60
@@ -71,7 +83,6 @@ _REFUSED: Final = {
     "email": (40001, "this node sends no e-mail"),
     "call": (40032, "this node makes no phone calls"),
     "template": (40043, "this node has no templates; send the finished text"),
-    "attach": (40014, "this node does not pass on files; put the link into the message, or into `click`"),
 }
 
 
@@ -147,6 +158,11 @@ class NtfyParams:
         """Return whether the body is a message of UnifiedPush or Web Push."""
         return self.is_set("up") or self._headers.get("content-encoding", "").lower() == "aes128gcm"
 
+    def may_be_file(self) -> bool:
+        """Return False if the request says that its body is the message, or has its fields in the body."""
+        is_packed = self._headers.get("content-encoding", "identity").lower() != "identity"
+        return not (self._json or is_packed or self.value("attach") or self.is_set("up"))
+
     def is_set(self, name: str) -> bool:
         return is_true(self.value(name))
 
@@ -160,12 +176,16 @@ def body_text(body: bytes, content_type: str, what: str = "the body") -> str:
     try:
         return decode(body, charset_of(content_type))
     except NotText as error:
-        advice = "; this node passes on texts, but no files or compressed data" if error.binary else ""
+        advice = (
+            "; send a file as the whole body, without Attach and Content-Encoding" if error.binary else ""
+        )
         raise _invalid(40014, f"{what} {error}{advice}") from None
 
 
-def record_of(id: str, params: NtfyParams, body: bytes, content_type: str, series: str = "") -> PostedRecord:
-    """Convert a message to a record. `series` is the sequence id from the path, if any.
+def record_of(
+    id: str, params: NtfyParams, body: bytes, content_type: str, series: str = ""
+) -> PostedRecord | PostedFile:
+    """Convert a message to a record, or describe `body` as a file. `series` is the sequence id in the path.
 
     Raises Problem for an invalid value or an unsupported feature.
     """
@@ -175,10 +195,13 @@ def record_of(id: str, params: NtfyParams, body: bytes, content_type: str, serie
     series = series or params.value("sequence_id")
     if series:
         _check_series(series)
+    attach = params.value("attach")
+    if attach and not is_web_address(attach):
+        raise _invalid(40013, f"the attachment {attach[:80]!r} is not an http or https address")
     raw, kind = _text(params, body, content_type)
     if not kind and (params.is_set("markdown") or media_type(content_type) == "text/markdown"):
         kind = "text/markdown"
-    for name in ("title", "tags", "click", "icon"):
+    for name in ("title", "tags", "click", "icon", "attach"):
         if len(text := params.value(name)) > _CLEANED_CHARS_MAX:
             _check_size({name: text})
     actions, priority = parse_actions(params.value("actions")), params.value("priority")
@@ -191,12 +214,50 @@ def record_of(id: str, params: NtfyParams, body: bytes, content_type: str, serie
         "actions": write_actions(actions),
         "series": series,
         "type": kind,
+        "attach": attach,
+        "filename": attach and _file_name(params.value("filename")),
     }
     ttl = UNCACHED_S if params.value("cache").lower() in ("0", "no", "false", "off") else None
     label = _without_empty(attributes)
     if label:
         _check_size(label | {"ttl": str(ttl)} if ttl else label)
+    if kind == FILE_TYPE:
+        name, type = _name_and_type(_file_name(params.value("filename")), body[:HEAD_BYTES])
+        markdown = params.is_set("markdown")
+        return PostedFile(name, type, id, None, label, ttl, encode=False, message=raw, markdown=markdown)
     return PostedRecord(raw, id, None, label, ttl)
+
+
+def is_web_address(url: str) -> bool:
+    return url[:8].lower().startswith(("http://", "https://"))
+
+
+def linked_name(url: str, filename: str) -> str:
+    """Return the name of an external attachment."""
+    path = re.split(r"[?#]", url, maxsplit=1)[0].partition("://")[2].partition("/")[2]
+    return _file_name(filename) or _file_name(unquote(path.rstrip("/"))) or "attachment"
+
+
+def file_sentence(name: str) -> str:
+    """Return the message of an attachment that came without a text."""
+    return f"You received a file: {name}"
+
+
+def _file_name(sent: str) -> str:
+    """A file is worth more than its name, so mend the name. Return "" if nothing is left of it."""
+    name = _CONTROLS.sub(" ", base_name(sent[-_CLEANED_CHARS_MAX:])).strip()
+    if len(name.encode()) > FILE_NAME_BYTES_MAX:
+        name = safe_name(name)
+    return name if name.strip(".") else ""
+
+
+def _name_and_type(name: str, head: bytes) -> tuple[str, str]:
+    """Senders give no useful Content-Type. The name refines what is no picture: a .docx is a ZIP file."""
+    unsigned = (_OCTETS, ".bin") if re.search(rb"[\x00-\x06\x0e-\x19]", head) else ("text/plain", ".txt")
+    type, ending = type_by_signature(head) or unsigned
+    if not type.startswith("image/") and (named := type_by_name(name)) != _OCTETS:
+        type = named
+    return name or f"attachment{ending}", type
 
 
 def is_uncached(record_id: str, message_id: str, attributes: Mapping[str, str]) -> bool:
@@ -225,13 +286,16 @@ def _check_size(attributes: Mapping[str, str]) -> None:
     if (size := sum(sizes.values())) > LABEL_BYTES_MAX:
         raise _invalid(
             41301,
-            f"title, tags, click, icon and actions may have {LABEL_BYTES_MAX} bytes together,"
+            f"title, tags, links and actions may have {LABEL_BYTES_MAX} bytes together,"
             f" and have {size}; shorten `{max(sizes, key=sizes.__getitem__)}`",
         )
 
 
 def _text(params: NtfyParams, body: bytes, content_type: str) -> tuple[str, str]:
-    """Return the text of a message and its type. The type is empty for plain text."""
+    """Return the text of a message and its type. The type is empty for plain text.
+
+    `FILE_TYPE` means that the body is a file, and the text goes with it.
+    """
     if body and params.is_encrypted():
         if len(body) > ENCRYPTED_BYTES_MAX:
             raise _invalid(
@@ -241,10 +305,28 @@ def _text(params: NtfyParams, body: bytes, content_type: str) -> tuple[str, str]
             return decode(body, exact=True), ""
         except NotText:
             return b64encode(body).decode(), BINARY
-    text, message = body_text(body, content_type), params.message()
-    if params.value("filename"):  # a text that was sent as a file, because it is long
-        text = "\n\n".join(filter(None, [message, text.strip()]))
-    return text.strip() or message or EMPTY_MESSAGE, ""
+    text, message = None if params.value("filename") else _as_text(body, content_type), params.message()
+    if text is None and params.may_be_file():
+        if (size := len(msgspec.json.encode(message).decode()) - 2) > MESSAGE_CHARS_MAX:
+            most = f"at most {MESSAGE_CHARS_MAX} are allowed beside a file"
+            raise _invalid(41301, f"the message has {size} characters; {most}")
+        return message, FILE_TYPE
+    text = (body_text(body, content_type) if text is None else text).strip() or message
+    if not text and (attach := params.value("attach")):
+        return file_sentence(linked_name(attach, params.value("filename"))), ""
+    return text or EMPTY_MESSAGE, ""
+
+
+def _as_text(body: bytes, content_type: str) -> str | None:
+    """Return None unless the body is a text that fits into a record."""
+    try:
+        text = decode(body, charset_of(content_type))
+    except NotText:
+        return None
+    if len(body) < _SNIFFED_FROM_BYTES:
+        return text
+    is_file = "\0" in text[:HEAD_BYTES] or type_by_signature(body[:HEAD_BYTES])
+    return None if is_file or max(len(body), len(text.encode())) > RAW_BYTES_MAX else text
 
 
 def priority_of(text: str) -> int:
@@ -256,7 +338,7 @@ def priority_of(text: str) -> int:
 
 
 def _icon(url: str) -> str:
-    if url and not url.lower().startswith(("http://", "https://")):
+    if url and not is_web_address(url):
         raise _invalid(40021, f"the icon {url[:80]!r} is not an http or https address")
     return url
 

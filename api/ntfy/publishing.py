@@ -4,17 +4,21 @@ import secrets
 from collections.abc import Callable
 from typing import NamedTuple
 
+from api.errors import Problem
 from api.feeds.encodings import record_view
 from api.http.reply import media_type
+from api.ntfy.attachments import ONE_COPY, Attachments, Rest
 from api.ntfy.bodies import read_form, read_json
 from api.ntfy.message_id import ENTROPY_BITS, make_id
-from api.ntfy.messages import Message, message_of
+from api.ntfy.messages import Message, answer_of
 from api.ntfy.old_login import refuse_old_login
 from api.ntfy.posting import NtfyParams, end_of, record_of
 from api.ntfy.reading import TopicFeeds
 from api.publish import publish
 from node.admission import PostedRecord
+from node.files.uploads import PostedFile
 from node.node import Node
+from validator import RAW_BYTES_MAX
 
 
 class Publication(NamedTuple):
@@ -24,6 +28,8 @@ class Publication(NamedTuple):
         topic: not yet checked. Empty for `POST /`, whose JSON body names it.
         series: the sequence id in the path, or empty.
         base_url: returns this node's URL as the client sees it. That is slow, so call it only for a link.
+        rest: set if `body` is only the beginning, and too long for a text.
+        length: the size of such a body, if it is known.
     """
 
     topic: str
@@ -32,17 +38,23 @@ class Publication(NamedTuple):
     body: bytes
     content_type: str
     base_url: Callable[[], str]
+    rest: Rest | None = None
+    length: int | None = None
 
 
 class Publishing:
     """All methods raise Problem."""
 
-    def __init__(self, node: Node, topics: TopicFeeds) -> None:
+    def __init__(self, node: Node, topics: TopicFeeds, attachments: Attachments) -> None:
+        self._attachments = attachments
         self._node = node
         self._topics = topics
 
     async def publish(self, sent: Publication) -> Message:
-        topic, series, params, body, content_type, _ = sent
+        """An answer with a `warning` has the status 202."""
+        topic, series, params, body, content_type = sent[:5]
+        if sent.rest is not None and not params.may_be_file():
+            raise Problem("too-large", f"the message is too large; at most {RAW_BYTES_MAX} bytes are allowed")
         if not topic:
             topic, fields = read_json(body, content_type)
             params, body, content_type = params.with_fields(fields), b"", ""
@@ -50,7 +62,10 @@ class Publishing:
         id = self._new_id(topic)
         if body and media_type(content_type) == "multipart/form-data":
             params, body, content_type = params.with_fields(await read_form(body, content_type)), b"", ""
-        return await self._store(record_of(id, params, body, content_type, series))
+        posted = record_of(id, params, body, content_type, series)
+        if isinstance(posted, PostedFile):
+            return await self._attach(posted, topic, sent)
+        return await self._store(posted)
 
     async def end(self, topic: str, series: str, ends: str) -> Message:
         """Dismiss a notification; see `end_of`."""
@@ -60,6 +75,14 @@ class Publishing:
         message_id = make_id(self._node.wall_ms(), secrets.randbits(ENTROPY_BITS))
         return f"{self._topics.check_topic(topic)}/{message_id}"
 
+    async def _attach(self, posted: PostedFile, topic: str, sent: Publication) -> Message:
+        length = len(sent.body) if sent.rest is None else sent.length
+        file = await self._attachments.store(
+            posted, sent.body, sent.rest, length, lambda: self._new_id(topic)
+        )
+        warning = "" if await self._attachments.hand_off(file) else ONE_COPY
+        return answer_of(record_view(self._node, file.record), sent.base_url, warning)
+
     async def _store(self, posted: PostedRecord) -> Message:
         record, _ = await publish(self._node, posted)
-        return message_of(record_view(self._node, record))
+        return answer_of(record_view(self._node, record))

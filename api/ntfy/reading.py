@@ -5,9 +5,11 @@ from contextlib import aclosing
 from typing import Final, NamedTuple
 
 import trio
+from hypercorn.typing import HTTPScope, WebsocketScope
 from quart import Response
 
 from api.access.topics import TopicPaths, is_name, reserved_name
+from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.cursor import Position
 from api.feeds.feed import Feed
@@ -73,11 +75,15 @@ class TopicFeeds:
             raise Problem("bad-request", f"name 1 to {TOPICS_MAX} topics, not {len(topics)}", ntfy=40061)
         return topics
 
+    def base_url(self, scope: HTTPScope | WebsocketScope) -> str:
+        """Return the start of the links for this reader. Apps send their login only to their own server."""
+        return Visitor.of(scope, self._feeds.node.config.public_url).own_url
+
     async def answer(
-        self, topics: str, form: Form, params: NtfyParams, address: str, last_id: str
+        self, topics: str, form: Form, params: NtfyParams, address: str, last_id: str, base_url: str = ""
     ) -> Response:
         """Return the streaming response for comma-separated `topics`. `last_id` is SSE's Last-Event-ID."""
-        wanted = await self._subscribe(topics, form, params, last_id)
+        wanted = await self._subscribe(topics, form, params, last_id, base_url)
         headers = {"content-type": _TYPES[form], "cache-control": "no-store", "x-accel-buffering": "no"}
         headers["x-content-type-options"] = "nosniff"  # or a page of another site could run it as a script
         if wanted.polls:
@@ -100,7 +106,9 @@ class TopicFeeds:
         """Raises Problem to refuse the handshake, and Closed to close with a reason."""
         headers = merged((name.decode(), value.decode("latin-1")) for name, value in socket.headers)
         params = NtfyParams(headers, Query(socket.query, merged))
-        wanted = await self._subscribe(socket.path.split("/")[1], "ws", params, "")
+        wanted = await self._subscribe(
+            socket.path.split("/")[1], "ws", params, "", self.base_url(socket.scope)
+        )
         if wanted.polls:
             await socket.accept()
             async with aclosing(_stored(wanted.feed)) as pieces:
@@ -117,7 +125,9 @@ class TopicFeeds:
             # its library reports none for minutes.
             await socket.drop()
 
-    async def _subscribe(self, names: str, form: Form, params: NtfyParams, last_id: str) -> WantedMessages:
+    async def _subscribe(
+        self, names: str, form: Form, params: NtfyParams, last_id: str, base_url: str
+    ) -> WantedMessages:
         topics = self.check_topics(names)
         priorities = filter(None, params.value("priority").split(","))
         wanted = Filter(
@@ -130,7 +140,7 @@ class TopicFeeds:
         polls = is_true(params.text("x-poll", "poll", "po"))
         since = last_id or params.text("x-since", "since", "si") or ("all" if polls else "none")
         start = await self._start(since, topics, polls=polls)
-        encoding = MessageEncoding(form, topics, wanted, self._series, polls)
+        encoding = MessageEncoding(form, topics, wanted, self._series, polls, base_url)
         await self._series.load()
         return WantedMessages(self._feeds.follow(start, encoding.prefixes, encoding), encoding, polls)
 

@@ -12,10 +12,12 @@ from api.access.topics import NAME, TopicPaths, is_name
 from api.access.visitor import Visitor
 from api.errors import NtfyProblemView, Problem
 from api.feeds.cursor import SINCE_FORMS
-from api.http.body import client_address
+from api.files.receive import Receiver
+from api.http.body import client_address, has_unread_body
 from api.http.params import Query
 from api.http.reply import Reply, TopicPost
 from api.ntfy.account import ANSWER_HEADERS, json_answer
+from api.ntfy.attachments import read_beginning
 from api.ntfy.messages import Form, Message
 from api.ntfy.posting import JsonMessage, NtfyParams, merged
 from api.ntfy.publishing import Publication, Publishing
@@ -48,7 +50,8 @@ _POLL = Parameter("poll", "query", "`1`: send only the messages that the node ha
 _posts = partial(
     operation,
     ResponseDoc(200, "The message.", {JSON: Message}),
-    problems=EXTENDED_RECORD,
+    ResponseDoc(202, "The message. No other node has its attachment yet.", {JSON: Message}),
+    problems=(*EXTENDED_RECORD, "no-room"),
     refusal=NtfyProblemView,
 )
 
@@ -76,11 +79,11 @@ def topic_converter(paths: TopicPaths) -> type[BaseConverter]:
 
 
 def make_blueprint(
-    topics: TopicFeeds, publishing: Publishing, node: Node, sockets: SocketRoutes
+    topics: TopicFeeds, publishing: Publishing, receiver: Receiver, sockets: SocketRoutes
 ) -> Blueprint:
     sockets.add_matching(topics.is_socket_path, topics.serve_socket)
     routes = Blueprint("ntfy", __name__)
-    _add_posting(routes, publishing, node)
+    _add_posting(routes, publishing, receiver)
     _add_ending(routes, publishing)
     _add_reading(routes, topics)
     return routes
@@ -96,18 +99,33 @@ async def answer_post(publishing: Publishing, node: Node, post: TopicPost) -> Re
 
     params = NtfyParams(headers, Query(post.query, merged))
     sent = Publication(topic, series, params, post.body, headers.get("content-type", ""), base_url)
-    return Reply(200, ANSWER_HEADERS, msgspec.json.encode(await publishing.publish(sent)) + b"\n")
+    message = await publishing.publish(sent)
+    return Reply(_status(message), ANSWER_HEADERS, msgspec.json.encode(message) + b"\n")
 
 
-def _add_posting(routes: Blueprint, publishing: Publishing, node: Node) -> None:
+def _status(answer: Message) -> int:
+    return 202 if answer.warning else 200
+
+
+def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) -> None:
+    node = receiver.node
+
     async def post(topic: str, series: str = "") -> Response:
         body, content_type = await body_bytes(), request.headers.get("content-type", "")
 
         def base_url() -> str:
             return Visitor.of(request.scope, node.config.public_url).own_url
 
-        sent = Publication(topic, series, _params(), body, content_type, base_url)
-        return json_answer(await publishing.publish(sent))
+        rest = None
+        if has_unread_body(request.scope):
+            body, rest = await read_beginning(receiver, body)
+        sent = Publication(
+            topic, series, _params(), body, content_type, base_url, rest, request.content_length
+        )
+        message = await publishing.publish(sent)
+        response = json_answer(message)
+        response.status_code = _status(message)
+        return response
 
     @routes.route("/", methods=["POST", "PUT"])
     @_posts(body={JSON: JsonMessage})
@@ -120,7 +138,8 @@ def _add_posting(routes: Blueprint, publishing: Publishing, node: Node) -> None:
     async def post_message(topic: str) -> Response:
         """Post a message to a topic of ntfy.
 
-        Headers such as `Title`, `Priority` and `Tags` describe it."""
+        Headers such as `Title`, `Priority` and `Tags` describe it. A body that is no text, or that has a
+        `Filename`, becomes its attachment."""
         return await post(topic)
 
     @routes.get("/<topic:topic>/publish")
@@ -198,7 +217,8 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
         """Receive the messages of topics of ntfy: as lines of JSON, server-sent events, or lines of text."""
         form = cast("Form", request.path.rpartition("/")[2])
         last_id = request.headers.get("last-event-id", "") if form == "sse" else ""
-        return await topics.answer(topic, form, _params(), client_address(request.scope), last_id)
+        address, base_url = client_address(request.scope), topics.base_url(request.scope)
+        return await topics.answer(topic, form, _params(), address, last_id, base_url)
 
     @routes.get("/<topic:topic>/ws")
     @operation(

@@ -46,6 +46,10 @@ class Socket:
         self._send = send
 
     @property
+    def scope(self) -> WebsocketScope:
+        return self._scope
+
+    @property
     def headers(self) -> list[tuple[bytes, bytes]]:
         """The handshake's headers, with names in lower case."""
         return list(self._scope["headers"])

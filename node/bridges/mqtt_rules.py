@@ -15,14 +15,15 @@ from node.bridges.source import NewRecord
 from node.client import ReceivedRecord
 from node.inputs.text import NotText, charset_of, decode, sniff
 from node.new_id import new_id
-from validator import LABEL_NAMES, RAW_BYTES_MAX, TTL_S_MIN
+from validator import RAW_BYTES_MAX, TTL_S_MIN
+from validator.label import ATTRIBUTE_NAMES
 from validator.manifest import FILE_TYPE
 
 # Ids from the broker, remembered until they appear in the feed, so that they are not echoed.
 CAME_IN_MAX = 100_000
 
 _ID, _END = "dayfly-id", "dayfly-expires-at"
-_ATTRIBUTES = {f"dayfly-{name}": name for name in LABEL_NAMES if name != "ttl"}
+_ATTRIBUTES = {f"dayfly-{name}": name for name in ATTRIBUTE_NAMES if name != "ttl"}
 
 
 class Incoming(NamedTuple):

@@ -81,11 +81,13 @@ def manifest_in(record: ReceivedRecord) -> Manifest | None:
 
 
 def headline(record: ReceivedRecord) -> str:
-    """Summarise a record as `[priority] title: start of the text`. For a file, show its name and size."""
+    """Summarise a record as `[priority] title: start of the text`. Name its file or link, if any."""
     title, priority = record.attributes.get("title"), record.attributes.get("priority", "default")
     if level := priority_level(priority):
         priority = PRIORITIES[level - 1]
     parts = [f"[{priority}]" * (priority != "default"), f"{title}:" if title else ""]
     file = manifest_in(record)
-    text = f"file {file.name}, {byte_size(file.size)}" if file else record.raw[:RAW_CHARS_SHOWN]
+    text = (file.message if file else record.raw)[:RAW_CHARS_SHOWN]
+    if attached := f"file {file.name}, {byte_size(file.size)}" if file else record.attributes.get("attach"):
+        text = f"{text} ({attached})" if text else attached
     return " ".join([*filter(None, parts), text])

@@ -5,6 +5,7 @@ The type goes into the manifest, from which nodes of every release tell whether 
 
 import codecs
 import mimetypes
+import re
 from pathlib import PurePosixPath
 
 # Unknown to Python 3.11.
@@ -41,6 +42,29 @@ _GUESSED_TYPES = (
     *("audio/x-mod", "application/xml-dtd", "video/mp2t", "video/vnd.dlna.mpeg-tts", "video/mpeg"),
 )
 
+# The first bytes of what people send from a phone or a camera, with the usual extension.
+_SIGNATURES = {
+    rb"\x89PNG": ("image/png", ".png"),
+    rb"\xff\xd8\xff": ("image/jpeg", ".jpg"),
+    rb"GIF8[79]a": ("image/gif", ".gif"),
+    rb"RIFF....WEBP": ("image/webp", ".webp"),
+    rb"BM....\0\0\0\0": ("image/bmp", ".bmp"),
+    rb"\0...ftypavi[fs]": ("image/avif", ".avif"),
+    rb"\0...ftyp(hei[cx]|mif1)": ("image/heic", ".heic"),
+    rb"\0...ftypM4A": ("audio/mp4", ".m4a"),
+    rb"\0...ftypqt": ("video/quicktime", ".mov"),
+    rb"\0...ftyp": ("video/mp4", ".mp4"),
+    rb"\x1a\x45\xdf\xa3.{,64}webm": ("video/webm", ".webm"),
+    rb"\x1a\x45\xdf\xa3": ("video/x-matroska", ".mkv"),
+    rb"RIFF....WAVE": ("audio/wav", ".wav"),
+    rb"ID3[\x02-\x04]|\xff[\xfb\xf3\xf2]": ("audio/mpeg", ".mp3"),
+    rb"OggS\0": ("audio/ogg", ".ogg"),
+    rb"fLaC[\0\x80]": ("audio/flac", ".flac"),
+    rb"%PDF-\d": ("application/pdf", ".pdf"),
+    rb"PK\x03\x04": ("application/zip", ".zip"),
+    rb"\x1f\x8b": ("application/gzip", ".gz"),
+}
+
 # What `type_by_content` needs.
 HEAD_BYTES = 2048
 
@@ -49,6 +73,11 @@ def type_by_name(name: str) -> str:
     suffix = PurePosixPath(name).suffix.lower()
     known = _MORE_TYPES.get(suffix) or _VIDEO_TYPES.get(suffix)
     return known or mimetypes.types_map.get(suffix, "application/octet-stream").lower()
+
+
+def type_by_signature(head: bytes) -> tuple[str, str] | None:
+    """Return the type and the extension of a file that begins so."""
+    return next((found for start, found in _SIGNATURES.items() if re.match(start, head, re.DOTALL)), None)
 
 
 def type_by_content(name: str, type: str, head: bytes) -> str:

@@ -42,6 +42,7 @@ class PostedFile(msgspec.Struct, frozen=True):
         sha256: the expected hash, or "".
         encode: whether to transcode it, if it is a video.
         charset: what the client declared for a text, unless that is UTF-8.
+        message, markdown: see `Manifest`.
     """
 
     name: str
@@ -53,6 +54,8 @@ class PostedFile(msgspec.Struct, frozen=True):
     sha256: str = ""
     encode: bool = True
     charset: str = ""
+    message: str = ""
+    markdown: bool = False
 
     def record(self, text: str) -> PostedRecord:
         """`text` is the manifest as JSON."""
@@ -190,6 +193,7 @@ class Upload:
             if self.posted.signature is None:  # a signature covers the type
                 type = type_by_content(name, type, await self._copies.on_disk(self._spool.head, HEAD_BYTES))
             manifest = self._spool.manifest(name, type)
+            manifest = replace(manifest, message=self.posted.message, markdown=self.posted.markdown)
             if not self._is_utf8:
                 manifest = replace(manifest, charset=self.posted.charset)
             if self.posted.sha256 not in ("", manifest.sha256):

@@ -61,6 +61,7 @@ class Config:
     log_level: str
     public_url: str = ""
     trusted_proxy: tuple[IPv4Network | IPv6Network, ...] = ()
+    attachment_max: int = 15 * 1024 * 1024
 
     def read_cluster_keys(self) -> tuple[ClusterKey, ...]:
         """Return the keys of `key`, or read `--key-file` anew. Raises KeyFileError."""

@@ -132,6 +132,8 @@ SETTINGS = (
     Setting("files-max", "auto", values.files_max, "SIZE",
         "Largest total size of all files on this node. "
         "auto: a quarter of the free space but at most 16GiB, or 1GiB without --data-dir."),
+    Setting("attachment-max", "15MiB", values.attachment_max, "SIZE",
+        "Largest file that a client of ntfy can attach to a message. off: none."),
     Setting("file-rate", "off", values.file_rate, "SIZE",
         "How many bytes of files this node sends to other nodes in a second, such as 20MB. off: no limit."),
     Setting("target", "", parse_target, "URL",

@@ -217,6 +217,10 @@ def files_max(text: str) -> int | None:
     return size
 
 
+def attachment_max(text: str) -> int:
+    return 0 if text == "off" else size_bytes(text)
+
+
 def file_rate(text: str) -> float:
     """Return bytes per second."""
     rate = math.inf if text == "off" else size_bytes(text.removesuffix("/s"))

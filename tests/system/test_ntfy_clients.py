@@ -51,20 +51,20 @@ def test_apprise(nodes: list[NodeProcess], tmp_path: Path) -> None:
     """Apprise speaks for many programs, such as Uptime Kuma. It takes any status but 200 for a failure."""
     picture = tmp_path / "picture.png"
     picture.write_bytes(b"\x89PNG\r\n\x1a\n\xff")
-    assert python(APPRISE, nodes[0].port, picture) == [True, True, True, True, False]
-    plain, rich, long, path = messages(nodes[1], "apprise")
+    assert python(APPRISE, nodes[0].port, picture) == [True, True, True, True, True]
+    plain, rich, long, path, shot = messages(nodes[1], "apprise")
     assert (plain["title"], plain["message"]) == ("Disk", "full")
     assert (rich["title"], rich["priority"], rich["tags"]) == ("Grüße", 4, ["warning"])
     assert rich["content_type"] == "text/markdown"
-    assert long["message"] == "x" * 9000
+    assert long["attachment"]["size"] == 9000  # Apprise sends a long text as a file
     assert path["message"] == r"Copy to \\nas\new failed"
+    assert (shot["message"], shot["attachment"]["name"]) == ("a picture", "picture.png")
 
 
 def test_the_command_of_ntfy(nodes: list[NodeProcess], tmp_path: Path) -> None:
     need("ntfy")
     (tmp_path / "client.yml").touch()
     (tmp_path / "log.txt").write_text("Säkerhetskopia klar\n", encoding="utf-16")
-    (tmp_path / "a.png").write_bytes(b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR")
     posting, reading = (f"{node.url}/command" for node in nodes)
 
     def ntfy(verb: str, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -78,13 +78,12 @@ def test_the_command_of_ntfy(nodes: list[NodeProcess], tmp_path: Path) -> None:
         ("--file=log.txt", posting),
     ):
         assert ntfy("publish", *arguments).returncode == 0
-    for option, cause in (("--file=a.png", "no files"), ("--delay=1h", "later")):
-        refused = ntfy("publish", option, posting)
-        assert (refused.returncode, cause in refused.stderr) == (1, True)
+    refused = ntfy("publish", "--delay=1h", posting)
+    assert (refused.returncode, "later" in refused.stderr) == (1, True)
     first, log = map(json.loads, ntfy("subscribe", "--poll", "--since=1h30m", reading).stdout.splitlines())
     assert (first["message"], first["title"], first["priority"]) == (r"D:\new", "测试 Größe", 5)
     assert json.loads(first["actions"][0]["body"]) == {"q": '"hi"'}
-    assert log["message"] == "Säkerhetskopia klar"
+    assert log["attachment"]["size"] == (tmp_path / "log.txt").stat().st_size
 
 
 def test_the_server_of_ntfy_gives_the_values_that_we_expect(tmp_path: Path) -> None:

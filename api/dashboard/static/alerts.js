@@ -69,7 +69,7 @@ export class Alerts {
       const { id, raw, attributes: { title = id, priority: sent } = {} } = record;
       const priority = priorityName(sent) ?? "default";
       if (![this.notify, this.sound].some((select) => wants(select, priority))) continue;
-      this.gathered.push({ priority, title: visible(title), text: visible((manifestIn(record)?.name ?? raw).slice(0, TEXT_CHARS)) });
+      this.gathered.push({ priority, title: visible(title), text: visible((manifestIn(record)?.message || (manifestIn(record)?.name ?? raw)).slice(0, TEXT_CHARS)) });
       this.timer ??= setTimeout(() => this.#tell(), GATHER_MS);
     }
     this.#title();

@@ -14,8 +14,9 @@ export const filePath = (id) => `/v1/files/${encodeURIComponent(id)}`;
 export function manifestIn({ raw, attributes }) {
   if (attributes?.type !== FILE_TYPE) return null;
   try {
-    const { name, size, type } = JSON.parse(raw);
-    return typeof name === "string" && typeof type === "string" && Number.isInteger(size) ? { name, size, type } : null;
+    const { name, size, type, message } = JSON.parse(raw);
+    const text = typeof message === "string" ? message : "";
+    return typeof name === "string" && typeof type === "string" && Number.isInteger(size) ? { name, size, type, message: text } : null;
   } catch { // anybody can give a record this type
     return null;
   }
@@ -31,6 +32,15 @@ export function fileView(id, file) {
   const shown = preview(filePath(id), file);
   shown?.addEventListener("error", () => shown.replaceWith(make("p", { className: "muted", textContent: "This file cannot be shown here." })));
   if (shown) view.append(shown);
+  return view;
+}
+
+/** Return a link to a file on another server, or null. No preview: the page must not load from elsewhere. */
+export function linkView({ attach = "", filename = "" } = {}) {
+  if (!/^https?:\/\//i.test(attach)) return null;
+  const view = make("div", { className: "file" });
+  view.append(make("a", { href: attach, target: "_blank", rel: "noopener noreferrer", textContent: visible(attach) }));
+  if (filename) view.append(make("span", { className: "muted", textContent: ` · ${visible(filename)}` }));
   return view;
 }
 

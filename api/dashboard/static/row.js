@@ -1,7 +1,7 @@
 // Shows one record as a row: where it came from, its text, and how long it has left. Everything from a record is set as
 // text, never as HTML.
 
-import { fileView, manifestIn } from "./file.js";
+import { fileView, linkView, manifestIn } from "./file.js";
 import { bytes, clock, duration, measured, payload, priorityName, visible } from "./format.js";
 import { retract } from "./retract.js";
 
@@ -32,7 +32,8 @@ export class RowView {
       this.show(this.form);
     });
     this.file = manifestIn(this.record);
-    if (this.file) this.text.before(fileView(this.record.id, this.file));
+    const attached = this.file ? fileView(this.record.id, this.file) : linkView(this.record.attributes);
+    if (attached) this.text.before(attached);
     this.show(form);
     this.drain(node.now(), 0);
   }
@@ -41,11 +42,12 @@ export class RowView {
   show(form) {
     this.form = form;
     const { raw, whole, size, id } = this.record;
-    const full = payload(raw, form);
+    const isCaption = Boolean(this.file) && form === "auto"; // other formats show the manifest
+    const full = payload(isCaption ? this.file.message : raw, form);
     const brief = cut(full);
     this.text.textContent = this.open ? full : brief;
     const more = this.element.querySelector(".more");
-    this.text.hidden = Boolean(this.file) && form === "auto"; // other formats also show the manifest
+    this.text.hidden = isCaption && !full;
     more.hidden = this.text.hidden || (brief === full && whole);
     const button = more.querySelector("button");
     button.hidden = brief === full;

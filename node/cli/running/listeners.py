@@ -43,7 +43,13 @@ async def start_listeners(
     Raises StartError if a port or the certificate cannot be used.
     """
     config, http_stopped = node.config, trio.Event()
-    limits = fit_to_files(HttpLimits(config.connections_max, downloads_max=config.downloads_max))
+    limits = fit_to_files(
+        HttpLimits(
+            config.connections_max,
+            downloads_max=config.downloads_max,
+            attachment_bytes_max=config.attachment_max,
+        )
+    )
     feeds, statistics = Feeds(node, FeedLimits.within(limits)), ServerStatistics()
     nursery.start_soon(feeds.run)
     access = _access(config, statistics, control.token)

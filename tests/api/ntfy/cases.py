@@ -143,7 +143,7 @@ BEYOND_NTFY = [
         (b"Dayfly-Title: Door", b"Dayfly-Priority: high", b"Dayfly-Tags: a"),
     ),
     form({"message": "hi"}, (b'"message"', b"hi")),
-    form({"message": "long" * 50_000, "title": "a"}, (b'"message"', b"long" * 50_000), (b'"title"', b"a")),
+    form({"message": "long", "title": "a"}, (b'"message"', b"long" + b" " * 200_000), (b'"title"', b"a")),
     form(
         {"message": r"D:\new", "title": "Tür", "priority": 5},
         (b'"Title"', b"T\xfcr"),
@@ -155,16 +155,16 @@ BEYOND_NTFY = [
 TOKEN = b"view, a, https://a.lan/?token=" + b"t" * 700
 REFUSED = [
     Case((40004, "later"), (), b'{"topic":"t","Message":"hi","Delay":"1h"}', "POST /"),
-    Case((40014, "files"), (), b'{"topic":"t","ATTACH":"https://a.lan/a.png"}', "POST /"),
+    Case((40013, "not an http"), (), b'{"topic":"t","ATTACH":"a.png"}', "POST /"),
     Case((40043, "templates"), request="POST /t?Template=yes"),
     Case((40024, "$.tags"), (), b'{"topic":"t","Tags":"a"}', "POST /"),
     Case((40024, "twice"), (), b'{"topic":"t","message":"a","Message":"b"}', "POST /"),
     Case((40024, "actions"), (), b'{"topic":"t","actions":7}', "POST /"),
     Case((40024, "nested"), (), b'{"topic":"t","x":' + b"[" * 400_000, "POST /"),
     Case((40018, "65536"), (), b'{"topic":"t","actions":[' + b"{}," * 30_000 + b"{}]}", "POST /"),
-    Case((40014, "no files"), body=b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR"),
-    Case((40014, "no files"), body=b"\xff\xd8\xff\xe0"),
-    Case((40014, "convert it to UTF-8"), body="Диск полон".encode("cp1251")),
+    Case((40014, "whole body"), (b"Attach: http://a.lan",), body=b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR"),
+    Case((40014, "Content-Encoding"), (b"Content-Encoding: gzip",), body=b"\x1f\x8b\x08\0"),
+    Case((40014, "convert it to UTF-8"), (b"Attach: http://a.lan",), body="Диск полон".encode("cp1251")),
     Case((40000, "header title is not UTF-8"), (b"Title: " + "Диск полон".encode("cp1251"),)),
     Case((40000, "UTF-8"), request="POST /t?title=%C4%E8%F1%EA"),
     Case(
@@ -173,7 +173,7 @@ REFUSED = [
     ),
     Case((41301, "shorten `actions`"), (b"Actions: " + b";".join([TOKEN] * 3),)),
     Case((41301, "shorten `title`"), (b"Title: " + b"t" * 2040, b"Cache: no")),
-    form((40014, "no files"), (b'"file"; filename="a.png"', b"\x89PNG")),
+    form((40014, "curl -T"), (b'"file"; filename="a.png"', b"\x89PNG")),
     form((40000, "'colour' is unknown"), (b'"colour"', b"red")),
     form((40004, "later"), (b'"delay"', b"1h")),
     form((41301, "at most 64"), *[(b'"tags"', b"a")] * 65),

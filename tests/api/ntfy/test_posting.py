@@ -62,8 +62,7 @@ def test_every_value_has_all_its_names(
         (b" \n", {}, "triggered"),
         (b"", {"message": r"one\ntwo"}, "one\ntwo"),
         (b"body", {"message": "header"}, "body"),
-        (b"a long text", {"filename": "log.txt"}, "a long text"),
-        (b"a long text", {"filename": "log.txt", "message": "See here"}, "See here\n\na long text"),
+        (b"look", {"attach": "https://a.b/c.jpg", "filename": "d.jpg"}, "look"),
         (b"x" * 9000, {}, "x" * 9000),
         (b" not trimmed ", {"x-unifiedpush": "1"}, " not trimmed "),
     ],
@@ -71,7 +70,7 @@ def test_every_value_has_all_its_names(
 def test_the_text_comes_from_the_body_or_from_a_header(
     body: bytes, headers: Mapping[str, str], raw: str
 ) -> None:
-    """The body is the text. If it is empty, a header can contain the text. A long text may come as a file."""
+    """The body is the text. If it is empty, a header can contain the text."""
     assert made(body, headers).raw == raw
 
 
@@ -129,7 +128,7 @@ def test_a_notification_ends_with_a_record_of_its_own() -> None:
         ({"x-delay": "10m"}, 40004),
         ({"at": "tomorrow"}, 40004),
         ({"p": "6"}, 40007),
-        ({"attach": "https://a.b/c.jpg"}, 40014),
+        ({"attach": "ftp://a.b/c.jpg"}, 40013),
         ({"actions": "dance"}, 40018),
         ({"icon": "javascript:alert(1)"}, 40021),
         ({"call": "yes"}, 40032),
@@ -147,9 +146,12 @@ def test_what_cannot_be_done_is_refused_with_the_number_of_ntfy(
 
 
 @pytest.mark.parametrize(
-    ("body", "query", "number"), [(b"\x89PNG", {}, 40014), (b"x" * 4097, {"up": "1"}, 41301)]
+    ("body", "query", "number"),
+    [(b"\x89PNG", {"attach": "http://a.b"}, 40014), (b"x" * 4097, {"up": "1"}, 41301)],
 )
-def test_files_and_large_pushes_are_refused(body: bytes, query: Mapping[str, str], number: int) -> None:
+def test_a_message_must_be_a_text_and_a_push_small(
+    body: bytes, query: Mapping[str, str], number: int
+) -> None:
     """A record is text. A message of UnifiedPush has at most 4096 bytes."""
     with pytest.raises(Problem) as refused:
         made(body, query=query)

@@ -62,6 +62,7 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "files": ("all", "off", "on-demand", "on-demand"),
     "files_max": ("1GiB", "2GB", "3TiB", 3 << 40),
     "file_rate": ("1MB", "2MiB", "3MB/s", 3_000_000),
+    "attachment_max": ("1MB", "off", "3MiB", 3 << 20),
     "target": ("http://a", "http://b", "http://c", (parse_target("http://c"),)),
     "encoders": ("2", "3", "0", 0),
     "ffmpeg": ("a", "/b", "/c/ffmpeg", Path("/c/ffmpeg")),

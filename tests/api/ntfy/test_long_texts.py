@@ -1,0 +1,64 @@
+"""No event and no answer is longer than ntfy's command can read."""
+
+import json
+
+import pytest
+
+from api.feeds.encodings import RecordEvent
+from api.ntfy.messages import MessageEncoding
+from tests.api.live import live
+from tests.api.ntfy.test_routes import ask, events
+
+
+def encoded(form, text, **attributes):
+    record = RecordEvent("t/a", text, "", 1000, 2000, "ab" * 32, len(text.encode()), "", attributes)
+    return MessageEncoding(form, ("t",), base_url="http://n").encode([record])
+
+
+@pytest.mark.parametrize("form", ["json", "sse", "raw", "ws"])
+@pytest.mark.parametrize("text", ["x" * 2**20, "\x01" * 70_000, "😀" * 17_000], ids=["x", "escaped", "emoji"])
+def test_a_long_event_is_cut_and_links_to_the_whole_text(form, text):
+    event = encoded(form, text, title='"' * 2000)
+    assert 65_500 < len(event) <= 65_536
+    assert b"The whole text: http://n/file/t/a.txt" in event
+
+
+def test_an_event_keeps_its_text_up_to_the_last_byte():
+    room = 65_536 - len(encoded("json", "x")) + 1
+    assert json.loads(encoded("json", "x" * room))["message"] == "x" * room
+    assert json.loads(encoded("json", "x" * (room + 1)))["attachment"]["size"] == room + 1
+
+
+async def test_an_answer_is_cut_and_the_record_is_not():
+    async with live() as node:
+        for header, text in (
+            ("Title: a", "é" * 2500),
+            ("Title: " + '"' * 2030, "b"),
+            ("Title: a", "c" * 80_000),
+        ):
+            answer = await ask(node, "POST", "/t", header, body=text.encode())
+            assert (answer.status, len(answer.body) <= 4096) == (200, True)
+            assert json.loads(answer.body)["message"][0] == text[0]
+        short, _, long = events(await ask(node, "GET", "/t/json?poll=1"))
+        assert (short["message"], "attachment" in short) == ("é" * 2500, False)
+        path = "/" + long["attachment"]["url"].split("/", 3)[3]
+        assert (await ask(node, "GET", path)).body == b"c" * 80_000
+
+
+async def test_an_external_attachment_is_only_a_name_and_a_link():
+    names = {
+        "https://a.lan/x/a%20b.png?s=1/2": "a b.png",
+        "https://a.lan": "attachment",
+        "http://[": "attachment",
+    }
+    async with live() as node:
+        for url in names:
+            await ask(node, "POST", "/t", f"Attach: {url}")
+        await ask(
+            node, "POST", "/", body=b'{"topic":"t","attach":"http://a.lan/1","filename":"b","message":"m"}'
+        )
+        await ask(node, "PUT", "/v1/records/t/x", "Dayfly-Attach: javascript:alert(1)", body=b"text")
+        *plain, named, script = events(await ask(node, "GET", "/t/json?poll=1"))
+    assert [m["attachment"] for m in plain] == [{"name": name, "url": url} for url, name in names.items()]
+    assert plain[0]["message"].endswith(": a b.png")
+    assert (named["message"], named["attachment"]["name"], "attachment" in script) == ("m", "b", False)
