@@ -273,6 +273,8 @@ class Access:
         if known.protect_writing if writes else known.protect_reading:
             needed = Right.WRITE if writes else Right.READ
         given = [value for name, value in headers if name == b"authorization"]
+        if needed is Right.NONE:  # senders of Web Push sign with the scheme `vapid`, which is no login
+            given = [value for value in given if value.lstrip().lower().startswith((b"basic", b"bearer"))]
         # Wrong credentials are refused even where none are needed, so that a user notices a typing error at
         # once.
         if not given and needed is Right.NONE:

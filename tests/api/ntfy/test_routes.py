@@ -303,3 +303,11 @@ async def test_a_poll_of_one_chunk_is_sent_whole_and_a_longer_one_streamed(count
         answer = await ask(node, "GET", "/t/json?poll=1")
         assert [event["message"] for event in events(answer)] == texts
         assert ("content-length" in answer.headers) == (count <= CHUNK_RECORDS)
+
+
+@pytest.mark.parametrize(("token", "status"), [("read_token", 200), ("write_token", 401)])
+async def test_a_web_push_signature_is_no_login(token: str, status: int) -> None:
+    credentials = Credentials(**{token: sha256(TOKEN.encode()).digest()})
+    async with live(access=Access(credentials=credentials)) as node:
+        answer = await ask(node, "POST", "/upX?up=1", "Authorization: vapid t=a.b.c, k=d", body=b"\x81\xff")
+        assert answer.status == status
