@@ -4,6 +4,19 @@ from dataclasses import dataclass
 
 
 @dataclass(slots=True)
+class UpstreamStatistics:
+    """The poll requests that wake iPhones through the ntfy server at `url`. `failed` ones were given up, and
+    `dropped` ones found the queue full. `error` says why the last attempt failed, if it did."""
+
+    url: str = ""
+    waiting: int = 0
+    sent: int = 0
+    failed: int = 0
+    dropped: int = 0
+    error: str = ""
+
+
+@dataclass(slots=True)
 class ServerStatistics:
     """The counters of one HTTP server. `connections_open` and `body_bytes` are current values. All others
     count from the start of the server."""
@@ -22,3 +35,5 @@ class ServerStatistics:
     requests_unauthorized: int = 0
     # Requests refused by the rate limit.
     posts_limited: int = 0
+    # None without `--ntfy-upstream`.
+    upstream: UpstreamStatistics | None = None

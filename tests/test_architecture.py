@@ -60,7 +60,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "node/cli/service": ("command", "managers", "node_service", "presence"),
     "api/access": (),
     "api/feeds": ("hub",),
-    "api/ntfy": ("routes", "publishing", "reading", "series", "resume"),
+    "api/ntfy": ("upstream", "routes", "publishing", "reading", "series", "resume"),
     "api/openapi": (),
     "api/redis": ("session", "server"),
 }

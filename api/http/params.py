@@ -62,7 +62,7 @@ TTL = Parameter(
     {**TEXT, "pattern": f"^{DURATION_PATTERN}$", "examples": ["10m"]},
 )
 
-_Struct = TypeVar("_Struct", bound=msgspec.Struct)
+_Value = TypeVar("_Value")
 
 _OPENING, _CLOSING = b"{}"
 # RFC 2047. Blanks between two encoded words are no part of the text.
@@ -72,11 +72,11 @@ _WORDS = re.compile(rf"{_WORD.pattern}(?:[ \t]*+{_WORD.pattern})*+", _WORD.flags
 
 def parse_json(
     body: bytes,
-    decoder: msgspec.json.Decoder[_Struct],
+    decoder: msgspec.json.Decoder[_Value],
     advice: str = "",
     content_type: str = "",
     rewrite: Rewrite | None = None,
-) -> _Struct:
+) -> _Value:
     """See `decode_json`. `advice` is appended if the fields are wrong. Errors never quote the body."""
     # msgspec refuses more than about 1,000 nested levels, which bounds the time for a body of 8 MiB.
     try:
@@ -108,10 +108,10 @@ def utf8_lines(body: bytes, content_type: str) -> bytes:
 
 def parse_lines(
     lines: Sequence[bytes],
-    decoder: msgspec.json.Decoder[_Struct],
+    decoder: msgspec.json.Decoder[_Value],
     content_type: str = "",
     rewrite: Rewrite | None = None,
-) -> list[_Struct | Problem]:
+) -> list[_Value | Problem]:
     """Decode one JSON object a line. An invalid line yields its Problem in place of a value."""
     # Usually all lines are valid. To decode them together takes 0.2 instead of 0.5 µs a line. But that would
     # also accept a value that spans two lines, or two values on one line. So check the braces and the number
@@ -122,7 +122,7 @@ def parse_lines(
             values = decoder.decode_lines(b"\n".join(lines))
             if len(values) == len(lines):
                 return [*values]
-    parsed: list[_Struct | Problem] = []
+    parsed: list[_Value | Problem] = []
     for line in lines:
         try:
             parsed.append(parse_json(line, decoder, "", content_type, rewrite))

@@ -68,6 +68,7 @@ _NAMES: Final = {
     "email": ("x-email", "x-e-mail", "email", "e-mail", "mail", "e"),
     "call": ("x-call", "call"),
     "template": ("x-template", "template", "tpl"),
+    "poll_id": ("x-poll-id", "poll-id"),
     "cache": ("x-cache", "cache"),
     "sequence_id": ("x-sequence-id", "sequence-id", "sid"),
     "up": ("x-unifiedpush", "unifiedpush", "up"),
@@ -82,7 +83,7 @@ _REFUSED: Final = {
     "delay": (40004, "this node cannot send messages later; send it when it is due"),
     "email": (40001, "this node sends no e-mail"),
     "call": (40032, "this node makes no phone calls"),
-    "template": (40043, "this node has no templates; send the finished text"),
+    "poll_id": (40000, "this node cannot wake iPhones; the upstream must be an ntfy server that can"),
 }
 
 

@@ -14,6 +14,7 @@ from api.ntfy.messages import Message, answer_of
 from api.ntfy.old_login import refuse_old_login
 from api.ntfy.posting import NtfyParams, end_of, record_of
 from api.ntfy.reading import TopicFeeds
+from api.ntfy.templates import WEBHOOK_BYTES_MAX, apply_template, uses_template
 from api.publish import publish
 from node.admission import PostedRecord
 from node.files.uploads import PostedFile
@@ -53,7 +54,9 @@ class Publishing:
     async def publish(self, sent: Publication) -> Message:
         """An answer with a `warning` has the status 202."""
         topic, series, params, body, content_type = sent[:5]
-        if sent.rest is not None and not params.may_be_file():
+        if sent.rest is not None and uses_template(params):
+            body = await _read_webhook(body, sent.rest)
+        elif sent.rest is not None and not params.may_be_file():
             raise Problem("too-large", f"the message is too large; at most {RAW_BYTES_MAX} bytes are allowed")
         if not topic:
             topic, fields = read_json(body, content_type)
@@ -62,6 +65,8 @@ class Publishing:
         id = self._new_id(topic)
         if body and media_type(content_type) == "multipart/form-data":
             params, body, content_type = params.with_fields(await read_form(body, content_type)), b"", ""
+        if uses_template(params):
+            params, body, content_type = apply_template(params, body, content_type), b"", ""
         posted = record_of(id, params, body, content_type, series)
         if isinstance(posted, PostedFile):
             return await self._attach(posted, topic, sent)
@@ -86,3 +91,16 @@ class Publishing:
     async def _store(self, posted: PostedRecord) -> Message:
         record, _ = await publish(self._node, posted)
         return answer_of(record_view(self._node, record))
+
+
+async def _read_webhook(head: bytes, rest: Rest) -> bytes:
+    body = bytearray(head)
+    async with rest as read:
+        while len(body) <= WEBHOOK_BYTES_MAX and (data := await read()):
+            body += data
+    if len(body) > WEBHOOK_BYTES_MAX:
+        detail = (
+            f"a template reads at most {WEBHOOK_BYTES_MAX} bytes of JSON; in Alertmanager, set max_alerts"
+        )
+        raise Problem("too-large", detail, ntfy=41303)
+    return bytes(body)

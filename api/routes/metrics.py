@@ -16,7 +16,7 @@ from quart import Blueprint, Response
 
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
 from api.openapi.declare import PLAIN, TEXT, ResponseDoc, operation
-from api.statistics import ServerStatistics
+from api.statistics import ServerStatistics, UpstreamStatistics
 from node.logs import log_output
 from node.media.views import JOB_STATES
 from node.node import Node
@@ -42,6 +42,7 @@ def make_blueprint(feeds: Feeds, statistics: ServerStatistics) -> Blueprint:
         """Get counters and other numbers about the node, in the format of Prometheus."""
         families = [family for source in SOURCES for family in source(node)]
         families += [*_feeds(feeds.statistics), *_http(statistics)]
+        families += _upstream(statistics.upstream or UpstreamStatistics())
         headers = {"content-type": CONTENT_TYPE, "cache-control": "no-store"}
         return Response(generate_latest(_Reading(families)), 200, headers)
 
@@ -192,6 +193,13 @@ def _http(counts: ServerStatistics) -> Iterator[Metric]:
     yield metric("dayfly_http_body_bytes", "Size of all request bodies in memory.", counts.body_bytes)
     yield metric("dayfly_http_ended_total", "Client connections that the node closed.", ended, "why")
     yield metric("dayfly_http_turned_away_total", "Requests refused before they were read.", refused, "why")
+
+
+def _upstream(counts: UpstreamStatistics) -> Iterator[Metric]:
+    ended = {"sent": counts.sent, "failed": counts.failed, "dropped": counts.dropped}
+    yield metric("dayfly_upstream_requests_total", "Poll requests for iPhones.", ended, "result")
+    yield metric("dayfly_upstream_waiting", "Poll requests that are not sent yet.", counts.waiting)
+    yield metric("dayfly_upstream_trouble", "1 if the last poll request failed.", bool(counts.error))
 
 
 def _feeds(counts: FeedStatistics) -> Iterator[Metric]:

@@ -1,7 +1,7 @@
 """Parse and cross-check the gathered settings into a `Config`."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
 from typing import Any
@@ -16,7 +16,7 @@ from node.settings.targets import TARGETS_MAX, Target, named_apart
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """Passwords and tokens are kept as SHA-256 hashes."""
+    """The passwords and tokens of clients are kept as SHA-256 hashes."""
 
     http: tuple[str, int]
     peer: tuple[str, int]
@@ -62,6 +62,9 @@ class Config:
     public_url: str = ""
     trusted_proxy: tuple[IPv4Network | IPv6Network, ...] = ()
     attachment_max: int = 15 * 1024 * 1024
+    ntfy_upstream: str = ""
+    ntfy_upstream_token: str = field(default="", repr=False)
+    ntfy_phone_url: tuple[str, ...] = ()
 
     def read_cluster_keys(self) -> tuple[ClusterKey, ...]:
         """Return the keys of `key`, or read `--key-file` anew. Raises KeyFileError."""
@@ -95,9 +98,17 @@ def _check_together(found: Mapping[str, Any], labels: Mapping[str, str]) -> None
         ("auth_user", "auth_password"),
         ("auth_password", "auth_user"),
         ("http_key", "http_cert"),
+        ("ntfy_upstream_token", "ntfy_upstream"),
+        ("ntfy_phone_url", "ntfy_upstream"),
     ):
         if found[key] and not found[needed]:
             raise ConfigError(f"{labels[key]}: also set --{needed.replace('_', '-')}")
+    if upstream := found["ntfy_upstream"]:
+        label, own_urls = labels["ntfy_upstream"], {found["public_url"], *found["ntfy_phone_url"]} - {""}
+        if not own_urls:
+            raise ConfigError(f"{label}: also set --public-url, to the server that you type into the app")
+        if upstream in own_urls:
+            raise ConfigError(f"{label}: {upstream} is your own server; write for example https://ntfy.sh")
     if len(found["target"]) > TARGETS_MAX:
         raise ConfigError(f"{labels['target']}: there are too many targets; use at most {TARGETS_MAX}")
     if found["target"] and found["files"] == "off":

@@ -147,6 +147,13 @@ SETTINGS = (
         "Path of the program ffmpeg. By default, the one on PATH, or that of the extra [media]."),
     Setting("video-max", "4h", duration_s, "DURATION",
         "Longest video that is encoded. Use the same value on every node."),
+    Setting("ntfy-upstream", "", values.upstream_url, "URL",
+        "ntfy server that wakes iPhones, such as https://ntfy.sh. It gets no texts. Needs --public-url."),
+    Setting("ntfy-upstream-token", "", values.sent_secret, "SECRET",
+        "Access token for --ntfy-upstream. To take the token from a file, write file:PATH.", secret=True),
+    Setting("ntfy-phone-url", "", values.public_url, "URL",
+        "Server that iPhones subscribe to, if it is not this node's --public-url. "
+        "Repeat the flag for more servers.", many=True),
     Setting("connections-max", "512", values.positive, "COUNT",
         "Largest number of HTTP connections. At most three quarters of them can wait for new records."),
     Setting("validator", "md5", values.choice("md5", "hmac-sha256", "ed25519"), "KIND",

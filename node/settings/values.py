@@ -164,6 +164,14 @@ def public_url(text: str) -> str:
     return web_origin(f"{scheme}://{host}" + (f":{int(port)}" if port else ""))
 
 
+def upstream_url(text: str) -> str:
+    try:
+        return public_url(text)
+    except ValueError:
+        shown = "a URL with a login" if "@" in text else repr(text)
+        raise ValueError(f"{shown} is not an ntfy server; write for example https://ntfy.sh") from None
+
+
 def network(text: str) -> IPv4Network | IPv6Network:
     """Parse an IP address or a network in CIDR notation."""
     try:
@@ -269,6 +277,11 @@ def secret(text: str) -> bytes | None:
     import hashlib
 
     return hashlib.sha256(secret_text(text).encode()).digest()
+
+
+def sent_secret(text: str) -> str:
+    """Return a token that the node sends to others, and so cannot keep as a hash. It can be empty."""
+    return text and secret_text(text)
 
 
 def secret_text(text: str, *, keep_spaces: bool = False) -> str:

@@ -105,9 +105,13 @@ def test_alertmanager(node: NodeProcess, tmp_path: Path) -> None:
         f"--storage.path={tmp_path}",
         f"--web.listen-address=127.0.0.1:{port}",
     )
+    details = ("instance=nas", "severity=page", "--annotation=summary=The disk is full")
     with running("prometheus-alertmanager", *options, "--cluster.listen-address=", port=port):
-        call("amtool", f"--alertmanager.url=http://127.0.0.1:{port}", "alert", "add", "hello")
+        call("amtool", f"--alertmanager.url=http://127.0.0.1:{port}", "alert", "add", "hello", *details)
         wait_for_record(node, "alertmanager/")
+    message = node.get("/alertmanager/json?poll=1")
+    assert message["title"] == "Firing: hello"
+    assert message["message"] == "Firing: hello on nas (page)\nThe disk is full"
 
 
 def test_slack(node: NodeProcess) -> None:

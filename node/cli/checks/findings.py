@@ -154,6 +154,8 @@ def findings(facts: Facts) -> Iterator[Finding]:
             yield from _file_barriers(node["files"])
             yield from map(_target, node["targets"])
             yield from _videos(node["media"])
+        if upstream := node.get("clients", {}).get("upstream"):
+            yield _upstream(upstream)
         yield _lag(node)
 
 
@@ -422,6 +424,17 @@ def _target(latest: dict[str, Any]) -> Finding:
     if latest["status"] in (0, 200):
         return Finding("target", "good", found)
     return Finding("target", "warning", found, "check this server and --target, then send the file again")
+
+
+def _upstream(counts: dict[str, Any]) -> Finding:
+    found, lost = f"{counts['url']} took {counts['sent']} poll requests", counts["failed"] + counts["dropped"]
+    if counts["error"]:
+        fix = "check --ntfy-upstream, --ntfy-upstream-token and that server's rate limit"
+        return Finding("upstream", "warning", f"{counts['url']} wakes no iPhones: {counts['error']}", fix)
+    if lost:
+        fix = "look for the cause in the node's log; iPhones show these messages when the app is opened"
+        return Finding("upstream", "warning", f"{found}, and {lost} were lost since the start", fix)
+    return Finding("upstream", "good", found)
 
 
 def _videos(media: dict[str, Any]) -> Iterator[Finding]:

@@ -89,6 +89,12 @@ async def start_listeners(
             f"cannot listen for clients on {bind}: {why}; choose another port with --http"
         ) from None
     control.register()
+    if config.ntfy_upstream:
+        from api.ntfy.upstream import Upstream  # most nodes do not need it
+
+        upstream = Upstream(node, lambda path: path in access.ntfy_paths)
+        statistics.upstream = upstream.statistics
+        nursery.start_soon(upstream.run, http_stopped)
     if config.redis is not None:
         await nursery.start(
             _run_redis, feeds, ServerState(limits, statistics, access), config.redis, stopping

@@ -156,7 +156,7 @@ TOKEN = b"view, a, https://a.lan/?token=" + b"t" * 700
 REFUSED = [
     Case((40004, "later"), (), b'{"topic":"t","Message":"hi","Delay":"1h"}', "POST /"),
     Case((40013, "not an http"), (), b'{"topic":"t","ATTACH":"a.png"}', "POST /"),
-    Case((40043, "templates"), request="POST /t?Template=yes"),
+    Case((40042, "template needs JSON"), request="POST /t?Template=yes"),
     Case((40024, "$.tags"), (), b'{"topic":"t","Tags":"a"}', "POST /"),
     Case((40024, "twice"), (), b'{"topic":"t","message":"a","Message":"b"}', "POST /"),
     Case((40024, "actions"), (), b'{"topic":"t","actions":7}', "POST /"),

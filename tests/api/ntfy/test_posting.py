@@ -132,7 +132,7 @@ def test_a_notification_ends_with_a_record_of_its_own() -> None:
         ({"actions": "dance"}, 40018),
         ({"icon": "javascript:alert(1)"}, 40021),
         ({"call": "yes"}, 40032),
-        ({"template": "github"}, 40043),
+        ({"x-poll-id": "abc"}, 40000),
         ({"sid": "a b"}, 40049),
     ],
 )

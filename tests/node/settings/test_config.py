@@ -67,6 +67,9 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "encoders": ("2", "3", "0", 0),
     "ffmpeg": ("a", "/b", "/c/ffmpeg", Path("/c/ffmpeg")),
     "video_max": ("1h", "2h", "10m", 600.0),
+    "ntfy_upstream": ("http://a", "http://b", "https://C.example/", "https://c.example"),
+    "ntfy_upstream_token": ("a", "b", "tk_c", "tk_c"),
+    "ntfy_phone_url": ("http://a", "http://b", "http://c:80", ("http://c",)),
     "downloads_max": ("4", "5", "6", 6),
     "validator": ("md5", "ed25519", "hmac-sha256", "hmac-sha256"),
     "validator_key_file": ("one", "/two", "/three/3", Path("/three/3")),
@@ -77,6 +80,9 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
 
 TOGETHER: dict[str, dict[str, Sequence[str]]] = {
     "http_key": {"http_cert": ["x"]},
+    "ntfy_upstream": {"public_url": ["http://x"]},
+    "ntfy_upstream_token": {"public_url": ["http://x"], "ntfy_upstream": ["http://y"]},
+    "ntfy_phone_url": {"ntfy_upstream": ["http://y"]},
     "auth_user": {"auth_password": ["x"]},
     "auth_password": {"auth_user": ["x"]},
     "validator": {"validator_key_file": ["f"]},
