@@ -45,11 +45,12 @@ def test_a_real_ntfy_gets_one_poll_request_for_each_message():
         for id in ("no-topic", "status/1", "a/b/c"):
             a.post("secret", id)
         a.ask("DELETE", "/v1/records/alerts/gone")
+        b.ask("PUT", "/alerts?filename=secret.png&message=secret", b"\x89PNG\0")
         b.post("secret", "alerts/by-another-route")
         wait_until(lambda: bool(a.get("/v1/records?prefix=alerts/by")["records"]), "it spread")
         wait_until(lambda: not (counts(a)["waiting"] or counts(b)["waiting"]), "all are sent")
-        assert [(counts(node)["sent"], counts(node)["error"]) for node in (a, b)] == [(1, "")] * 2
-        wait_until(lambda: apple.log.read_text().count("poll_request") == 2, "both arrived")
+        assert [(counts(node)["sent"], counts(node)["error"]) for node in (a, b)] == [(1, ""), (2, "")]
+        wait_until(lambda: apple.log.read_text().count("poll_request") == 3, "all arrived")
         assert "secret" not in apple.log.read_text()
         for line in apple.log.read_text().splitlines()[1:]:
             polled = a.get(f"/alerts/json?poll=1&id={json.loads(line)['poll_id']}")  # as the phone does
