@@ -22,6 +22,7 @@ from api import (
     server_context,
 )
 from api.http.state import ServerState
+from api.statistics import UpstreamStatistics
 from cluster.address import format_address, is_loopback
 from cluster.system import error_text
 from node.cli.running.control import Control
@@ -89,17 +90,24 @@ async def start_listeners(
             f"cannot listen for clients on {bind}: {why}; choose another port with --http"
         ) from None
     control.register()
-    if config.ntfy_upstream:
-        from api.ntfy.upstream import Upstream  # most nodes do not need it
-
-        upstream = Upstream(node, lambda path: path in access.ntfy_paths)
-        statistics.upstream = upstream.statistics
-        nursery.start_soon(upstream.run, http_stopped)
+    statistics.upstream = _start_upstream(nursery, node, access, http_stopped)
     if config.redis is not None:
         await nursery.start(
             _run_redis, feeds, ServerState(limits, statistics, access), config.redis, stopping
         )
     return http_stopped
+
+
+def _start_upstream(
+    nursery: trio.Nursery, node: Node, access: Access, stopped: trio.Event
+) -> UpstreamStatistics | None:
+    if not node.config.ntfy_upstream:
+        return None
+    from api.ntfy.upstream import Upstream  # most nodes do not need it
+
+    upstream = Upstream(node, lambda path: path in access.ntfy_paths)
+    nursery.start_soon(upstream.run, stopped)
+    return upstream.statistics
 
 
 async def _run_redis(
