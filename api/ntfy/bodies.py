@@ -20,6 +20,7 @@ _TEXT_KEYS: Final = ("raw", "text", "body", "content", "msg")
 class _Strict(JsonMessage, frozen=True, forbid_unknown_fields=True):
     """Refuses all that needs `_rewrite`, so that a key such as `Message` is not skipped."""
 
+    topic: str = ""
     actions: str | None = None
 
 
@@ -33,6 +34,8 @@ def read_json(body: bytes, content_type: str = "") -> tuple[str, dict[str, str]]
         message = parse_json(body, _STRICT, "", content_type, _rewrite)
     except Problem as problem:
         raise Problem(problem.code, problem.detail, ntfy=40024) from None
+    if not message.topic:
+        raise Problem("bad-request", 'the JSON names no topic; add "topic", or post to /TOPIC', ntfy=40009)
     fields = msgspec.structs.asdict(message) | {"tags": ",".join(message.tags or ())}
     return message.topic, {name: str(value) for name, value in fields.items() if value is not None}
 

@@ -157,6 +157,7 @@ REFUSED = [
     Case((40004, "later"), (), b'{"topic":"t","Message":"hi","Delay":"1h"}', "POST /"),
     Case((40013, "not an http"), (), b'{"topic":"t","ATTACH":"a.png"}', "POST /"),
     Case((40042, "template needs JSON"), request="POST /t?Template=yes"),
+    Case((40009, "no topic"), (), b'{"message":"a"}', "POST /"),
     Case((40024, "$.tags"), (), b'{"topic":"t","Tags":"a"}', "POST /"),
     Case((40024, "twice"), (), b'{"topic":"t","message":"a","Message":"b"}', "POST /"),
     Case((40024, "actions"), (), b'{"topic":"t","actions":7}', "POST /"),
