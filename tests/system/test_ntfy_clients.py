@@ -1,10 +1,9 @@
 """Programs that nobody here wrote post to one node and receive from another, as they do with ntfy."""
 
 import json
-import socket
 import subprocess
-import time
 from collections.abc import Iterator
+from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -12,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.api.ntfy.cases import AS_IN_NTFY, shown
+from tests.api.ntfy.original import ntfy_server
 from tests.foreign import javascript, need, python
 from tests.processes import NodeProcess, cluster
 
@@ -86,35 +86,14 @@ def test_the_command_of_ntfy(nodes: list[NodeProcess], tmp_path: Path) -> None:
     assert log["attachment"]["size"] == (tmp_path / "log.txt").stat().st_size
 
 
-def test_the_server_of_ntfy_gives_the_values_that_we_expect(tmp_path: Path) -> None:
+def test_the_server_of_ntfy_gives_the_values_that_we_expect() -> None:
     need("ntfy")
-    (tmp_path / "server.yml").touch()
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    command = ["ntfy", "serve", "--config=server.yml", f"--listen-http=127.0.0.1:{port}"]
-    with subprocess.Popen([*command, "--visitor-request-limit-burst=1000"], cwd=tmp_path) as server:
-        try:
-            client = _connect(port)
-            for case in AS_IN_NTFY:
-                headers = dict(header.split(b": ", 1) for header in case.headers)
-                method, target = case.request.split(" ")
-                client.request(method, target, case.body, headers)
-                assert shown(client.getresponse().read(), case.wanted) == case.wanted, case
-            client.close()
-        finally:
-            server.kill()
-
-
-def _connect(port: int) -> HTTPConnection:
-    client, deadline = HTTPConnection("127.0.0.1", port, timeout=30), time.monotonic() + 30
-    while True:
-        try:
-            client.connect()
-        except ConnectionRefusedError:
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
-        else:
-            return client
+    with ntfy_server() as server, closing(HTTPConnection("127.0.0.1", server.port, timeout=30)) as client:
+        for case in AS_IN_NTFY:
+            headers = dict(header.split(b": ", 1) for header in case.headers)
+            method, target = case.request.split(" ")
+            client.request(method, target, case.body, headers)
+            assert shown(client.getresponse().read(), case.wanted) == case.wanted, case
 
 
 PYTHON_NTFY = """
