@@ -39,7 +39,7 @@ def comparable(answer):
 
 
 @pytest.fixture
-def on_both(monkeypatch):
+async def on_both(monkeypatch, nursery):
     """Send requests to a node with the fast path and to one without. Return the answers, which are equal."""
     slow_requests, begin = [], GuardedH11._begin
 
@@ -49,11 +49,15 @@ def on_both(monkeypatch):
 
     monkeypatch.setattr(GuardedH11, "_begin", counting)
 
-    async def send(requests, limits=None, **rules):
+    async def send(requests, limits=None, files=False, **rules):
         outcomes = []
         for fast in (True, False):
             refusals = ServerStatistics()
-            async with live(limits, access=Access(statistics=refusals, **rules), fast=fast) as node:
+            async with live(
+                limits, access=Access(statistics=refusals, **rules), fast=fast, cluster="both-paths"
+            ) as node:
+                if files:
+                    await nursery.start(node.node.run)
                 client = await node.server.client()
                 answers = [comparable(await client.ask(data)) for data in requests]
                 stored = node.node.arrivals(0, 1000)
@@ -87,6 +91,24 @@ async def test_messages_and_errors(on_both):
         request("POST /t", b"Host: other.example"),
     ]
     assert {200, 400, 403} <= set(statuses(await on_both(sent)))
+
+
+async def test_attachments(on_both):
+    picture = b"\x89PNG\r\n\x1a\n" + bytes(100)
+    sent = [
+        request("PUT /t", b"Message: look", body=picture),
+        request("POST /t?filename=a.txt", b"X-Forwarded-Proto: https"),
+        request("POST /t", b"Attach: https://a.lan/b.png"),
+    ]
+    shown = [
+        (body["attachment"]["name"], body["attachment"]["url"])
+        for _, _, body in await on_both(sent, files=True)
+    ]
+    assert shown == [
+        ("attachment.png", ["http:", "", "localhost:1"]),
+        ("a.txt", ["https:", "", "localhost:1"]),
+        ("b.png", ["https:", "", "a.lan"]),
+    ]
 
 
 async def test_credentials_and_guesses(on_both):
