@@ -18,8 +18,8 @@ class UpstreamStatistics:
 
 @dataclass(slots=True)
 class ServerStatistics:
-    """The counters of one HTTP server. `connections_open` and `body_bytes` are current values. All others
-    count from the start of the server."""
+    """The counters of one HTTP server. `connections_open`, `connections_subscribed` and `body_bytes` are
+    current values. All others count from the start of the server."""
 
     connections_open: int = 0
     # Closed at once, over the total limit or that of their address.
@@ -37,3 +37,5 @@ class ServerStatistics:
     posts_limited: int = 0
     # None without `--ntfy-upstream`.
     upstream: UpstreamStatistics | None = None
+    # The part of `connections_open` that does not count as requests, because it follows a feed.
+    connections_subscribed: int = 0

@@ -6,6 +6,7 @@ buffer. A feed advances by chunks, each one write; clients with equal position, 
 encoded chunk through the `ChunkCache`.
 """
 
+import math
 from collections import deque
 from collections.abc import Iterable
 from itertools import islice
@@ -27,6 +28,7 @@ from api.feeds.encodings import (
     SupersededEvent,
     record_event,
 )
+from api.feeds.watches import Watch
 from eventbus import Event, PeerDown, PeerUp, RecordExpired, RecordSuperseded
 from node.node import Node
 from validator import Record
@@ -246,7 +248,8 @@ class ChunkCache:
 class Feed:
     def __init__(self, chunks: ChunkCache, start: Position, prefix: Prefix, encoding: Encoding) -> None:
         self._chunks = chunks
-        self._prefix = prefix
+        self.prefix = prefix
+        self.watch: Watch | None = None  # set by `Reader.attach`
         self._encoding = encoding
         digits = f"{start.start_ms:0{START_DIGITS}}"
         blank = chunks.blank_start or digits
@@ -268,21 +271,41 @@ class Feed:
 
     @property
     def cursor(self) -> str:
+        self._skip()
         return self._chunks.cursor(self._position, self._start_ms)
 
-    def next_chunk(self) -> Chunk | None:
-        """Return the next chunk and advance, or None if nothing is new."""
+    def next_chunk(self, bytes_max: float = math.inf) -> Chunk | None:
+        """Return the next chunk and advance, or None if nothing is new.
+
+        If the chunk exceeds `bytes_max`, also return None, with `is_behind` set.
+        """
         if self._reset_due:
             self._reset_due = False
             return Chunk(self._encoding.encode([ResetEvent(self.cursor)]), self._position, 0, 0)
         chunks, self.is_behind = self._chunks, False
-        chunk = chunks.after(self._position, self._prefix, self._encoding)
+        if self.watch is not None and self.watch.is_resting:
+            return None
+        self._skip()
+        chunk = chunks.after(self._position, self.prefix, self._encoding)
         if chunk is not None:
+            if len(chunk.data) > bytes_max:
+                self.is_behind = True
+                return None
             self._position = end = chunk.position
             self.is_behind = end.seq < chunks.newest_seq or end.notice < chunks.notices.newest
             if self._start_ms:
-                return Chunk(chunk.data.replace(*self._fill), end, chunk.records, chunk.valid_until_ms)
+                chunk = Chunk(chunk.data.replace(*self._fill), end, chunk.records, chunk.valid_until_ms)
+        # Only `ChunkCache._make` lifts a temporary floor, so a feed that has one must not skip.
+        if self.watch is not None and not self.is_behind and not self._position.floor_until:
+            self.watch.rest()
         return chunk
+
+    def _skip(self) -> None:
+        """Pass the records and notices that did not concern this feed."""
+        if self.watch is not None:
+            (seq, notice), at = self.watch.passed, self._position
+            if seq > at.seq or notice > at.notice:
+                self._position = replace(at, seq=max(seq, at.seq), notice=max(notice, at.notice))
 
 
 def _notice(event: Event) -> Notice | None:

@@ -1,9 +1,10 @@
 """The feeds of a node: their limits, and waking their readers.
 
 Each client has a `Reader` and a task of its own, so a slow one delays only itself. The task calls
-`reset_wakeup`, then polls its feeds, then calls `wait_for_wakeup`; in that order it misses nothing. A `Pacer`
-batches the wake-ups under load. With few events and readers, the task that stored a record writes to the
-clients directly, which saves a task switch.
+`reset_wakeup`, then polls its feeds, then calls `wait_for_wakeup`; in that order it misses nothing. Only an
+event that one of its watches selects wakes it. A `Pacer` batches the wake-ups under load.
+With few events and readers, the task that stored a record writes to the clients directly, which saves
+a task switch.
 """
 
 import math
@@ -21,8 +22,12 @@ from api.access.counter import AddressCounter
 from api.errors import Problem
 from api.feeds.cursor import START_DIGITS, Position, parse_before, parse_since
 from api.feeds.encodings import Encoding
-from api.feeds.feed import ChunkCache, Feed, Prefix
+from api.feeds.feed import Chunk, ChunkCache, Feed, Prefix
+from api.feeds.outgoing import SMALL_BYTES_MAX, Outgoing
+from api.feeds.watches import Watch, WatchIndex
 from api.http.limits import HttpLimits
+from api.http.state import CURRENT_SLOT
+from cluster.address import is_loopback
 from eventbus import (
     Event,
     Pacer,
@@ -33,8 +38,8 @@ from eventbus import (
 from node.admission import RUN_AHEAD_MS_MAX
 from node.node import Node
 
-# Each reader adds this to the pause between deliveries, so more readers get larger batches and need no more
-# CPU. A feed needs half of this time on the CPU.
+# Each woken reader adds this to the pause between deliveries, so more readers get larger batches and need
+# no more CPU. A feed needs half of this time on the CPU.
 PAUSE_PER_FEED_S: Final = 100e-6
 
 # A shorter pause is skipped.
@@ -49,6 +54,12 @@ DIRECT_EVENTS_MAX: Final = 8
 LATEST_RECORDS: Final = 64
 
 FEED_KINDS: Final = ("sse", "ndjson", "poll", "ws", "raw", "publish", "ntfy", "redis")
+
+# The other kinds send records only.
+KINDS_WITH_NOTICES: Final = ("sse", "ndjson", "ws")
+
+# Topics, prefixes, channels and patterns of all readers. Each takes up to 1 KB.
+PREFIXES_MAX: Final = 200_000
 
 _RETRY_LATER = {"retry-after": "5"}
 
@@ -71,9 +82,17 @@ class FeedLimits:
     # Most proxies close a connection that is silent for twice as long.
     keep_alive_s: float = 15.0
 
+    # Whether `feeds_per_address_max` spares the node's own machine, where a proxy may speak for everybody.
+    spares_loopback: bool = False
+
     @classmethod
     def within(cls, http: HttpLimits) -> Self:
-        return cls(max(http.connections_max * 3 // 4, 1), max(http.connections_per_address_max * 3 // 4, 1))
+        feeds_max = max(http.connections_max * 3 // 4, 1)
+        per_address_max = max(http.connections_per_address_max * 3 // 4, 1)
+        if http.requests_max is None:
+            return cls(feeds_max, per_address_max)
+        # Enough for an office behind one NAT, while it takes eight addresses to fill the node.
+        return cls(feeds_max, max(per_address_max, feeds_max // 8), spares_loopback=True)
 
 
 CountByKind = Annotated[
@@ -111,6 +130,51 @@ class Reader:
         self.address = address
         self._wakeup = Wakeup()
         self._send_now: Callable[[], bool] | None = None
+        self._watches: list[Watch] = []
+        self._held_bytes = 0
+
+    def watch(self, prefix: Prefix) -> Watch:
+        """Wake this reader for the ids that begin with `prefix`, until `unwatch` or `close`."""
+        watch = Watch(self.feeds.watches, self._mark_due, wants_notices=self.kind in KINDS_WITH_NOTICES)
+        watch.select([prefix] if isinstance(prefix, str) else prefix)
+        self._watches.append(watch)
+        return watch
+
+    def unwatch(self, watch: Watch | None) -> None:
+        if watch in self._watches:
+            self._watches.remove(watch)
+            watch.select(())
+
+    def attach(self, feed: Feed) -> None:
+        feed.watch = self.watch(feed.prefix)
+
+    def _mark_due(self) -> None:
+        self.feeds.due[self] = None
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the reader may be sent a large chunk now."""
+        return self.feeds.outgoing.full(self.address) is None
+
+    async def take(self, feed: Feed) -> Chunk | None:
+        """Return the next chunk. A large one may have to wait, and counts as outgoing until `release`."""
+        chunk = feed.next_chunk(math.inf if self.has_room else SMALL_BYTES_MAX)
+        if chunk is None and feed.is_behind:
+            await self.feeds.outgoing.wait(self.address)
+            chunk = feed.next_chunk()
+        if chunk is not None:
+            self.hold(len(chunk.data))
+        return chunk
+
+    def hold(self, size: int) -> None:
+        if size > SMALL_BYTES_MAX:
+            self._held_bytes += size
+            self.feeds.outgoing.add(self.address, size)
+
+    def release(self) -> None:
+        if self._held_bytes:
+            self.feeds.outgoing.add(self.address, -self._held_bytes)
+            self._held_bytes = 0
 
     def deliver(self) -> None:
         """Send new events without blocking. If that fails, wake the client's task."""
@@ -139,18 +203,20 @@ class Reader:
 
     async def chunks(self, feed: Feed, silence_s: float = math.inf) -> AsyncGenerator[bytes]:
         """Yield the feed's data until the node stops, and `b""` after each `silence_s` without any."""
+        self.attach(feed)
         due_s = trio.current_time() + silence_s
         while not self.feeds.closing:
             self.reset_wakeup()
-            chunk = feed.next_chunk()
-            if chunk is None:
-                with trio.move_on_at(due_s):
+            chunk = None
+            with trio.move_on_at(due_s):
+                if (chunk := await self.take(feed)) is None:
                     await self.wait_for_wakeup()
-            elif chunk.data:
+            if chunk is not None and chunk.data:
                 yield chunk.data
+                self.release()
                 self.count_sent(chunk.records)
                 due_s = trio.current_time() + silence_s
-            else:
+            elif chunk is not None:
                 await trio.lowlevel.checkpoint()
             if trio.current_time() >= due_s:
                 yield b""
@@ -158,6 +224,9 @@ class Reader:
 
     def close(self, *, cut_at: str | None = None) -> None:
         """`cut_at` is the client's last cursor, if it was disconnected for not reading."""
+        self.release()
+        while self._watches:
+            self._watches.pop().select(())
         self.feeds.remove(self, cut_at)
 
 
@@ -173,6 +242,9 @@ class Feeds:
         self.backlog = self._chunks.backlog
         self._readers: dict[Reader, None] = {}
         self._by_address = AddressCounter()
+        self.watches = WatchIndex(lambda: (self._chunks.newest_seq, self._chunks.notices.newest))
+        self.due: dict[Reader, None] = {}  # to be woken by the next delivery
+        self.outgoing = Outgoing()
         self._undelivered = 0
         self._pacer = Pacer(self._deliver)
         node.bus.listen(self._on_events)
@@ -188,15 +260,20 @@ class Feeds:
         """Register a reader, which the caller must close. Raises Problem at a limit or at shutdown."""
         if self.closing:
             raise Problem("busy", "the node is stopping; use another node", _RETRY_LATER)
+        is_spared = self.limits.spares_loopback and is_loopback(address)
+        per_address_max = self.limits.feeds_max if is_spared else self.limits.feeds_per_address_max
         for count, most, where in (
             (len(self._readers), self.limits.feeds_max, "on this node"),
-            (self._by_address.count(address), self.limits.feeds_per_address_max, "from your address"),
+            (self._by_address.count(address), per_address_max, "from your address"),
         ):
             if count >= most:
                 self.statistics.refused += 1
                 raise Problem(
                     "busy", f"{count} feeds are open {where}, which is the maximum; try later", _RETRY_LATER
                 )
+        self.check_prefixes(1)
+        if (slot := CURRENT_SLOT.get(None)) is not None:
+            slot.subscribe(address, self.limits.feeds_max, per_address_max)
         reader = Reader(self, kind, address)
         self._readers[reader] = None
         self._chunks.is_shared = len(self._readers) > 1
@@ -204,6 +281,13 @@ class Feeds:
         self.statistics.open[kind] += 1
         self.statistics.opened[kind] += 1
         return reader
+
+    def check_prefixes(self, count: int) -> None:
+        """Raise Problem if the node cannot watch `count` more prefixes."""
+        if self.watches.size + count > PREFIXES_MAX:
+            self.statistics.refused += 1
+            detail = f"all clients of a node can follow {PREFIXES_MAX} topics together; use another node"
+            raise Problem("busy", detail, _RETRY_LATER)
 
     def position(self, since: str | None, before: str | None = None) -> Position:
         """Parse `since` and `before`. Raises Problem."""
@@ -237,6 +321,7 @@ class Feeds:
         if reader not in self._readers:
             return
         del self._readers[reader]
+        self.due.pop(reader, None)
         self._chunks.is_shared = len(self._readers) > 1
         self._by_address.remove(reader.address)
         self.statistics.open[reader.kind] -= 1
@@ -258,6 +343,7 @@ class Feeds:
             reader.notify()
 
     def _on_events(self, events: Sequence[Event]) -> None:
+        is_wanted = bool(self._readers) and self.watches.match(events)
         # Feeds read new records from the store, so only other events are kept here.
         sources = [(event.seq, event.source) for event in events if type(event) is RecordStored]
         self._chunks.add_sources(sources)
@@ -266,17 +352,19 @@ class Feeds:
                 self._chunks.clear()
             if self._readers:
                 self._chunks.notices.add(events)
-        if self._readers:
+        if is_wanted and self.due:
             self._undelivered += len(events)
             self._pacer.notify()
 
     def _deliver(self) -> float:
         """Return the seconds to pause before the next delivery."""
-        is_direct, self._undelivered = self._undelivered * len(self._readers) <= DIRECT_EVENTS_MAX, 0
-        for reader in self._readers:
+        due, self.due = self.due, {}
+        self.watches.rearm()
+        is_direct, self._undelivered = self._undelivered * len(due) <= DIRECT_EVENTS_MAX, 0
+        for reader in due:
             if is_direct:
                 reader.deliver()
             else:
                 reader.notify()
-        pause_s = len(self._readers) * PAUSE_PER_FEED_S
+        pause_s = len(due) * PAUSE_PER_FEED_S
         return min(pause_s, LONGEST_PAUSE_S) if pause_s > SHORTEST_PAUSE_S else 0.0

@@ -17,7 +17,7 @@ from hypercorn.typing import AppWrapper
 from api.http.exchange import ConnectionTasks, log_failure
 from api.http.fast_path import answer_small, parse_post
 from api.http.http1 import GuardedH11
-from api.http.state import ClientSlot, ServerState
+from api.http.state import CURRENT_SLOT, ClientSlot, ServerState
 from api.http.tls import tls_handshake
 from cluster.address import unmapped
 from cluster.links.transport import receive_some, reset_on_close, send_now
@@ -63,8 +63,9 @@ class ClientConnection:
         except OSError:
             return  # the client has reset the connection already
         self._slot = ClientSlot(self._state, client[0])
-        if not self._state.add_connection(self._slot.holder):
+        if not await self._slot.open():
             return
+        CURRENT_SLOT.set(self._slot)
         try:
             if await self._handshake():
                 await self._serve(client)
@@ -74,7 +75,7 @@ class ClientConnection:
         finally:
             self._state.idle.discard(self._reading)
             self._transport.socket.close()
-            self._state.remove_connection(self._slot.holder)
+            self._slot.close()
 
     async def _handshake(self) -> bool:
         """Return False if the TLS handshake fails or times out."""
@@ -150,6 +151,8 @@ class ClientConnection:
                 data = await receive_some(self._stream, RECEIVE_BYTES_MAX, expected=is_first)
                 self._may_write_now, is_first = True, False
                 if data and self._http.between_requests and not self._http.finished:
+                    if self._slot.subscriber is not None and not await self._slot.resume():
+                        return False
                     data = await self._answer_posts(data)
                     if not (data or self._http.finished):
                         continue

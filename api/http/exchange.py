@@ -30,7 +30,7 @@ from wsproto.events import CloseConnection, Message, Ping
 from wsproto.frame_protocol import CloseReason
 
 from api.errors import Problem
-from api.http.state import ServerState
+from api.http.state import HeldMessages, ServerState
 
 # The `reason` of a disconnect event if the server dropped a client that had stopped reading.
 CUT: Final = "slow"
@@ -216,6 +216,7 @@ CATCH_UP_S_MAX = 10.0
 class GuardedWSStream(WSStream):
     app_put: Callable[[ASGIReceiveEvent], Awaitable[None]] | None
     _over: trio.Event
+    _held: HeldMessages | None = None
     # A route may override the server's interval when it accepts.
     _ping_interval_s: float | None = None
     # Anything, since the last ping.
@@ -231,6 +232,8 @@ class GuardedWSStream(WSStream):
         return not self.closed and self.connection.state is ConnectionState.OPEN
 
     async def app_send(self, message: ASGISendEvent | None) -> None:
+        if message is None:
+            self._hold(0)
         if message is None and self._caught_up is not None:
             self._caught_up.set()
         # Many clients are sent the same frames, so these are encoded only once (api/feeds/encodings.py).
@@ -254,6 +257,7 @@ class GuardedWSStream(WSStream):
             self._over = trio.Event()
             await super().handle(event)
         elif isinstance(event, StreamClosed) or self.closed:
+            self._hold(0)
             await super().handle(event)
             self._over.set()
         elif self.handshake.accepted:
@@ -284,21 +288,30 @@ class GuardedWSStream(WSStream):
                 except FrameTooLargeError:
                     closing = CloseConnection(CloseReason.MESSAGE_TOO_BIG)
                 else:
-                    if event.message_finished and self.app_put is not None:
+                    if not self._hold(buffer.length):
+                        closing = CloseConnection(CloseReason.TRY_AGAIN_LATER)
+                    elif event.message_finished and self.app_put is not None:
                         message = buffer.to_message()
                         buffer.clear()
                         if len(message["text"] or message["bytes"] or "") > LONG_MESSAGE_CHARS:
                             self._caught_up = self._caught_up or trio.Event()
                         await self.app_put(message)
+                        self._hold(0)
             if closing is event and self._caught_up is not None and self.app_put is not None:
                 # At `/websocket` the answer to a close is the only sign of success that a publisher gets.
                 with trio.move_on_after(CATCH_UP_S_MAX):
                     await self.app_put(cast("ASGIReceiveEvent", {"type": CATCH_UP, "done": self._caught_up}))
                     await self._caught_up.wait()
             if closing is not None:
+                buffer.clear()
                 await self._send_wsproto_event(closing)
                 await self._end()
                 return
+
+    def _hold(self, size: int) -> bool:
+        if size and self._held is None:
+            self._held = HeldMessages(Exchange.of(self.scope).state)
+        return self._held is None or self._held.resize(size)
 
     async def _refuse_early_data(self) -> None:
         """Answer 400 to a client that sends data before its WebSocket is open (RFC 6455 section 4.1)."""

@@ -93,3 +93,14 @@ class HttpLimits:
     # Home routers forget a silent connection after 30 to 60 s. A client that is silent for a whole interval
     # is disconnected.
     websocket_ping_interval_s: float = 20.0
+
+    # All messages that are half received or not yet handled; then close code 1013.
+    websocket_bytes_max: int = 64 * MIB
+
+    # Connections that follow no feed, and so may hold a request. If set, `connections_per_address_max` also
+    # counts only these.
+    requests_max: int | None = None
+
+
+# For `--connections-max auto`. Three quarters are 10,500 subscribers.
+AUTO_LIMITS = HttpLimits(connections_max=14_000, requests_max=512)

@@ -145,7 +145,9 @@ def fit_to_files(limits: HttpLimits) -> HttpLimits:
     connections_max = max(files_max - FILES_RESERVED, files_max // 2)
     if connections_max >= limits.connections_max:
         return limits
-    _log.warning(
+    # Nobody asked for the automatic limit, so it is no fault while subscribers alone are affected.
+    is_harmless = limits.requests_max is not None and connections_max >= limits.requests_max
+    (_log.info if is_harmless else _log.warning)(
         "the limit for open files is too low for all connections; raise it with ulimit -n",
         connections_max=connections_max,
         configured=limits.connections_max,

@@ -1,6 +1,8 @@
 """The state that all connections of one HTTP server share: limits, and what is in use."""
 
 from collections.abc import Mapping
+from contextvars import ContextVar
+from typing import Final
 
 import trio
 from hypercorn.config import Config
@@ -9,10 +11,21 @@ from hypercorn.trio.worker_context import WorkerContext
 from api.access.counter import AddressCounter
 from api.access.proxies import Sender
 from api.access.rules import Access
+from api.access.waiting import TOTAL, WaitingRoom
 from api.errors import Problem
 from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler, Reply
 from api.statistics import ServerStatistics
+
+# After a restart, subscribers connect faster than their requests are read. So a connection past a limit of
+# requests waits this long, and again as long as others have become subscribers meanwhile.
+PLACE_WAIT_S: Final = 0.5
+
+# A WebSocket may always hold this much, so that others cannot keep it from subscribing.
+HELD_BYTES_FREE: Final = 4096
+
+# The slot of the connection that the current task serves, for `Feeds.open`.
+CURRENT_SLOT: Final = ContextVar["ClientSlot"]("slot")
 
 
 class ServerState:
@@ -41,6 +54,11 @@ class ServerState:
         self.fast_lines = {b"POST %b HTTP/1.1" % path: path.decode() for path in self.fast_routes}
         self.idle: set[trio.CancelScope] = set()
         self.connections_by_address = AddressCounter()
+        self.subscribers_by_address = AddressCounter()
+        self.subscribed = 0  # since the start
+        self.waiting = WaitingRoom()
+        self.waiting_count = 0
+        self.websocket_bytes = 0
         self.config = _hypercorn_config(limits)
         # `context.terminated` is set when the server stops.
         self.context = WorkerContext(None)
@@ -51,7 +69,7 @@ class ServerState:
         `address` is None for a trusted proxy, whose clients are counted by `add_client` with each request.
         """
         counts = self.statistics
-        if counts.connections_open >= self.limits.connections_max:
+        if counts.connections_open >= self.limits.connections_max or self.full(None) is not None:
             counts.connections_refused += 1
             return False
         if address is not None and not self.add_client(address):
@@ -59,8 +77,31 @@ class ServerState:
         counts.connections_open += 1
         return True
 
+    def full(self, address: str | None) -> str | None:
+        """Return which limit leaves no place for a request, as `WaitingRoom.wait` needs it."""
+        limits, counts = self.limits, self.statistics
+        if limits.requests_max is None:
+            return None
+        if address and self.connections_by_address.count(address) >= limits.connections_per_address_max:
+            return address
+        is_full = counts.connections_open - counts.connections_subscribed >= limits.requests_max
+        return TOTAL if is_full else None
+
+    async def wait_for_place(self, address: str | None) -> None:
+        """Wait a little while `full`. The caller must check again."""
+        self.waiting_count += 1
+        try:
+            seen, end_s = -1, trio.current_time() + self.limits.head_timeout_s
+            while seen != self.subscribed and self.full(address) is not None and trio.current_time() < end_s:
+                seen = self.subscribed
+                with trio.move_on_after(PLACE_WAIT_S):
+                    await self.waiting.wait(address or TOTAL, lambda: self.full(address))
+        finally:
+            self.waiting_count -= 1
+
     def remove_connection(self, address: str | None) -> None:
         self.statistics.connections_open -= 1
+        self.waiting.released(TOTAL)
         if address is not None:
             self.remove_client(address)
 
@@ -73,6 +114,7 @@ class ServerState:
 
     def remove_client(self, address: str) -> None:
         self.connections_by_address.remove(address)
+        self.waiting.released(address)
 
     def reserve_body(self, size: int) -> None:
         """Raises Problem, and reserves nothing, if all bodies together would exceed their limit."""
@@ -96,25 +138,101 @@ class ServerState:
             scope.cancel()
 
 
+class HeldMessages:
+    """One holder's share of `websocket_bytes_max`."""
+
+    __slots__ = ("_size", "_state")
+
+    def __init__(self, state: ServerState) -> None:
+        self._state = state
+        self._size = 0
+
+    def resize(self, size: int) -> bool:
+        """Return False, and change nothing, if there is no room for `size` bytes."""
+        state, size = self._state, size if size > HELD_BYTES_FREE else 0
+        if size > self._size and state.websocket_bytes + size - self._size > state.limits.websocket_bytes_max:
+            return False
+        state.websocket_bytes += size - self._size
+        self._size = size
+        return True
+
+
 class ClientSlot:
     """Counts one connection against its client.
 
     A proxy reuses a connection for many clients. So a connection from a trusted proxy counts against the
     client of the current request, and against nobody between requests.
 
+    With `requests_max`, a connection that opens a feed trades its place for a subscriber's, and keeps that
+    until its next request.
+
     Attributes:
-        holder: the address that the connection counts against.
+        holder: the address that the connection's request counts against.
+        subscriber: the address that it counts against as a subscriber.
     """
 
-    __slots__ = ("_state", "holder", "sender")
+    __slots__ = ("_own", "_state", "holder", "sender", "subscriber")
 
-    def __init__(self, state: ServerState, address: str) -> None:
+    def __init__(self, state: ServerState, address: str, *, may_be_proxy: bool = True) -> None:
         self._state = state
         self.sender = Sender(address, state.access.trusted_proxies)
-        self.holder = None if self.sender.is_trusted else address
+        self.holder = self._own = None if may_be_proxy and self.sender.is_trusted else address
+        self.subscriber: str | None = None
+
+    async def open(self) -> bool:
+        """Count the new connection until `close`. Return False if there is no place for it."""
+        state = self._state
+        if state.full(self._own) is not None:
+            # Each of those who wait has a file open, and they must leave some to the others.
+            crowd = state.statistics.connections_subscribed + state.waiting_count
+            if crowd < state.limits.connections_max * 3 // 4:
+                await state.wait_for_place(self._own)
+        return state.add_connection(self.holder)
+
+    def close(self) -> None:
+        self._unsubscribe()
+        self._state.remove_connection(self.holder)
+
+    def subscribe(self, client: str, total_max: int, per_address_max: int) -> None:
+        """Become a subscriber, unless those that are, with or without a feed, have reached a limit."""
+        state = self._state
+        if state.limits.requests_max is None or self.subscriber is not None:
+            return
+        counts = state.statistics
+        if counts.connections_subscribed < total_max and state.subscribers_by_address.add(
+            client, per_address_max
+        ):
+            self.subscriber = client
+            counts.connections_subscribed += 1
+            state.subscribed += 1
+            state.waiting.released(TOTAL)
+            if self.holder is not None:
+                state.remove_client(self.holder)
+                self.holder = None
+
+    async def resume(self) -> bool:
+        """Take a place for the request that follows a feed. Return False if none comes free."""
+        await self._state.wait_for_place(self._own)
+        return self._resume_now()
+
+    def _resume_now(self) -> bool:
+        if self._state.full(self._own) is not None:
+            return False
+        self._unsubscribe()
+        if self._own is not None and self._state.add_client(self._own):
+            self.holder = self._own
+        return True
+
+    def _unsubscribe(self) -> None:
+        if self.subscriber is not None:
+            self._state.subscribers_by_address.remove(self.subscriber)
+            self._state.statistics.connections_subscribed -= 1
+            self.subscriber = None
 
     def acquire(self, client: str) -> Problem | None:
         """Begin a request. A refusal is a response, because a proxy turns a closed connection into 502."""
+        if self.subscriber is not None and not self._resume_now():
+            return Problem("busy", "too many requests are in progress; try again soon", {"retry-after": "1"})
         if not self.sender.is_trusted:
             return None
         self.release()

@@ -138,6 +138,8 @@ class TopicFeeds:
             frozenset(filter(None, [tag.strip() for tag in params.value("tags").split(",")])),
         )
         polls = is_true(params.text("x-poll", "poll", "po"))
+        if not polls:
+            self._feeds.check_prefixes(len(topics))
         since = last_id or params.text("x-since", "since", "si") or ("all" if polls else "none")
         start = await self._start(since, topics, polls=polls)
         encoding = MessageEncoding(form, topics, wanted, self._series, polls, base_url)

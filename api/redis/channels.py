@@ -17,6 +17,7 @@ PATTERNS_MAX, NODE_PATTERNS_MAX = 32, 256
 # As Redis reads a pattern: a set ends at the first bare `]` that ends no range, or with the pattern.
 _MEMBER = re.compile(rb"\\(.)|([^\]])(?:-(.))?", re.DOTALL)
 _TOKEN = re.compile(rb"\[(?P<not>\^?)(?P<set>(?:%b)*)\]?|\\?." % _MEMBER.pattern, re.DOTALL)
+_SPECIAL = re.compile(rb"[*?\[\\]")
 
 
 class SubscriberCounts:
@@ -44,6 +45,12 @@ class Subscriptions:
 
     def names(self, is_pattern: bool) -> list[bytes]:
         return list(self._tables(is_pattern)[0])
+
+    def prefixes(self) -> list[str]:
+        """Return prefixes of all ids that can match."""
+        starts = [_SPECIAL.split(pattern, 1)[0] for pattern in self._patterns]
+        # A pattern may be cut within a character.
+        return [start.decode(errors="ignore") for start in (*starts, *(c + b"/" for c in self._channels))]
 
     def check(self, names: list[bytes], is_pattern: bool) -> None:
         """Raise Problem if adding `names` would exceed a limit."""

@@ -10,13 +10,14 @@ import trio
 
 from api.errors import Problem
 from api.feeds.hub import Feeds, Reader
+from api.feeds.outgoing import SMALL_BYTES_MAX
 from api.http.connection import RECEIVE_BYTES_MAX, WRITE_BYTES
 from api.http.exchange import log_failure
 from api.http.server import accept_clients, listen_for_clients
-from api.http.state import ServerState
+from api.http.state import CURRENT_SLOT, ClientSlot, ServerState
 from api.publish import SLICE_LINES
 from api.redis.channels import SubscriberCounts
-from api.redis.resp import CommandReader, RespError, Words, error
+from api.redis.resp import COMMAND_BYTES_MAX, CommandReader, RespError, Words, error
 from api.redis.session import RedisSession
 from cluster.address import unmapped
 from cluster.system import tune
@@ -36,13 +37,15 @@ async def serve_redis(
     async def accept(stream: trio.SocketStream) -> None:
         try:
             address = unmapped(stream.socket.getpeername()[0])
-            if state.add_connection(address):
+            slot = ClientSlot(state, address, may_be_proxy=False)
+            if await slot.open():
+                CURRENT_SLOT.set(slot)
                 secure = tls and trio.SSLStream(stream, tls, server_side=True, https_compatible=True)
                 session = RedisSession(feeds, state.access, subscribers, address)
                 try:
                     await _Connection(secure or stream, session, state).run()
                 finally:
-                    state.remove_connection(address)
+                    slot.close()
         except* _GONE:
             pass
         except* Exception as failed:  # a bug ends only this connection
@@ -132,13 +135,18 @@ class _Connection:
     async def _follow(self, reader: Reader) -> None:
         while True:
             reader.reset_wakeup()
-            await (self._send_messages() if self._session.is_behind else reader.wait_for_wakeup())
+            await (self._send_messages(reader) if self._session.is_behind else reader.wait_for_wakeup())
 
-    async def _send_messages(self) -> None:
+    async def _send_messages(self, reader: Reader) -> None:
         async with self._send_lock:
-            for message in self._session.messages():
+            size, messages = self._session.messages()
+            if size > SMALL_BYTES_MAX:
+                await reader.feeds.outgoing.wait(reader.address)
+            reader.hold(min(size, COMMAND_BYTES_MAX))  # one message at a time is in memory
+            for message in messages:
                 await self._write(message)
             await self._flush()
+            reader.release()
 
     async def _refuse(self, why: str) -> None:
         """Send a final error, then drain the input for up to a second.

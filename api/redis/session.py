@@ -12,6 +12,7 @@ from api.access.rules import Access
 from api.errors import Problem
 from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES
 from api.feeds.hub import Feeds, Reader
+from api.feeds.watches import Watch
 from api.publish import Publisher
 from api.redis.channels import SubscriberCounts, Subscriptions, matches
 from api.redis.resp import COMMAND_BYTES_MAX, OK, RespError, Value, Words, array, error, value
@@ -51,6 +52,7 @@ class RedisSession:
         self._publisher = Publisher(feeds.node, access, address, throttle=True)
         self._subscriptions = Subscriptions(subscribers)
         self._seq = 0  # of the last record read
+        self._watch: Watch | None = None
         self._protocol = 2
         self._ids = new_ids(feeds.node.wall_ms)
         self._may_read = not access.credentials.protect_reading
@@ -100,7 +102,7 @@ class RedisSession:
                     before, last_seq = self._subscriptions.snapshot(), self._feeds.node.store_statistics().seq
                     answer = self._answer(words)
                     while self._seq < last_seq:
-                        for message in self._messages(before, last_seq):
+                        for message in self._messages(before, last_seq)[1]:
                             yield message
                         await trio.lowlevel.checkpoint()
                     yield answer
@@ -242,14 +244,17 @@ class RedisSession:
         is_pattern, newest = kind.startswith(b"P"), self._feeds.node.store_statistics().seq
         try:
             self._subscriptions.check(names, is_pattern)
+            self._feeds.check_prefixes(len(names))
             if self.reader is None:
                 self.reader, self._seq = self._feeds.open("redis", self._address), newest
+                self._watch = self.reader.watch(())
         except Problem as problem:
             return error(f"{problem.code} {problem.detail}")
         answers: list[bytes] = []
         for name in names:
             self._subscriptions.add(name, is_pattern, newest)
             answers.append(self._push(kind.lower(), name, len(self._subscriptions)))
+        self._update_watch()
         return b"".join(answers)
 
     def _unsubscribe(self, kind: bytes, names: Words) -> bytes:
@@ -257,21 +262,31 @@ class RedisSession:
         for name in names or self._subscriptions.names(is_pattern):
             self._subscriptions.remove(name, is_pattern)
             answers.append(self._push(kind.lower(), name, len(self._subscriptions)))
+        self._update_watch()
         return b"".join(answers) or self._push(kind.lower(), None, len(self._subscriptions))
+
+    def _update_watch(self) -> None:
+        if self._watch is not None:
+            self._watch.select(self._subscriptions.prefixes())
 
     # --- messages ---------------------------------------------------------------------------------------
 
     @property
     def is_behind(self) -> bool:
-        """Whether there are records that `messages` has not read yet."""
-        return self._seq < self._feeds.node.store_statistics().seq
+        """Whether `messages` has records to read. Skips those that concern no subscription."""
+        if self._watch is None:
+            return False
+        self._seq = max(self._seq, self._watch.passed[0])
+        if self._seq >= self._feeds.node.store_statistics().seq:
+            self._watch.rest()
+        return not self._watch.is_resting
 
     # One record can be a message for many patterns, so each message is made only when it is sent.
-    def messages(self) -> Iterator[bytes]:
-        """Read the next few records, and return the messages for those that match a subscription."""
+    def messages(self) -> tuple[int, Iterator[bytes]]:
+        """Read the next few records, and return the size of the matching texts and their messages."""
         return self._messages(self._subscriptions, self._feeds.node.store_statistics().seq)
 
-    def _messages(self, subscriptions: Subscriptions, last_seq: int) -> Iterator[bytes]:
+    def _messages(self, subscriptions: Subscriptions, last_seq: int) -> tuple[int, Iterator[bytes]]:
         node, size, end_s = self._feeds.node, 0, trio.current_time() + MATCH_SLICE_S
         arrived = [each for each in node.arrivals(self._seq, CHUNK_RECORDS) if each[0] <= last_seq]
         found: list[tuple[Value, ...]] = []
@@ -286,7 +301,7 @@ class RedisSession:
                 break
         if self.reader is not None:
             self.reader.count_sent(len(found))
-        return (self._push(*message) for message in found)
+        return size, (self._push(*message) for message in found)
 
     def _push(self, *items: Value) -> bytes:
         return array(items, b">" if self._protocol == 3 else b"*")

@@ -213,6 +213,8 @@ class Listing:
         if await self._skip():
             return
         reader = self._feeds.open("poll", client_address(request.scope))
+        reader.watch(self.selection.prefix)
+        reader.notify()  # a record may have come while `_skip` let other tasks run
         with closing(reader), trio.move_on_after(wait_s):
             async with watching(request.scope, end):
                 while not (ended or self._feeds.closing):

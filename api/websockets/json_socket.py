@@ -11,14 +11,15 @@ import trio
 from api.access.rules import Access
 from api.errors import Problem
 from api.feeds.encodings import JsonFrameEncoding, text_frame
-from api.feeds.feed import Feed
+from api.feeds.feed import Chunk, Feed
 from api.feeds.hub import Feeds, Reader
 from api.http.params import parse_json
 from api.publish import Publisher, ReceiptView, refusal
-from api.websockets.socket import GOING_AWAY, UNSUPPORTED_DATA, Closed, Socket
+from api.websockets.socket import GOING_AWAY, TRY_AGAIN_LATER, UNSUPPORTED_DATA, Closed, Socket
 from eventbus import Wakeup
 from node.admission import PostedRecord
 from node.inputs.json_text import place_fields
+from validator import ID_BYTES_MAX
 
 # Reading pauses at this many pending messages. Answering them all takes about 2 ms.
 UNANSWERED_MAX: Final = 100
@@ -101,6 +102,7 @@ async def serve_json(feeds: Feeds, access: Access, socket: Socket) -> None:
             nursery.start_soon(session.read)
             await session.answer()
     finally:
+        socket.hold(0)
         reader.close(cut_at=session.cursors if socket.cut else None)
 
 
@@ -121,6 +123,7 @@ class JsonSession:
         self._unanswered_bytes = 0
         self._answered = Wakeup()
         self._all_read = False
+        self._has_unsent = False  # `_send_now` has left bytes in the connection
         self._closed: Closed | None = None
         self._followed: dict[str, Feed] = {}
 
@@ -134,6 +137,9 @@ class JsonSession:
                 self._closed = Closed(UNSUPPORTED_DATA, "send JSON as text frames, not as binary frames")
                 break
             data = message.encode()
+            if not self._socket.hold(self._unanswered_bytes + len(data)):
+                self._closed = Closed(TRY_AGAIN_LATER, "the node holds too many messages; try again soon")
+                break
             try:
                 self._unanswered.append(_checked(parse_json(data, _DECODER, rewrite=_PLACE)))
             except Problem as problem:
@@ -157,8 +163,13 @@ class JsonSession:
                 if self._closed is not None:
                     raise self._closed
                 return
+            if self._has_unsent:
+                await self._socket.send(b"")
+                self._has_unsent = False
+                self._reader.release()
             for feed in self._followed.values():
-                await self._socket.send(self._next_frames(feed))
+                await self._socket.send(self._frames(await self._reader.take(feed)))
+                self._reader.release()
             if any(feed.is_behind for feed in self._followed.values()):
                 self._reader.notify()
             await self._reader.wait_for_wakeup(self._send_now if len(self._followed) == 1 else None)
@@ -170,10 +181,16 @@ class JsonSession:
     def _send_now(self) -> bool:
         """Send without blocking, for a client with one feed. On False, `answer` must send the rest."""
         (feed,) = self._followed.values()
-        return self._socket.send_now(self._next_frames(feed)) and not feed.is_behind
+        if not self._reader.has_room:
+            return False
+        frames = self._frames(feed.next_chunk())
+        if self._socket.send_now(frames):
+            return not feed.is_behind
+        self._reader.hold(len(frames))
+        self._has_unsent = True
+        return False
 
-    def _next_frames(self, feed: Feed) -> bytes:
-        chunk = feed.next_chunk()
+    def _frames(self, chunk: Chunk | None) -> bytes:
         if chunk is None:
             return b""
         self._reader.count_sent(chunk.records)
@@ -181,6 +198,7 @@ class JsonSession:
 
     async def _answers(self) -> bytes:
         messages, self._unanswered, self._unanswered_bytes = list(self._unanswered), deque(), 0
+        self._socket.hold(0)
         self._answered.notify()
         answers: list[PostAnswer | SocketAnswer] = []
         for op, group in groupby(messages, _changing_op):
@@ -219,6 +237,7 @@ class JsonSession:
                 feed = self._followed.pop(message.feed, None)
                 if feed is None:
                     raise Problem("not-found", f"you do not follow a feed named {message.feed!r}")
+                self._reader.unwatch(feed.watch)
                 return SocketAnswer("unsubscribed", message.ref, message.feed, feed.cursor)
             if message.op == "ping":
                 return SocketAnswer("pong", message.ref)
@@ -240,9 +259,12 @@ class JsonSession:
             raise Problem(
                 "busy", f"you already follow {most} feeds, the most that are allowed; unsubscribe first"
             )
+        self._feeds.check_prefixes(1)
         start = self._feeds.position(message.since)
+        prefix = message.prefix[: ID_BYTES_MAX + 1]  # matches the same ids, and bounds the memory
         encoding = JsonFrameEncoding(name, message.batch)
-        feed = self._followed[name] = self._feeds.follow(start, message.prefix, encoding)
+        feed = self._followed[name] = self._feeds.follow(start, prefix, encoding)
+        self._reader.attach(feed)
         return SocketAnswer("subscribed", message.ref, name, feed.cursor, start.reset)
 
 

@@ -7,6 +7,7 @@ from hypercorn.typing import ASGIReceiveCallable, ASGISendCallable, ASGISendEven
 
 from api.http.body import client_address
 from api.http.exchange import CATCH_UP, CUT, Exchange
+from api.http.state import HeldMessages
 
 # Close codes (RFC 6455 section 7.4). With GOING_AWAY, the reason is the cursor from which to resume.
 GOING_AWAY: Final = 1001
@@ -44,6 +45,7 @@ class Socket:
         self._scope = scope
         self._receive = receive
         self._send = send
+        self._held = HeldMessages(Exchange.of(scope).state)
 
     @property
     def scope(self) -> WebsocketScope:
@@ -90,6 +92,10 @@ class Socket:
     def send_now(self, frames: bytes) -> bool:
         """Send without blocking. On False some bytes are left, and the caller must soon call `send`."""
         return Exchange.of(self._scope).send_now(frames)
+
+    def hold(self, size: int) -> bool:
+        """See `HeldMessages.resize`. The caller must end with 0."""
+        return self._held.resize(size)
 
     async def drop(self) -> None:
         """End the connection without a close frame, which the client sees as a failure."""

@@ -56,7 +56,7 @@ class Config:
     video_max_s: float
     validator: str
     validator_key_file: Path | None
-    connections_max: int
+    connections_max: int | None  # None: auto
     log_format: str
     log_level: str
     public_url: str = ""

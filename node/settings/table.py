@@ -154,8 +154,9 @@ SETTINGS = (
     Setting("ntfy-phone-url", "", values.public_url, "URL",
         "Server that iPhones subscribe to, if it is not this node's --public-url. "
         "Repeat the flag for more servers.", many=True),
-    Setting("connections-max", "512", values.positive, "COUNT",
-        "Largest number of HTTP connections. At most three quarters of them can wait for new records."),
+    Setting("connections-max", "auto", values.positive_or_auto, "COUNT",
+        "Largest number of HTTP connections. At most three quarters of them can wait for new records. "
+        "auto: 14,000, of which 512 can do anything else."),
     Setting("validator", "md5", values.choice("md5", "hmac-sha256", "ed25519"), "KIND",
         "How records are signed: md5, hmac-sha256 or ed25519. Use the same on every node."),
     Setting("validator-key-file", "", values.path, "FILE",

@@ -325,3 +325,7 @@ def choice(*words: str) -> Callable[[str], str]:
         return text
 
     return parse
+
+
+def positive_or_auto(text: str) -> int | None:
+    return None if text.strip().lower() == "auto" else positive(text)

@@ -1,6 +1,7 @@
 """Start the servers for a node's clients: HTTP, and Redis if it is configured."""
 
 import ssl
+from dataclasses import replace
 from functools import partial
 from hashlib import sha256
 
@@ -21,6 +22,7 @@ from api import (
     serve,
     server_context,
 )
+from api.http.limits import AUTO_LIMITS
 from api.http.state import ServerState
 from api.statistics import UpstreamStatistics
 from cluster.address import format_address, is_loopback
@@ -44,12 +46,9 @@ async def start_listeners(
     Raises StartError if a port or the certificate cannot be used.
     """
     config, http_stopped = node.config, trio.Event()
+    wanted = AUTO_LIMITS if config.connections_max is None else HttpLimits(config.connections_max)
     limits = fit_to_files(
-        HttpLimits(
-            config.connections_max,
-            downloads_max=config.downloads_max,
-            attachment_bytes_max=config.attachment_max,
-        )
+        replace(wanted, downloads_max=config.downloads_max, attachment_bytes_max=config.attachment_max)
     )
     feeds, statistics = Feeds(node, FeedLimits.within(limits)), ServerStatistics()
     nursery.start_soon(feeds.run)

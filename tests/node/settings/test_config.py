@@ -190,7 +190,7 @@ def test_without_anything_a_node_stays_on_this_machine() -> None:
         post_rate=None,
         data_dir=None,
         records_max=1_000_000,
-        connections_max=512,
+        connections_max=None,
         bytes_max=512 << 20,
         redis=None,
         files="auto",
