@@ -147,7 +147,7 @@ class ChunkCache:
         self._sources.extend(sources)
         self.backlog.add(sources)
         if sources:
-            self.newest_seq = sources[-1][0]
+            self.newest_seq = max(sources)[0]
 
     def source(self, seq: int) -> str:
         """Return `here`, the id of the peer that sent the record, or an empty string if forgotten."""

@@ -5,7 +5,8 @@ from pkgutil import resolve_name
 
 import pytest
 
-from api import FeedLimits, HttpLimits
+from api import FeedLimits
+from api.http.limits import AUTO_LIMITS
 from tests.processes import ROOT
 
 ROWS = dict(re.findall(r"^\| (.+?) \| (.+?) \|", (ROOT / "docs/limits.md").read_text(), re.MULTILINE))
@@ -26,7 +27,11 @@ SOURCES = {
     "time for the body": "body_timeout_s",
     "lines in a batch": "api.access.rates:BATCH_LINES_MAX",
     "fields of a JSON object, unknown ones included": "node.inputs.json_text:FIELDS_MAX",
-    "connections": "connections_max connections_per_address_max",
+    "connections": "connections_max",
+    "connections that follow no feed": "requests_max connections_per_address_max",
+    "topics, prefixes, channels and patterns of all feeds": "api.feeds.hub:PREFIXES_MAX",
+    "writes of over 8 KiB that subscribers have not accepted": "api.feeds.outgoing:OUTGOING_BYTES_MAX",
+    "WebSocket messages of over 4 KiB, half received or unanswered": "websocket_bytes_max",
     "`wait`, `timeout`": "api.http.params:WAIT_TIMEOUT_S_MAX",
     "records that wait for other nodes": "node.waiting:AWAITED_RECORDS_MAX",
     "`search`": "api.routes.listing:SEARCH_CHARS_MAX",
@@ -70,7 +75,7 @@ SOURCES = {
 def value_of(source):
     if ":" in source:
         return resolve_name(source)
-    return getattr(HttpLimits(), source, None) or getattr(FeedLimits(), source)
+    return getattr(AUTO_LIMITS, source, None) or getattr(FeedLimits.within(AUTO_LIMITS), source)
 
 
 @pytest.mark.parametrize("row", SOURCES)

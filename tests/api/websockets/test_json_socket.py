@@ -13,6 +13,8 @@ from trio.testing import wait_all_tasks_blocked
 
 from api import Access, Credentials, FeedLimits, Feeds, HttpLimits
 from api.feeds.cursor import make_cursor
+from api.http.exchange import Exchange
+from api.http.state import ServerState
 from api.websockets.json_socket import (
     BATCH_MAX,
     NAME_CHARS_MAX,
@@ -272,6 +274,7 @@ async def test_the_number_of_unanswered_messages_is_limited(count: int, each_byt
 
     scope: Any = {"type": "websocket", "headers": [], "query_string": b"", "client": ("127.0.0.1", 1)}
     async with trio.open_nursery() as nursery:
+        scope["extensions"] = {"dayfly": Exchange(ServerState(HttpLimits()), None, None, None, None)}
         socket = Socket(scope, receive.receive, send)
         nursery.start_soon(serve_json, Feeds(node), Access(), socket)
         put.send_nowait({"type": "websocket.connect"})
