@@ -3,8 +3,8 @@
 from collections import Counter
 from typing import Final
 
-from api.access.waiting import TOTAL, WaitingRoom
 from api.http.limits import KIB, MIB
+from api.http.waiting import TOTAL, WaitingRoom
 from cluster.address import counted_address
 
 # Sent without regard to the limits, so that clients who do not read cannot delay an ordinary alert.

@@ -24,6 +24,10 @@ from cluster.links.transport import receive_some, reset_on_close, send_now
 
 RECEIVE_BYTES_MAX: Final = 64 * 1024
 
+# A client that sends faster than it reads leaves one read in memory. So on a node with more subscribers than
+# `requests_max`, theirs are smaller.
+CROWD_RECEIVE_BYTES_MAX: Final = 8 * 1024
+
 # How long the fast path waits for a body. Many clients send head and body in two packets, microseconds apart.
 FAST_WAIT_S: Final = 0.05
 
@@ -148,7 +152,7 @@ class ClientConnection:
         is_first = not self._reading.cancel_called
         while True:
             try:
-                data = await receive_some(self._stream, RECEIVE_BYTES_MAX, expected=is_first)
+                data = await receive_some(self._stream, self._receive_bytes(), expected=is_first)
                 self._may_write_now, is_first = True, False
                 if data and self._http.between_requests and not self._http.finished:
                     if self._slot.subscriber is not None and not await self._slot.resume():
@@ -167,6 +171,10 @@ class ClientConnection:
             if not data:
                 return self._http.answering
             del data  # while we wait for more, do not keep a text that may be retracted
+
+    def _receive_bytes(self) -> int:
+        is_crowd = self._state.statistics.connections_subscribed > (self._limits.requests_max or 0)
+        return CROWD_RECEIVE_BYTES_MAX if self._slot.subscriber and is_crowd else RECEIVE_BYTES_MAX
 
     async def _answer_posts(self, data: bytes) -> bytes:
         """Answer leading posts on the fast path, and return the bytes that are left for h11."""

@@ -11,10 +11,10 @@ from hypercorn.trio.worker_context import WorkerContext
 from api.access.counter import AddressCounter
 from api.access.proxies import Sender
 from api.access.rules import Access
-from api.access.waiting import TOTAL, WaitingRoom
 from api.errors import Problem
 from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler, Reply
+from api.http.waiting import TOTAL, WaitingRoom
 from api.statistics import ServerStatistics
 
 # After a restart, subscribers connect faster than their requests are read. So a connection past a limit of
