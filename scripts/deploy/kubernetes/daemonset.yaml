@@ -65,7 +65,7 @@ spec:
               sleep: {seconds: 5}
           resources:
             requests: {cpu: 50m, memory: 128Mi}
-            limits: {memory: 2Gi}
+            limits: {memory: 5Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
