@@ -235,14 +235,22 @@ def get(record_id: str, output: str | None, force: bool, client: Client, as_json
         click.echo(json.dumps(shown))
     elif output != "-" and (output or (manifest and sys.stdout.isatty())):
         path = destination(output or ".", manifest.name if manifest else record.id)
+        if manifest and manifest.message and sys.stdout.isatty():
+            _show(manifest.message)
         _save(client, record.id, None if manifest else record.raw, path, force)
     elif manifest:
         client.fetch(record.id, sys.stdout.buffer)  # no bar: the next program may use the terminal
         sys.stdout.buffer.flush()
     elif sys.stdout.isatty():
-        click.echo("\n".join(plain(line.expandtabs()) for line in record.raw.removesuffix("\n").split("\n")))
+        _show(record.raw)
+        if link := record.attributes.get("attach"):
+            _show(f"Attachment: {link}")
     else:
         click.echo(record.raw.encode(), nl=False)
+
+
+def _show(text: str) -> None:
+    click.echo("\n".join(plain(line.expandtabs()) for line in text.removesuffix("\n").split("\n")))
 
 
 def _save(client: Client, id: str, text: str | None, path: Path, force: bool) -> None:

@@ -1,6 +1,7 @@
 """Files in ntfy messages, on real nodes."""
 
 import json
+import os
 import re
 import resource
 import signal
@@ -20,6 +21,7 @@ from node.cli.attributes import headline
 from node.client import Client
 from tests.api.nodes import lone_node
 from tests.foreign import need
+from tests.node.terminals import in_terminal
 from tests.processes import ROOT, cluster, wait_until
 
 pytestmark = pytest.mark.heavy
@@ -170,7 +172,7 @@ def test_the_command_of_ntfy_gets_past_long_texts(node, tmp_path):
     assert (download(node, long).body, download(node, log).body) == (b"y" * 80_000, b"x" * 5000)
 
 
-def test_dayfly_files_are_attachments_and_the_commands_show_attachments(node):
+def test_dayfly_files_are_attachments_and_the_commands_show_attachments(node, tmp_path):
     def dayfly(verb, *arguments):
         command = [sys.executable, "-m", "node", verb, "--node", node.url, *arguments]
         return subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
@@ -178,11 +180,23 @@ def test_dayfly_files_are_attachments_and_the_commands_show_attachments(node):
     node.ask("PUT", "/v1/files/own/a.jpg", picture(3003))
     node.ask("PUT", "/own?f=b.png&m=look", picture(66))
     node.ask("POST", "/own", "chart", attach="http://a.lan/c")
-    own, posted, _ = messages(node, "own")
+    own, posted, linked = messages(node, "own")
     assert (own["message"], download(node, own).body) == ("You received a file: a.jpg", picture(3003))
     listed = [headline(record) for record in Client(node.url).list(prefix="own/")]
     assert ("look (file b.png, 66 B)" in listed, "chart (http://a.lan/c)" in listed) == (True, True), listed
     assert dayfly("get", f"own/{posted['id']}") == picture(66)
+    for message, shown in ((posted, "look"), (linked, "Attachment: http://a.lan/c")):
+        get = [
+            "get",
+            "--node",
+            node.url,
+            f"own/{message['id']}",
+            *["-o", str(tmp_path)] * (message is posted),
+        ]
+        with in_terminal(
+            [sys.executable, "-m", "node", *get], {**os.environ, "PYTHONPATH": str(ROOT)}
+        ) as tty:
+            wait_until(lambda: shown in tty.shown, f"get shows {shown}")  # noqa: B023
     dayfly("retract", f"own/{posted['id']}")
     assert download(node, posted).status == 410
 

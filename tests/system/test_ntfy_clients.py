@@ -115,7 +115,7 @@ def test_python_ntfy(nodes: list[NodeProcess]) -> None:
 AIONTFY = """
 import asyncio, json, sys
 from aiontfy import Ntfy, Message, HttpAction, ViewAction
-from aiontfy.exceptions import NtfyBadRequestAttachmentsDisallowedError, NtfyNotFoundPageError
+from aiontfy.exceptions import NtfyNotFoundPageError
 from yarl import URL
 
 async def main():
@@ -137,8 +137,8 @@ async def main():
         while len(heard) < 5:
             await asyncio.sleep(0.01)
     assert heard[1:] == sent, (heard, sent)
+    assert (await posting.publish(Message(topic="z", filename="a.bin"), b"\\xff")).attachment.size == 1
     for wrong, error in (
-        (posting.publish(Message(topic="x"), b"\\xff"), NtfyBadRequestAttachmentsDisallowedError),
         (posting.version(), NtfyNotFoundPageError),
     ):
         try:

@@ -3,7 +3,9 @@
 import json
 
 import pytest
+import trio
 
+from api import HttpLimits
 from api.feeds.encodings import RecordEvent
 from api.ntfy.messages import MessageEncoding
 from tests.api.live import live
@@ -62,3 +64,17 @@ async def test_an_external_attachment_is_only_a_name_and_a_link():
     assert [m["attachment"] for m in plain] == [{"name": name, "url": url} for url, name in names.items()]
     assert plain[0]["message"].endswith(": a b.png")
     assert (named["message"], named["attachment"]["name"], "attachment" in script) == ("m", "b", False)
+
+
+async def test_a_long_body_may_take_longer_than_a_short_one():
+    """Phones upload slowly, and only its end shows whether a body is a text."""
+    async with live(HttpLimits(body_timeout_s=0.2)) as node:
+        client = await node.server.client()
+        await client.say(
+            b"PUT /t HTTP/1.1\r\nHost: localhost\r\nContent-Length: 70001\r\n\r\n" + b"a" * 70_000
+        )
+        await trio.sleep(0.4)
+        await client.say(b"z")
+        assert (await client.until(b"\r\n")).startswith(b"HTTP/1.1 200")
+        (message,) = events(await ask(node, "GET", "/t/json?poll=1"))
+        assert message["attachment"]["size"] == 70_001
