@@ -41,6 +41,10 @@ _SNIFFED_FROM_BYTES: Final = 4_096
 
 _OCTETS: Final = "application/octet-stream"
 
+# Apprise sends a message of over 8,000 bytes of JSON as a file with such a name, and without `message`. It
+# escapes all but ASCII, so 1,400 Cyrillic letters are enough. Phones would show only the name.
+_APPRISE_TEXT_NAME: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\.txt")
+
 # The TTL for `Cache: no`: long enough to reach all connected phones.
 UNCACHED_S: Final = 60
 
@@ -306,7 +310,9 @@ def _text(params: NtfyParams, body: bytes, content_type: str) -> tuple[str, str]
             return decode(body, exact=True), ""
         except NotText:
             return b64encode(body).decode(), BINARY
-    text, message = None if params.value("filename") else _as_text(body, content_type), params.message()
+    name, message = params.value("filename"), params.message()
+    is_named_file = name and (message or not _APPRISE_TEXT_NAME.fullmatch(name))
+    text = None if is_named_file else _as_text(body, content_type)
     if text is None and params.may_be_file():
         if (size := len(msgspec.json.encode(message).decode()) - 2) > MESSAGE_CHARS_MAX:
             most = f"at most {MESSAGE_CHARS_MAX} are allowed beside a file"

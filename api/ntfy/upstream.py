@@ -84,7 +84,7 @@ class Upstream:
             if not is_name(topic) or topic in FILE_ROUTES or topic in WITHOUT_V1:
                 continue
             attributes = record.attributes
-            # Like ntfy: nothing for a clear, a delete or UnifiedPush.
+            # ntfy skips all of UnifiedPush, but a record shows that only if it is binary.
             is_silent = attributes.get("ends") in ("clear", "delete") or attributes.get("type") == BINARY
             if not is_silent and self._is_ntfy_path(f"/{topic}"):
                 message_id = id_of(record.id, record.time_stamp, record.digest.hex())

@@ -78,3 +78,18 @@ async def test_a_long_body_may_take_longer_than_a_short_one():
         assert (await client.until(b"\r\n")).startswith(b"HTTP/1.1 200")
         (message,) = events(await ask(node, "GET", "/t/json?poll=1"))
         assert message["attachment"]["size"] == 70_001
+
+
+async def test_a_long_text_from_apprise_stays_a_text():
+    post = "/t?filename=0b1c6f0e-8d5a-4c53-9f0b-2a7d1e3c4b5a.txt"
+    async with live(HttpLimits(attachment_bytes_max=0)) as node:
+        assert json.loads((await ask(node, "POST", post, body=b"Log\nfull")).body)["message"] == "Log\nfull"
+        for target, body in ((post + "&message=look", b"a"), (post, b"\x89PNG\0")):  # these are files
+            assert json.loads((await ask(node, "POST", target, body=body)).body)["code"] == 40014
+
+
+async def test_the_limit_of_attachments_is_not_that_of_templates():
+    body = json.dumps({"title": "Disk", "message": "x" * 2**20}).encode()
+    async with live(HttpLimits(attachment_bytes_max=1000)) as node:
+        assert (await ask(node, "POST", "/t?template=grafana", body=body)).status == 200
+        assert json.loads((await ask(node, "POST", "/t", body=body)).body)["code"] == 41301
