@@ -60,7 +60,8 @@ def check_head(
         return Problem("bad-request", "Transfer-Encoding cannot be used with Content-Length or HTTP/1.0")
     size = int(values.get(b"content-length", 0))  # h11 allows only digits
     if size > RAW_BYTES_MAX and may_be_attachment(request.method, request.target, headers, ntfy_paths):
-        if size > limits.attachment_bytes_max:
+        # Below `body_bytes_max` it may be the JSON for a template, so the route decides.
+        if size > max(limits.attachment_bytes_max, limits.body_bytes_max):
             return attachment_too_large(limits.attachment_bytes_max)
     elif size > limits.body_bytes_max and not is_upload(request.method, request.target):
         return Problem("too-large", f"the body has {size} bytes; at most {limits.body_bytes_max} are allowed")
