@@ -100,7 +100,3 @@ class HttpLimits:
     # Connections that follow no feed, and so may hold a request. If set, `connections_per_address_max` also
     # counts only these.
     requests_max: int | None = None
-
-
-# For `--connections-max auto`. Three quarters are 10,500 subscribers.
-AUTO_LIMITS = HttpLimits(connections_max=14_000, requests_max=512)

@@ -185,7 +185,8 @@ class ClientSlot:
         if state.full(self._own) is not None:
             # Each of those who wait has a file open, and they must leave some to the others.
             crowd = state.statistics.connections_subscribed + state.waiting_count
-            if crowd < state.limits.connections_max * 3 // 4:
+            files = state.statistics.connections_open + state.waiting_count
+            if crowd < state.limits.connections_max * 3 // 4 and files < state.limits.connections_max:
                 await state.wait_for_place(self._own)
         return state.add_connection(self.holder)
 

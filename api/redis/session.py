@@ -288,9 +288,13 @@ class RedisSession:
 
     def _messages(self, subscriptions: Subscriptions, last_seq: int) -> tuple[int, Iterator[bytes]]:
         node, size, end_s = self._feeds.node, 0, trio.current_time() + MATCH_SLICE_S
-        arrived = [each for each in node.arrivals(self._seq, CHUNK_RECORDS) if each[0] <= last_seq]
+        # The watch has the current subscriptions only. A lookup per prefix pays off if more records wait.
+        prefixes = self._watch.prefixes if self._watch and subscriptions is self._subscriptions else ()
+        prefixes = prefixes if len(prefixes) < last_seq - self._seq else ()
+        arrived = node.arrivals(self._seq, CHUNK_RECORDS, prefix=prefixes)
+        arrived = [each for each in arrived if each[0] <= last_seq]
         found: list[tuple[Value, ...]] = []
-        if not arrived:  # the rest has expired
+        if not arrived:  # the rest has expired, or is of other topics
             self._seq = last_seq
         for self._seq, record in arrived:
             if record is not None:

@@ -13,6 +13,9 @@ from node.settings.sources import ConfigError, SettingText, read_setting, settin
 from node.settings.table import SETTINGS
 from node.settings.targets import TARGETS_MAX, Target, named_apart
 
+# For `--connections-max auto`. Three quarters of the connections are 10,500 subscribers.
+AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX = 14_000, 512
+
 
 @dataclass(frozen=True, slots=True)
 class Config:
@@ -56,7 +59,7 @@ class Config:
     video_max_s: float
     validator: str
     validator_key_file: Path | None
-    connections_max: int | None  # None: auto
+    connections_max: int
     log_format: str
     log_level: str
     public_url: str = ""
@@ -65,6 +68,7 @@ class Config:
     ntfy_upstream: str = ""
     ntfy_upstream_token: str = field(default="", repr=False)
     ntfy_phone_url: tuple[str, ...] = ()
+    requests_max: int | None = None  # see `HttpLimits`; set by `--connections-max auto`
 
     def read_cluster_keys(self) -> tuple[ClusterKey, ...]:
         """Return the keys of `key`, or read `--key-file` anew. Raises KeyFileError."""
@@ -87,6 +91,8 @@ def load(gathered: Mapping[str, Sequence[SettingText]]) -> Config:
         found["http_host"] |= {(urlsplit(url).hostname or "").removesuffix(".")}
         found["http_origin"] |= {url}
     found["target"] = named_apart(found["target"])
+    if found["connections_max"] is None:
+        found["connections_max"], found["requests_max"] = AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX
     return Config(**found)
 
 

@@ -15,10 +15,12 @@ from api import FeedLimits, Feeds, HttpLimits, ServerStatistics, create_app, fas
 from api.access.rules import Access
 from node.admission import PostResult
 from node.node import Node
-from node.settings.config import load
+from node.settings.config import AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX, load
 from node.settings.sources import gather
 from tests.api.rawhttp import HANDSHAKE, RawClient, Running, frame, running
 from validator import Record
+
+AUTO_LIMITS = HttpLimits(AUTO_CONNECTIONS_MAX, requests_max=AUTO_REQUESTS_MAX)
 
 
 def handshake(path: str, *headers: str) -> bytes:

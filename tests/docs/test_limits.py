@@ -6,7 +6,7 @@ from pkgutil import resolve_name
 import pytest
 
 from api import FeedLimits
-from api.http.limits import AUTO_LIMITS
+from tests.api.live import AUTO_LIMITS
 from tests.processes import ROOT
 
 ROWS = dict(re.findall(r"^\| (.+?) \| (.+?) \|", (ROOT / "docs/limits.md").read_text(), re.MULTILINE))

@@ -1,7 +1,6 @@
 """Start the servers for a node's clients: HTTP, and Redis if it is configured."""
 
 import ssl
-from dataclasses import replace
 from functools import partial
 from hashlib import sha256
 
@@ -22,7 +21,6 @@ from api import (
     serve,
     server_context,
 )
-from api.http.limits import AUTO_LIMITS
 from api.http.state import ServerState
 from api.statistics import UpstreamStatistics
 from cluster.address import format_address, is_loopback
@@ -46,10 +44,7 @@ async def start_listeners(
     Raises StartError if a port or the certificate cannot be used.
     """
     config, http_stopped = node.config, trio.Event()
-    wanted = AUTO_LIMITS if config.connections_max is None else HttpLimits(config.connections_max)
-    limits = fit_to_files(
-        replace(wanted, downloads_max=config.downloads_max, attachment_bytes_max=config.attachment_max)
-    )
+    limits = fit_to_files(_limits(config))
     feeds, statistics = Feeds(node, FeedLimits.within(limits)), ServerStatistics()
     nursery.start_soon(feeds.run)
     access = _access(config, statistics, control.token)
@@ -95,6 +90,15 @@ async def start_listeners(
             _run_redis, feeds, ServerState(limits, statistics, access), config.redis, stopping
         )
     return http_stopped
+
+
+def _limits(config: Config) -> HttpLimits:
+    return HttpLimits(
+        config.connections_max,
+        requests_max=config.requests_max,
+        downloads_max=config.downloads_max,
+        attachment_bytes_max=config.attachment_max,
+    )
 
 
 def _start_upstream(

@@ -11,7 +11,6 @@ from pathlib import Path
 import structlog
 import trio
 
-from api.http.limits import AUTO_LIMITS
 from api.http.server import FILES_RESERVED
 from node.cli.notify import notify
 from node.cli.running.control import Control
@@ -43,7 +42,7 @@ def run_node(config: Config, parent_pipe: int | None = None) -> str:
 
     Return why it could not start; empty after a normal stop.
     """
-    raise_open_files_max((config.connections_max or AUTO_LIMITS.connections_max) + FILES_RESERVED)
+    raise_open_files_max(config.connections_max + FILES_RESERVED)
     reason = ""
     try:
         with ExitStack() as last:

@@ -7,14 +7,16 @@ from dataclasses import replace
 import pytest
 import trio
 
-from api import FeedLimits, Feeds, HttpLimits
+from api import Access, FeedLimits, Feeds, HttpLimits
 from api.errors import Problem
 from api.feeds import hub, outgoing
 from api.feeds.encodings import NdjsonEncoding
 from api.feeds.feed import NOTICES_MAX
-from api.http.limits import AUTO_LIMITS
+from api.http.state import ClientSlot, ServerState
+from api.redis.channels import SubscriberCounts
+from api.redis.session import RedisSession
 from eventbus import RecordExpired
-from tests.api.live import live, make_node, post
+from tests.api.live import AUTO_LIMITS, live, make_node, post
 from tests.api.rawhttp import eventually
 
 
@@ -139,3 +141,26 @@ async def test_half_sent_websocket_messages_share_a_limit():
         await eventually(lambda: it.feeds.statistics.open["ws"] == 1)
         await third.say(half[:2] + (10_000).to_bytes(2, "big") + half[4:10_008] + rest)
         await third.until(b"pong")
+
+
+async def test_connections_that_wait_for_a_place_stay_within_the_open_files(autojump_clock):
+    state = ServerState(replace(AUTO_LIMITS, connections_max=768))  # for a hard limit of 1,024 files
+    async with trio.open_nursery() as nursery:
+        for number in range(1200):
+            nursery.start_soon(ClientSlot(state, f"127.0.0.{number % 100 + 1}").open)
+        await trio.sleep(0.1)
+        assert (state.statistics.connections_open, state.waiting_count) == (512, 256)
+
+
+async def test_a_redis_subscriber_skips_a_burst_on_other_channels(monkeypatch):
+    node = make_node()
+    monkeypatch.setattr(type(node), "ready", True)
+    session = RedisSession(Feeds(node), Access(), SubscriberCounts(), "127.0.0.1")
+    assert [answer async for answer in session.answers([[b"SUBSCRIBE", b"mine"]])]
+    assert not session.is_behind
+    put(node, "mine/1", "first")
+    for number in range(600):
+        put(node, f"other/{number}")
+    put(node, "mine/2", "second")
+    assert [message.split()[-1] for message in session.messages()[1]] == [b"first", b"second"]
+    assert not session.is_behind
