@@ -33,20 +33,10 @@ class HttpLimits:
     # byte a second for ever.
     body_timeout_s: float = 15.0
 
-    # For a file that is posted to an ntfy topic; then 413. The same as in ntfy. 0 refuses all.
-    attachment_bytes_max: int = 15 * MIB
-
     # Further uploads wait. Each keeps about 3 MiB in memory, and more do not make a disk faster.
     uploads_max: int = 12
 
     uploads_per_address_max: int = 6  # as many connections as a browser opens
-
-    # For a slot; then 429, or 503 for tus. Shorter than the 30 s after which a node gives up on a silent
-    # target.
-    upload_wait_s: float = 20.0
-
-    # Files and fields of a multipart form; then 413.
-    form_parts_max: int = 1000
 
     # For each 64 KiB; the whole upload has no limit. A program that writes into a pipe, such as tar, may
     # pause.
@@ -93,6 +83,16 @@ class HttpLimits:
     # Home routers forget a silent connection after 30 to 60 s. A client that is silent for a whole interval
     # is disconnected.
     websocket_ping_interval_s: float = 20.0
+
+    # For a slot; then 429, or 503 for tus. Shorter than the 30 s after which a node gives up on a silent
+    # target.
+    upload_wait_s: float = 20.0
+
+    # Files and fields of a multipart form; then 413.
+    form_parts_max: int = 1000
+
+    # For a file that is posted to an ntfy topic; then 413. The same as in ntfy. 0 refuses all.
+    attachment_bytes_max: int = 15 * MIB
 
     # All messages that are half received or not yet handled; then close code 1013.
     websocket_bytes_max: int = 64 * MIB
