@@ -254,17 +254,22 @@ def test_a_proxy_that_adds_no_header_is_not_local(tmp_path) -> None:
             assert site.ask(5, "DELETE", "/v1/records/door", **headers)[0] == 403
 
 
-def test_feeds_are_limited_for_each_client(site) -> None:
+def subscribe(site: Site, stack: ExitStack, client: int) -> int:
+    connection = stack.enter_context(site.connect(client))
+    connection.request("GET", "/many/json")
+    return connection.getresponse().status
+
+
+def test_subscribers_do_not_count_as_requests_of_their_client(site) -> None:
     with ExitStack() as stack:
+        assert [subscribe(site, stack, 10) for _ in range(80)] == [200] * 80
 
-        def subscribe(client: int) -> int:
-            connection = stack.enter_context(site.connect(client))
-            connection.request("GET", "/many/json")
-            return connection.getresponse().status
 
+def test_feeds_are_limited_for_each_client(kind, tmp_path) -> None:
+    with running(kind, tmp_path, "--connections-max", "512") as site, ExitStack() as stack:
         stack.enter_context(site.websocket(10, "/many/ws")).recv(30)
-        assert [subscribe(10) for _ in range(48)] == [200] * 47 + [503]
-        assert [subscribe(11 + n % 5) for n in range(32)] == [200] * 32
+        assert [subscribe(site, stack, 10) for _ in range(48)] == [200] * 47 + [503]
+        assert [subscribe(site, stack, 11 + n % 5) for n in range(32)] == [200] * 32
 
 
 def test_uploads_are_limited_for_each_client(site) -> None:
