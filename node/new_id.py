@@ -3,8 +3,18 @@
 import secrets
 from collections.abc import Callable, Iterator
 from itertools import product
+from typing import Final
+
+from validator.series import member
 
 _BASE32 = "0123456789abcdefghjkmnpqrstvwxyz"  # Crockford's base 32 has no i, l, o and u
+
+# In a message id they follow the time, and tell apart the messages of one millisecond.
+ENTROPY_BITS: Final = 29
+
+# 42 bits of milliseconds are enough until the year 2109.
+_TIME_MASK: Final = (1 << 42) - 1
+BASE62: Final = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
 
 def new_id(wall_ms: int) -> str:
@@ -22,3 +32,18 @@ def new_ids(wall_ms: Callable[[], int]) -> Iterator[str]:
             yield head + "".join(tail)
             if wall_ms() != begun_ms:
                 break
+
+
+def make_id(time_ms: int, entropy: int) -> str:
+    """Return an ntfy message id. Ids sort by `time_ms`. Of `entropy`, the low bits are used."""
+    number = (time_ms & _TIME_MASK) << ENTROPY_BITS | entropy & ((1 << ENTROPY_BITS) - 1)
+    digits = ""
+    for _ in range(12):
+        number, value = divmod(number, 62)
+        digits = BASE62[value] + digits
+    return digits
+
+
+def new_member(name: str, time_ms: int) -> tuple[str, str]:
+    """Return a new id and the attribute `series` for a value of `name`."""
+    return member(name, make_id(time_ms, secrets.randbits(ENTROPY_BITS)))

@@ -35,6 +35,7 @@ from node.loop_lag import LoopLag
 from node.media.videos import Videos
 from node.new_name import new_name
 from node.replica import StoreReplica
+from node.series.values import Values
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature
 from node.version import VERSION
@@ -112,6 +113,7 @@ class Node(StoreReplica):
         admission = Admission(store, self._chain, self.bus, config.ttl_ms, lambda: self.cluster.old_peer)
         # Hot path: each record reads the wall clock more than once, and rarely needs the monotonic one.
         super().__init__(store, admission, _wall_ms if clock is system_clock else lambda: clock().wall_ms)
+        self.series = Values(store, self.bus, admission, self.wall_ms)
         self._candidates = candidates_of(store)
         self._durability = durability_of(store)
         self._commits = None if self._durability is None else Commits(self._durability.writer)

@@ -8,28 +8,16 @@ import re
 from hashlib import sha256
 from typing import Final
 
-# They follow the time, and tell apart the messages of one millisecond.
-ENTROPY_BITS: Final = 29
+from node.new_id import BASE62, ENTROPY_BITS, make_id
 
-# 42 bits of milliseconds are enough until the year 2109.
-_TIME_MASK: Final = (1 << 42) - 1
-_DIGITS: Final = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
-_VALUES: Final = {digit: value for value, digit in enumerate(_DIGITS)}
+__all__ = ["ENTROPY_BITS", "id_of", "is_id", "make_id", "time_of", "tombstone_id"]
+
+_VALUES: Final = {digit: value for value, digit in enumerate(BASE62)}
 _ID: Final = re.compile(r"[0-9A-Za-z]{12}")
 
 # A message id at the end of a record's id is used only if its time is this close to the time stamp. The id is
 # chosen just before the stamp, and in a burst stamps run up to a second ahead of the clock.
 CHOSEN_MS_MAX: Final = 2_000
-
-
-def make_id(time_ms: int, entropy: int) -> str:
-    """Ids sort by `time_ms`. `entropy` is a random number or a hash, of which the low bits are used."""
-    number = (time_ms & _TIME_MASK) << ENTROPY_BITS | entropy & ((1 << ENTROPY_BITS) - 1)
-    digits = ""
-    for _ in range(12):
-        number, value = divmod(number, 62)
-        digits = _DIGITS[value] + digits
-    return digits
 
 
 def is_id(text: str) -> bool:

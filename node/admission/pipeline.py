@@ -12,6 +12,7 @@ from cluster.protocol.messages import WireRecord
 from cluster.protocol.replica import Admitted
 from eventbus import Event, EventBus, RecordRetracted, RecordStored, RecordSuperseded
 from node.admission.posts import RESERVED_PREFIXES, OwnRecord, PostedRecord, PostResult, Submission, is_hidden
+from node.admission.series_order import SeriesOrder
 from node.inputs.duration import duration_s
 from node.new_id import new_id
 from storage import IdTaken, Inserted, JournalBehind, Store, StoreFull
@@ -58,6 +59,7 @@ class Admission:
         totals: records since the start, by outcome.
         refused: refused posts, by error code.
         clock_error: returns why posts must be refused at this wall time, or "".
+        on_retracted: is given each record that a tombstone replaces; the event has only its digest.
     """
 
     def __init__(
@@ -75,6 +77,8 @@ class Admission:
         self._bus = bus
         self._last_ms = 0
         self.clock_error: Callable[[int], str] = lambda wall_ms: ""
+        self.on_retracted: Callable[[Record], None] = lambda record: None
+        self.series_order = SeriesOrder()
         self.totals = dict.fromkeys(TOTALS, 0)
         self.refused = Counter[str]()
 
@@ -85,7 +89,8 @@ class Admission:
         """Return one result for each post, in order."""
         if error := self.clock_error(wall_ms):
             return [self._wrong_clock(error) for _ in posts]
-        validated = self._validate(posts, wall_ms)
+        stamps = self._stamps(len(posts), wall_ms)
+        validated = self._validate(posts, stamps, wall_ms)
         records = [record for record in validated if isinstance(record, Record)]
         news: list[RecordStored] = []
         submissions: list[Submission] = []
@@ -103,8 +108,8 @@ class Admission:
         finally:
             self._bus.publish(*news)  # even after an error, as in `admit`
             self.totals["accepted"] += len(news)
-            if news:  # refused records use up no time stamps
-                self._last_ms = news[-1].record.time_stamp
+            if news:  # refused records use up no time stamps, and a series that is ahead moves no others
+                self._last_ms = min(news[-1].record.time_stamp, stamps[-1])
         return submissions
 
     def foresee(self, posted: PostedRecord, wall_ms: int) -> Submission | None:
@@ -163,6 +168,8 @@ class Admission:
 
     def _note_series(self, tombstone: Record, loser: Record | None, wall_ms: int) -> list[RecordStored]:
         """Store a note (`validator.series_note`) if the retracted text needs one and the node can sign."""
+        if loser is not None:
+            self.on_retracted(loser)
         if loser is None or is_hidden(loser) or not (text := note_text(loser)):
             return []
         id = note_id(tombstone.id)
@@ -173,8 +180,10 @@ class Admission:
         (answer,) = self._store.add_many((note,), wall_ms, first_stays=True)
         return [RecordStored(answer.seq, note, "")] if isinstance(answer, Inserted) else []
 
-    def _validate(self, posts: Sequence[PostedRecord], wall_ms: int) -> list[Record | Submission]:
-        made = self._make(posts, self._stamps(len(posts), wall_ms), wall_ms)
+    def _validate(
+        self, posts: Sequence[PostedRecord], stamps: list[int], wall_ms: int
+    ) -> list[Record | Submission]:
+        made = self._make(posts, stamps, wall_ms)
         records = [record for record in made if isinstance(record, Record)]
         verdicts = self._chain.check_many(records, wall_ms)
         if not self._store.trouble and verdicts.count(ACCEPT) == len(posts):
@@ -198,7 +207,9 @@ class Admission:
     ) -> list[Record | Submission]:
         """Build the records, adding missing ids and signatures. Only a tombstone may have no text."""
         made: list[Record | Submission] = []
-        for posted, time_stamp in zip(posts, stamps, strict=True):
+        members: dict[str, int] = {}
+        for posted, own_ms in zip(posts, stamps, strict=True):
+            time_stamp = own_ms
             id, raw, signature, label = posted.id, posted.raw, posted.signature, ""
             if id is None:
                 id = new_id(wall_ms)
@@ -217,6 +228,8 @@ class Admission:
                     made.append(self._refused(written))
                     continue
                 label = written
+                if posted.attributes and (series := posted.attributes.get("series")):
+                    time_stamp = self.series_order.stamp(id, series, own_ms, wall_ms, members)
             try:
                 signed = self._chain.sign(id, raw, label) if signature is None else signature
                 if isinstance(signed, str):

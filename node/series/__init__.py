@@ -1,0 +1,1 @@
+"""Series of records: current values, and plans for later."""

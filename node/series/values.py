@@ -1,0 +1,148 @@
+"""The index of values: from a series' name to its records, in order of rank.
+
+It follows the bus, so it holds nothing that the store does not. A record whose id is the name also counts as
+a value; the store finds that one, so plain records cost the index nothing.
+"""
+
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Callable, Iterator, Sequence
+from heapq import merge
+from itertools import islice
+
+from eventbus import Event, EventBus, RecordExpired, RecordStored, RecordSuperseded
+from node.admission import Admission, is_hidden
+from storage import Store, candidates_of
+from validator import Record
+from validator.series import Rank, name_in, name_of, rank_of
+
+__all__ = ["Values", "name_of", "rank_of"]
+
+_LOAD_RECORDS = 10_000
+
+# Lowest rank first. No list is empty.
+_Members = dict[str, list[Record]]
+
+
+class Values:
+    """Make it before other listeners of the bus, so that they find it up to date."""
+
+    def __init__(self, store: Store, bus: EventBus, admission: Admission, wall_ms: Callable[[], int]) -> None:
+        self._store = store
+        self._wall_ms = wall_ms
+        self._values: _Members = {}
+        self._deletes: _Members = {}  # records with `ends: delete`
+        self._names: list[str] = []  # the keys of `_values`, sorted
+        self._load()
+        bus.listen(self._on_events)
+        admission.series_order.sources.append(self.newest_ms)
+        admission.on_retracted = self._discard
+
+    def newest(self, name: str) -> Record | None:
+        """Return the current value; None if there is none, or `ends: delete` came after it."""
+        value, delete = self.last_value(name), self._last(self._deletes, name)
+        return None if value is None or (delete and rank_of(delete) > rank_of(value)) else value
+
+    def last_value(self, name: str) -> Record | None:
+        """Like `newest`, but regardless of `ends: delete`."""
+        last, plain = self._last(self._values, name), self._plain(name)
+        return max(last, plain, key=rank_of) if last and plain else last or plain
+
+    def newest_ms(self, name: str) -> int:
+        """Return the time in the highest rank of a value or a delete; 0 if there is neither."""
+        lasts = self.last_value(name), self._last(self._deletes, name)
+        return max((rank_of(record)[0] for record in lasts if record), default=0)
+
+    def history(self, name: str, before: Rank | None = None, count_max: int | None = None) -> list[Record]:
+        """Return the values that rank below `before`, newest first, also those before a delete."""
+        values, plain = self._values.get(name, []), self._plain(name)
+        end = len(values) if before is None else bisect_left(values, before, key=rank_of)
+        found: Iterator[Record] = filter(self._lives, map(values.__getitem__, reversed(range(end))))
+        if plain and (before is None or rank_of(plain) < before):
+            found = iter(merge(found, (plain,), key=rank_of, reverse=True))
+        return list(islice(found, count_max))
+
+    def count(self, name: str) -> int:
+        """Expired values count until the sweep removes them."""
+        return len(self._values.get(name, ())) + (self._plain(name) is not None)
+
+    def names(self, prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
+        """Return the names that have a value with the attribute `series`, sorted."""
+        names = self._names
+        start = max(bisect_left(names, prefix), bisect_right(names, after))
+        end = bisect_right(names, prefix, key=lambda name: name[: len(prefix)])
+        return names[start : end if count_max is None else min(end, start + count_max)]
+
+    def _plain(self, name: str) -> Record | None:
+        record = self._store.get(name, self._wall_ms())
+        if record is None or is_hidden(record):
+            return None
+        attributes = record.attributes
+        return None if "series" in attributes or attributes.get("ends") in ("clear", "delete") else record
+
+    def _lives(self, record: Record) -> bool:
+        return self._store.by_digest(record.digest, self._wall_ms()) is not None
+
+    def _last(self, members: _Members, name: str) -> Record | None:
+        # `ClockWatch` drops records from the future without an event.
+        while (records := members.get(name)) and not self._store.has(records[-1].digest):
+            self._discard(records[-1])
+        return next(filter(self._lives, reversed(records or ())), None)
+
+    def _load(self) -> None:
+        candidates, seq = candidates_of(self._store), 0
+        # At time 0 nothing has expired. A clock that is set back can revive what the sweep has not removed.
+        while arrived := candidates(seq, 0, _LOAD_RECORDS, kinds=("series",)):
+            for _, record in arrived:
+                if place := self._place(record):
+                    place[0].setdefault(place[1], []).append(record)
+            seq = arrived[-1][0]
+        for records in (*self._values.values(), *self._deletes.values()):
+            records.sort(key=rank_of)
+        self._names = sorted(self._values)
+
+    def _on_events(self, events: Sequence[Event]) -> None:
+        for event in events:
+            if type(event) is RecordStored:
+                if event.record.label:
+                    self._add(event.record)
+            elif type(event) is RecordExpired:
+                self._discard(event.record)
+            elif type(event) is RecordSuperseded:
+                self._discard(event.loser)
+
+    def _place(self, record: Record) -> tuple[_Members, str] | None:
+        if "series: " not in record.label or is_hidden(record):
+            return None
+        attributes = record.attributes
+        if "series" not in attributes or attributes.get("ends") == "clear":
+            return None
+        members = self._deletes if attributes.get("ends") == "delete" else self._values
+        return members, name_in(record.id, attributes["series"])
+
+    def _add(self, record: Record) -> None:
+        # A later record of the same frame may have replaced it already.
+        if (place := self._place(record)) is None or not self._store.has(record.digest):
+            return
+        members, name = place
+        if (records := members.get(name)) is None:
+            members[name] = [record]
+            if members is self._values:
+                insort(self._names, name)
+        elif (rank := rank_of(record)) > rank_of(records[-1]):
+            records.append(record)
+        elif records[at := bisect_left(records, rank, key=rank_of)].key != record.key:
+            records.insert(at, record)
+
+    def _discard(self, record: Record) -> None:
+        if (place := self._place(record)) is None:
+            return
+        members, name = place
+        if (records := members.get(name)) is None:
+            return
+        at = 0 if records[0] is record else bisect_left(records, rank_of(record), key=rank_of)
+        if at < len(records) and records[at].key == record.key:
+            del records[at]
+        if not records:
+            del members[name]
+            if members is self._values:
+                del self._names[bisect_left(self._names, name)]
