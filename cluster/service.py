@@ -16,6 +16,7 @@ from cluster.config import ClusterConfig
 from cluster.discovery.beacon import Beacon
 from cluster.discovery.multicast import Discovery
 from cluster.discovery.other_clusters import OtherClusters
+from cluster.engine.contacts import Contacts
 from cluster.engine.engine import Engine
 from cluster.files.census import Census
 from cluster.files.data_connections import FILES_FEATURE, DataConnections
@@ -178,6 +179,9 @@ class ClusterService:
     def addresses(self) -> list[str]:
         """Return the addresses to save for the next start."""
         return known_addresses(self.engine)
+
+    def contacts(self, now: Now) -> Contacts:
+        return self.engine.contacts(now)
 
     def use_keys(self, keys: Sequence[ClusterKey]) -> None:
         """Replace the cluster keys, and close links that use a removed one. On OSError the old keys stay."""

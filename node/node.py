@@ -35,6 +35,9 @@ from node.loop_lag import LoopLag
 from node.media.videos import Videos
 from node.new_name import new_name
 from node.replica import StoreReplica
+from node.series.driver import keep_plans
+from node.series.keeper import Keeper
+from node.series.planner import Planner
 from node.series.values import Values
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature
@@ -116,6 +119,10 @@ class Node(StoreReplica):
         self.series = Values(store, self.bus, admission, self.wall_ms)
         self._candidates = candidates_of(store)
         self._durability = durability_of(store)
+        expired = () if self._durability is None else self._durability.report.take_expired_plans()
+        keeper = Keeper(store, self.bus, admission, self.series, config.ttl_ms, self.wall_ms, expired)
+        self.plans = Planner(keeper, store, admission, self.series, self.wall_ms)
+        self._clock = clock
         self._commits = None if self._durability is None else Commits(self._durability.writer)
         data_dir = config.data_dir if self._commits else None
         self._saved_peers = SavedPeers(data_dir)
@@ -157,6 +164,7 @@ class Node(StoreReplica):
                 nursery.start_soon(self._run_files)
                 nursery.start_soon(self.videos.run)
                 nursery.start_soon(self._sweep)
+                nursery.start_soon(keep_plans, self.plans.keeper, self.cluster, self._clock)
                 nursery.start_soon(self.clock_watch.run)
                 nursery.start_soon(self._saved_peers.keep, self.cluster.addresses)
                 nursery.start_soon(self._saved_peers.keep_callers, self.cluster.has_callers)

@@ -1,7 +1,7 @@
 """What a node needs from a store that persists its records: see `Store.durability`."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
@@ -17,6 +17,7 @@ class JournalReport:
         left_out: records beyond the store's limits. They stay in the file.
         damage: what was found damaged, or "".
         damaged_path: where the damaged file was moved.
+        expired_plans: plans that were not loaded. They may be due all the same.
     """
 
     path: Path
@@ -25,6 +26,11 @@ class JournalReport:
     left_out: int = 0
     damage: str = ""
     damaged_path: Path | None = None
+    expired_plans: list[Record] = field(default_factory=list[Record], repr=False, compare=False)
+
+    def take_expired_plans(self) -> list[Record]:
+        plans, self.expired_plans = self.expired_plans, []
+        return plans
 
 
 class Writer(Protocol):

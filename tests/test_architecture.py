@@ -56,6 +56,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "cluster/protocol": (),
     "cluster/sync": (),
     "node/inputs": (),
+    "node/series": ("driver",),
     "node/media": ("programs", "confine", "process", "encoder", "worker", "videos"),
     "node/cli/service": ("command", "managers", "node_service", "presence"),
     "api/access": (),

@@ -17,6 +17,9 @@ Rank = tuple[int, bytes]
 
 WHOLE: Final = "//"
 
+# The ids of plans (node/series/plan.py), with the version of their format.
+PLAN_PREFIX: Final = ".later/plan-v1/"
+
 _NTFY_NAME: Final = re.compile(r"[-_A-Za-z0-9]{1,64}/[-_A-Za-z0-9]{1,64}")
 _PLANNED: Final = re.compile(r"(?:^|\n)planned: ([0-9]{1,18})\n")
 
@@ -36,6 +39,13 @@ def rank_of(record: Record) -> Rank:
     """The highest is the newest. A message from a plan ranks by when it was planned, not when it was due."""
     planned = _PLANNED.search(record.label) if "planned: " in record.label else None
     return record.time_stamp if planned is None else int(planned[1]), record.digest
+
+
+def follows_from_plan(record: Record) -> bool:
+    """Whether this is a plan's message, a copy of a plan, or an empty plan."""
+    if record.id.startswith(PLAN_PREFIX):
+        return "~" in record.id
+    return _PLANNED.search(record.label) is not None
 
 
 def member(name: str, token: str) -> tuple[str, str]:

@@ -6,6 +6,7 @@ monotonic seconds, and a `deadline_s` may be early but never late.
 """
 
 from dataclasses import dataclass
+from math import inf
 from random import Random
 from typing import assert_never
 
@@ -13,6 +14,7 @@ from cluster.broadcast.confirmations import Confirmations
 from cluster.broadcast.dissemination import Dissemination
 from cluster.broadcast.pull import Pull
 from cluster.discovery.beacon import BeaconSchedule
+from cluster.engine.contacts import PAUSE_S, ContactLog, Contacts
 from cluster.engine.pings import Pings
 from cluster.engine.readiness import Readiness
 from cluster.membership.hyparview import HyParView
@@ -82,6 +84,7 @@ class Engine:
             self._peers, holdings, self._pull, rng, config.ttl_ms, config.sync_interval_s
         )
         self._pings = Pings(self.membership, self._reconciliation, holdings, self._link_state)
+        self._contacts = ContactLog(self.membership, self.roster, self._reconciliation, config.saved)
         self._beacons = BeaconSchedule(rng)
         self.confirmations = Confirmations(node_id, self._peers, holdings, self.topology)
         self._readiness = Readiness(
@@ -89,6 +92,7 @@ class Engine:
         )
         self._membership_s: float | None = None  # set by `_links_changed`
         self._lag_ms = 0
+        self._last = Now(-inf, 0)  # the time of the latest call
 
     # --- questions --------------------------------------------------------------------------------------
 
@@ -146,6 +150,11 @@ class Engine:
         """The name and version of a peer that knows neither labels nor tombstones, or empty."""
         return next(iter(self._old_peers.values()), "")
 
+    def contacts(self, now: Now) -> Contacts:
+        last, self._last = self._last, now
+        self._contacts.check_pause(last, now, self.deadline_s)
+        return self._contacts.snapshot(relayed=self.size > 1 + len(self._peers))
+
     def totals(self) -> dict[str, int | float]:
         return {
             "pushed_total": self._dissemination.pushed_total,
@@ -169,6 +178,9 @@ class Engine:
     # --- inputs -----------------------------------------------------------------------------------------
 
     def handle(self, event: Input, now: Now) -> list[Effect]:
+        last, self._last = self._last, now
+        if now.s - last.s > PAUSE_S or abs(now.wall_ms - last.wall_ms) > PAUSE_S * 1000:
+            self._contacts.check_pause(last, now, self.deadline_s)
         effects = self._dispatch(event, now)
         if self._old_peers and self._holdings.has_labels:
             reason = "the cluster has labels or withdrawals, which older releases do not know: upgrade them"
@@ -239,6 +251,9 @@ class Engine:
                 self._candidates.forget(nodes, event.key)
                 self._link_state.forget(nodes)
                 effects = []
+            case io.Probe():
+                effects = self._pings.probe(event.ping, self._lag_ms, now)
+                effects += self._reconciliation.compare(event.compare, now)
             case io.Stopping():
                 return self._publish(now, leaving=True)
             case io.BeaconReceived():
@@ -262,6 +277,7 @@ class Engine:
     def _link_up(self, event: io.LinkUp, now: Now) -> list[Effect]:
         peer = event.hello.node_id
         self.membership.link_up(event, now)
+        self._contacts.link_up(peer, event.address, now)
         self.members.met(event.ours, event.hello.seen)
         self._dissemination.link_up(peer)
         effects = self.hyparview.link_up(event, now) + self.confirmations.link_up(peer, now)
@@ -278,6 +294,7 @@ class Engine:
             return []
         self.membership.link_down(event.peer, event.reason, now)
         self.roster.link_down(event.peer, event.reason, now.s, stopped=event.stopped)
+        self._contacts.link_down(now, stopped=event.stopped)
         self._link_state.link_down(event.peer, stopped=event.stopped)
         self._beacons.hurry(now.s)
         self.hyparview.link_down(now)
@@ -336,6 +353,7 @@ class Engine:
                 self._dissemination.alive(peer)
                 return []
             case m.Pong():
+                self._contacts.pong(peer, message.seq, now)
                 return self._pings.pong(peer, message, now)
             case m.Reconcile():
                 return self._reconciliation.reconcile(peer, message)

@@ -4,6 +4,8 @@ Ping and pong carry a fingerprint of the sender's records; a mismatch starts a r
 lag of the sender's event loop.
 """
 
+from collections.abc import Iterable
+
 from cluster.membership.link_state import LinkState
 from cluster.membership.peers import Membership, Peer
 from cluster.protocol.compatibility import clock_refusal
@@ -42,9 +44,15 @@ class Pings:
                 effects.append(Send(node_id, self._make_ping(peer, lag_ms, now)))
         return effects
 
+    def probe(self, nodes: Iterable[bytes], lag_ms: int, now: Now) -> list[Effect]:
+        """Ping these peers now, unless a ping is on its way: a second one would void its pong."""
+        peers = self._membership.peers
+        idle = [node for node in nodes if node in peers and peers[node].ping_sent_s is None]
+        return [Send(node, self._make_ping(peers[node], lag_ms, now)) for node in idle]
+
     def ping(self, node_id: bytes, ping: Ping, lag_ms: int, now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]
-        peer.pinged_s = now.s
+        peer.pinged_s, peer.clock_ms = now.s, ping.wall_ms
         if ping.rtt_us:
             peer.rtt_ms = ping.rtt_us / 1000
         peer.lag_ms, peer.records, peer.offset_ms = ping.lag_ms, ping.records, ping.wall_ms - now.wall_ms
@@ -57,6 +65,7 @@ class Pings:
 
     def pong(self, node_id: bytes, pong: Pong, now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]
+        peer.clock_ms = pong.wall_ms
         if pong.seq != peer.ping_seq or peer.ping_sent_s is None:
             return []
         rtt_s, peer.ping_sent_s, peer.pinged_s = now.s - peer.ping_sent_s, None, now.s

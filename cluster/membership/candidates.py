@@ -90,12 +90,12 @@ class Candidates:
     @property
     def unlinked(self) -> bool:
         """Whether any known address, hints included, lacks its link."""
-        return any(True for _ in self._missing())
+        return any(True for _ in self.missing())
 
     @property
     def lost(self) -> list[Candidate]:
         """The trusted addresses that should have a link and have none."""
-        return [c for c in self._missing() if not c.beacon]  # addresses from beacons may be false
+        return [c for c in self.missing() if not c.beacon]  # addresses from beacons may be false
 
     @property
     def expects_peers(self) -> bool:
@@ -358,7 +358,8 @@ class Candidates:
     def _all(self) -> list[Candidate]:
         return [*self._known.values(), *self._hints.all()]
 
-    def _missing(self) -> Iterator[Candidate]:
+    def missing(self) -> Iterator[Candidate]:
+        """Yield the addresses, hints included, whose node is neither reached nor in the roster."""
         # If we have a link to one address of a host name, its other addresses may belong to the same node.
         # They are left out here, but still dialled now and then, because they may belong to other nodes.
         shown = (c for c in self._known.values() if c.node_id in self._departed)

@@ -60,6 +60,7 @@ class Peer:
     ping_window_ms: tuple[int, int] = (0, 0)  # the span of time in which the last ping compared the records
     rtt_ms: float | None = None  # the last round trip time
     offset_ms: int = 0  # how far the peer's clock is ahead of ours
+    clock_ms: int = 0  # the peer's wall clock in its latest ping or pong
     lag_ms: int = 0  # the delay of the peer's event loop
     records: int = 0
     in_sync: bool | None = None  # whether the peer had the same records as we at the last ping

@@ -134,6 +134,13 @@ class Forget(Struct, frozen=True):
     key: str
 
 
+class Probe(Struct, frozen=True):
+    """Ping some peers now, and compare all records with some. The results show in `Engine.contacts`."""
+
+    ping: Sequence[bytes]
+    compare: Sequence[bytes]
+
+
 class Stopping(Struct, frozen=True):
     """This node is about to stop."""
 
@@ -158,6 +165,7 @@ Input = (
     | WaitEnded
     | FileChanged
     | Forget
+    | Probe
     | Stopping
     | Tick
 )

@@ -8,7 +8,7 @@ A session starts when a link comes up (`joining`), when a ping's fingerprint dif
 over the peers that still differ.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from math import inf
 from random import Random
@@ -81,6 +81,9 @@ class Reconciliation:
         self._joins: dict[bytes, int] = {}  # peers to compare with soon: number of records
         self._history: dict[bytes, _History] = {}  # only peers whose records differed
         self.catch_up = CatchUp()
+        # By peer: when the latest session began that covered all records and ran to its end.
+        self.compared_s: dict[bytes, float] = {}
+        self._pulling = False  # whether such a session found some of the records that are being pulled
         self.rounds_total = 0
         self.found_total = 0
         self.bytes_out = 0
@@ -107,6 +110,12 @@ class Reconciliation:
     def deadline_s(self) -> float | None:
         return earliest(self._round_s, self._session.deadline_s) if self._session else self._round_s
 
+    def is_comparing(self, peer: bytes) -> bool:
+        """Whether a session over all records is queued or runs, or what one found may be on its way."""
+        session = self._session
+        running = session is not None and session.joining and session.peer == peer
+        return running or peer in self._joins or (self._pulling and self._pull.found > 0)
+
     def window_ages_ms(self, ahead_ms: int) -> tuple[int, int]:
         """Return the oldest and the youngest age to compare. Our clock is `ahead_ms` ahead of the peer's."""
         # Records that are new by the peer's clock are still on their way.
@@ -121,6 +130,13 @@ class Reconciliation:
     def join(self, peer: bytes, peer_records: int, now: Now) -> list[Effect]:
         """Queue a session with a new peer."""
         self._joins[peer] = peer_records
+        return self._next(now)
+
+    def compare(self, peers: Iterable[bytes], now: Now) -> list[Effect]:
+        """Queue a session over all records with each of these peers, unless the store is full."""
+        if self._pull.paused(now.s):
+            return []
+        self._joins |= {peer: 0 for peer in peers if peer in self._peers and not self.is_comparing(peer)}
         return self._next(now)
 
     def repeat_unfinished(self, now: Now) -> list[Effect]:
@@ -147,6 +163,7 @@ class Reconciliation:
 
     def link_down(self, peer: bytes, now: Now) -> list[Effect]:
         self._joins.pop(peer, None)
+        self.compared_s.pop(peer, None)
         self._history.pop(peer, None)
         self.catch_up.link_down(peer, now.s)
         if self._session and self._session.peer == peer:
@@ -188,6 +205,7 @@ class Reconciliation:
             self.catch_up.store_full()
             return effects + self._finish(now)
         if need:
+            self._pulling = session.joining or (self._pulling and self._pull.found > 0)
             self._pull.announced(peer, b"", need, now.s, at_once=True, found=True)
         beyond = None if session.fetched else step.beyond
         if session.joining:
@@ -195,6 +213,8 @@ class Reconciliation:
         if beyond is not None:
             return [*effects, self._fetch(session, beyond)]
         if step.message is None:
+            if session.joining:
+                self.compared_s[peer] = session.begun_s
             return effects + self._finish(now)
         session.held = step.message
         return effects + self.resume()

@@ -60,6 +60,7 @@ class Admission:
         refused: refused posts, by error code.
         clock_error: returns why posts must be refused at this wall time, or "".
         on_retracted: is given each record that a tombstone replaces; the event has only its digest.
+        screen: is given the valid new records from a peer and the time, and returns those to store.
     """
 
     def __init__(
@@ -78,6 +79,7 @@ class Admission:
         self._last_ms = 0
         self.clock_error: Callable[[int], str] = lambda wall_ms: ""
         self.on_retracted: Callable[[Record], None] = lambda record: None
+        self.screen: Callable[[list[Record], int], list[Record]] = lambda records, wall_ms: records
         self.series_order = SeriesOrder()
         self.totals = dict.fromkeys(TOTALS, 0)
         self.refused = Counter[str]()
@@ -141,7 +143,7 @@ class Admission:
         if error := self.clock_error(wall_ms):
             return self._wrong_clock(error)
         if old_peer := self._old_peer():
-            return self._refused(_too_old(old_peer))
+            return self.refuse(_too_old(old_peer))
         held = self._store.get(id, wall_ms)
         own_ms = self._stamps(1, wall_ms)[0]
         asked = (OwnRecord if own else PostedRecord)("", id, signature)
@@ -152,7 +154,7 @@ class Admission:
             return made
         verdict = self._chain.check(made, wall_ms)
         if verdict.outcome is not Outcome.ACCEPT:
-            return self._refused(verdict)
+            return self.refuse(verdict)
         if error := self._store.trouble:
             return self._full("not-durable", f"{error}; nothing was taken back")
         answer = self._store.add_many((made,), wall_ms)[0]
@@ -165,6 +167,49 @@ class Admission:
         notes = self._note_series(made, answer.loser, wall_ms)
         self._bus.publish(_retracted(made, answer.loser, ""), RecordStored(answer.seq, made, ""), *notes)
         return Submission(PostResult.STORED, made, held=held is not None)
+
+    def obstacle(self, wall_ms: int) -> Submission | None:
+        """Return the refusal that any post with attributes would get now."""
+        if error := self.clock_error(wall_ms):
+            return self._wrong_clock(error)
+        if old_peer := self._old_peer():
+            return self.refuse(_too_old(old_peer))
+        error = self._store.trouble
+        return self._full("not-durable", f"{error}; nothing was stored") if error else None
+
+    def rehearse(self, posted: PostedRecord, wall_ms: int) -> Record | Submission:
+        """Return the record that a post with attributes would be now, or its refusal. Store nothing."""
+        return self.obstacle(wall_ms) or self._validate((posted,), [wall_ms], wall_ms)[0]
+
+    def store_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Submission:
+        """Sign and store a record that other nodes make too. Like theirs, it is taken if the disk fails."""
+        signature = self._chain.sign(id, raw, label)
+        if not isinstance(signature, str):
+            return Submission(PostResult.REFUSED, verdict=signature)
+        record = Record.of(id, raw, signature, time_stamp, label, self._ttl_ms)
+        if (verdict := self._chain.check(record, wall_ms)).outcome is not Outcome.ACCEPT:
+            return Submission(PostResult.REFUSED, verdict=verdict)
+        (answer,) = self._store.add_many((record,), wall_ms, first_stays=True)
+        if not isinstance(answer, Inserted):
+            return self._not_stored(answer, record)
+        self.totals["accepted"] += 1
+        self._bus.publish(RecordStored(answer.seq, record, ""))
+        return Submission(PostResult.STORED, record)
+
+    def withdraw(self, text: Record, wall_ms: int) -> bool:
+        """Store a tombstone for a text that this node need not hold. Return whether it is the first."""
+        held, signature = self._store.get(text.id, wall_ms), self._chain.sign(text.id, "", "")
+        if (held is not None and held.is_tombstone) or not isinstance(signature, str):
+            return False
+        tombstone = Record.of(text.id, "", signature, _not_before(text, wall_ms))
+        (answer,) = self._store.add_many((tombstone,), wall_ms)
+        if not isinstance(answer, Inserted):
+            return False
+        self.totals["retracted"] += 1
+        notes = self._note_series(tombstone, answer.loser or text, wall_ms)
+        events = _retracted(tombstone, answer.loser, ""), RecordStored(answer.seq, tombstone, "")
+        self._bus.publish(*events, *notes)
+        return True
 
     def _note_series(self, tombstone: Record, loser: Record | None, wall_ms: int) -> list[RecordStored]:
         """Store a note (`validator.series_note`) if the retracted text needs one and the node can sign."""
@@ -194,7 +239,7 @@ class Admission:
     def _storable(self, record: Record, verdict: Verdict, wall_ms: int) -> Record | Submission:
         """Return the record if it may be inserted, or else the response for the client."""
         if verdict.outcome is not Outcome.ACCEPT:
-            return self._refused(verdict)
+            return self.refuse(verdict)
         if error := self._store.trouble:
             held = self._store.get(record.id, wall_ms)
             if held is not None:
@@ -220,12 +265,12 @@ class Admission:
                 or not id
                 or (id[0] == "." and id.startswith(RESERVED_PREFIXES) and type(posted) is not OwnRecord)
             ):
-                made.append(self._refused(_forbidden(id, raw)))
+                made.append(self.refuse(_forbidden(id, raw)))
                 continue
             if posted.attributes is not None or posted.ttl is not None:
                 written = self._label(posted)
                 if isinstance(written, Verdict):
-                    made.append(self._refused(written))
+                    made.append(self.refuse(written))
                     continue
                 label = written
                 if posted.attributes and (series := posted.attributes.get("series")):
@@ -235,9 +280,9 @@ class Admission:
                 if isinstance(signed, str):
                     made.append(Record.of(id, raw, signed, time_stamp, label, self._ttl_ms))
                 else:
-                    made.append(self._refused(signed))
+                    made.append(self.refuse(signed))
             except UnicodeEncodeError:
-                made.append(self._refused(_BAD_UNICODE))
+                made.append(self.refuse(_BAD_UNICODE))
         return made
 
     def _label(self, posted: PostedRecord) -> str | Verdict:
@@ -279,7 +324,10 @@ class Admission:
         admitted = Admitted()
         news: list[Event] = []
         notes: list[RecordStored] = []
-        offered = self._validate_relayed(records, wall_ms, admitted)
+        valid = self._validate_relayed(records, wall_ms, admitted)
+        offered = self.screen(valid, wall_ms)
+        if offered is not valid:
+            admitted.ignored += sorted({r.digest for r in valid} - {r.digest for r in offered})
         try:
             for record, answer in zip(offered, self._store.add_many(offered, wall_ms), strict=True):
                 if not isinstance(answer, Inserted):
@@ -377,7 +425,7 @@ class Admission:
         reason = f"{error}; nothing was stored; set the clock, or use another node"
         return Submission(PostResult.FULL, verdict=Verdict(Outcome.IGNORE, "wrong-clock", reason))
 
-    def _refused(self, verdict: Verdict) -> Submission:
+    def refuse(self, verdict: Verdict) -> Submission:
         self.totals["rejected"] += 1
         self.refused[verdict.code] += 1
         return Submission(PostResult.REFUSED, verdict=verdict)

@@ -47,6 +47,11 @@ class Values:
         last, plain = self._last(self._values, name), self._plain(name)
         return max(last, plain, key=rank_of) if last and plain else last or plain
 
+    def last_member(self, name: str) -> Record | None:
+        """Return the newest value or delete that has the attribute `series`."""
+        lasts = self._last(self._values, name), self._last(self._deletes, name)
+        return max(filter(None, lasts), key=rank_of, default=None)
+
     def newest_ms(self, name: str) -> int:
         """Return the time in the highest rank of a value or a delete; 0 if there is neither."""
         lasts = self.last_value(name), self._last(self._deletes, name)

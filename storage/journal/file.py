@@ -138,6 +138,13 @@ class JournalFile:
         with contextlib.closing(cursor):
             yield from (record for record in starmap(self._verified, cursor) if record is not None)
 
+    def records_under(self, prefix: str, end: bytes) -> Generator[Record]:
+        """Yield the undamaged records with this ASCII prefix of the id, and a row key below `end`."""
+        query = "SELECT * FROM record WHERE key < ? AND substr(id, 1, ?) = ?"
+        cursor = self._connection.execute(query, (end, len(prefix), prefix.encode()))
+        with contextlib.closing(cursor):
+            yield from (record for record in starmap(self._verified, cursor) if record is not None)
+
     def commit(self, added: Sequence[Record], removed: Sequence[bytes]) -> None:
         """Insert records and delete row keys in one durable transaction. Raises sqlite3.Error or OSError."""
         if added:

@@ -16,6 +16,7 @@ from storage.journal.file import Ending, JournalDamaged, JournalFile, create_jou
 from storage.journal.named_files import NamedFiles
 from storage.memory.store import MemoryStore
 from validator import Record, key_bound
+from validator.series import PLAN_PREFIX
 
 # Rows between progress reports, about 0.1 s.
 READ_ROWS = 10_000
@@ -101,6 +102,8 @@ class Restorer:
         living_from = key_bound(self._wall_ms - self._ttl_ms + 1)
         self.report.expired, total = file.count(living_from)
         self._progress(0, total)
+        with closing(file.records_under(PLAN_PREFIX, living_from)) as plans:
+            self.report.expired_plans += plans
         done, last = 0, living_from
         with closing(file.records(living_from)) as rows:
             while some := list(islice(rows, READ_ROWS)):
@@ -125,6 +128,7 @@ class Restorer:
         over = [record for record in records if self._is_over(record)]
         if over:
             self.over += over
+            self.report.expired_plans += filter(_is_plan, over)
             self.report.expired += len(over)
             records = [record for record in records if not self._is_over(record)]
         for record, result in zip(records, self._store.add_many(records, self._wall_ms), strict=True):
@@ -132,6 +136,7 @@ class Restorer:
                 self.replaced.append(record)
             elif isinstance(result, StoreFull):
                 self.report.left_out += 1
+                self.report.expired_plans += filter(_is_plan, (record,))
                 if record.cut_ms:
                     self.left_out.append(Ending.of(record, self._ttl_ms))
 
@@ -151,6 +156,7 @@ class Restorer:
                         for record in file.records(begin, end, newest_first):
                             # A page in a wrong place can also bring expired records.
                             if record is None or self._is_over(record):
+                                self.report.expired_plans += filter(_is_plan, filter(None, (record,)))
                                 continue
                             if isinstance(self._store.add_many([record], self._wall_ms)[0], StoreFull):
                                 left_out.add(record.digest)
@@ -177,3 +183,7 @@ class Restorer:
         self.replaced.clear()
         self.over.clear()
         self.left_out.clear()
+
+
+def _is_plan(record: Record) -> bool:
+    return record.id.startswith(PLAN_PREFIX)

@@ -16,8 +16,10 @@ from storage.memory.by_topic import SeqList, TopicIndex
 from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE
+from validator.series import follows_from_plan
 
-# Tombstones may exceed the limits by 1/16. Otherwise a full node would forget retractions.
+# Tombstones may exceed the limits by 1/16. Otherwise a full node would forget retractions. So may
+# what follows from an accepted plan, or it would stay silent when an alarm is due.
 RESERVE_PARTS = 16
 
 
@@ -257,7 +259,7 @@ class MemoryStore:
             self._dropped += over
 
     def _may_use_reserve(self, record: Record) -> bool:
-        return record.is_tombstone
+        return record.is_tombstone or follows_from_plan(record)
 
     def _insert(self, run: Mapping[int, Record], run_bytes: int) -> None:
         if not run:

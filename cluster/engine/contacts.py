@@ -1,0 +1,135 @@
+"""What this node has heard from whom since its start or last pause.
+
+Whoever concludes something from silence, such as that a report is missing, must know that the silence is not
+its own. Frames that waited in a socket during a pause are old news, so only a new ping's pong is an answer.
+"""
+
+from collections.abc import Sequence
+from math import inf
+
+from msgspec import Struct
+
+from cluster.membership.peers import Membership
+from cluster.membership.roster import Roster
+from cluster.protocol.engine_io import Now
+from cluster.sync.reconciliation import Reconciliation
+
+# A jump of more than this in either clock. The monotonic one stands still in a suspend.
+PAUSE_S = 3.0
+
+# For so long after a start or pause, it is noted who has answered.
+WAKING_S = 60.0
+
+
+class Contact(Struct, frozen=True, gc=False):
+    """A linked peer.
+
+    Attributes:
+        clock_ms: its wall clock in its latest ping or pong; 0 before the first.
+        answered: since this node's start or last pause.
+        compared_s: when the latest complete comparison of all records on this link began; -inf if none.
+        comparing: such a comparison is queued or runs, or what it found is still on its way.
+    """
+
+    node_id: bytes
+    up_s: float
+    clock_ms: int
+    offset_ms: int
+    answered: bool
+    in_sync: bool
+    compared_s: float
+    comparing: bool
+
+
+class Contacts(Struct, frozen=True):
+    """A snapshot.
+
+    Attributes:
+        awake_s: the start, or the end of the last pause.
+        lost_s: when a link last ended without a goodbye.
+        unheard: a node that this one knows of is out of reach, and has neither answered nor said goodbye.
+        relayed: some nodes are reached only through others.
+    """
+
+    awake_s: float
+    lost_s: float
+    peers: Sequence[Contact]
+    unheard: bool
+    relayed: bool
+
+
+class ContactLog:
+    def __init__(
+        self, membership: Membership, roster: Roster, reconciliation: Reconciliation, saved: Sequence[str]
+    ) -> None:
+        self._membership = membership
+        self._roster = roster
+        self._reconciliation = reconciliation
+        self._saved = set(saved)  # not linked yet; `Candidates` forgets them as soon as any link is up
+        self._answered: set[bytes] = set()
+        self._stale_seqs: dict[bytes, int] = {}  # the last ping before the pause, by peer
+        self._paused = False
+        self._awake_s = self._lost_s = -inf
+
+    def check_pause(self, last: Now, now: Now, deadline_s: float) -> None:
+        """`last` is the time of the engine's previous input, and `deadline_s` when it wanted the next."""
+        if last.s == -inf:
+            self._awake_s = now.s
+        elif timer_is_late(last, now, deadline_s) or wall_clock_jumped(last, now):
+            self._awake_s, self._paused = now.s, True
+            self._answered.clear()
+            self._saved.clear()
+            self._stale_seqs = {node: peer.ping_seq for node, peer in self._membership.peers.items()}
+
+    def link_up(self, node: bytes, address: str, now: Now) -> None:
+        self._saved.discard(address)
+        self._stale_seqs.pop(node, None)
+        if not self._paused:  # after a pause, even a handshake may have waited in a socket
+            self._note_answer(node, now)
+
+    def link_down(self, now: Now, *, stopped: bool) -> None:
+        if not stopped:
+            self._lost_s = now.s
+
+    def pong(self, node: bytes, seq: int, now: Now) -> None:
+        if seq > self._stale_seqs.get(node, 0):
+            self._note_answer(node, now)
+
+    def snapshot(self, *, relayed: bool) -> Contacts:
+        reconciliation = self._reconciliation
+        peers = [
+            Contact(
+                node,
+                peer.up_s,
+                peer.clock_ms,
+                peer.offset_ms,
+                node in self._answered,
+                peer.in_sync is not False,
+                reconciliation.compared_s.get(node, -inf),
+                reconciliation.is_comparing(node),
+            )
+            for node, peer in self._membership.peers.items()
+        ]
+        return Contacts(self._awake_s, self._lost_s, peers, self._unheard(), relayed)
+
+    def _note_answer(self, node: bytes, now: Now) -> None:
+        if now.s < self._awake_s + WAKING_S:
+            self._answered.add(node)
+
+    def _unheard(self) -> bool:
+        roster, candidates = self._roster, self._membership.candidates
+        return (
+            any(not known.stopped and node not in self._answered for node, known in roster.departed.items())
+            or any(c.node_id not in self._answered for c in candidates.missing())
+            or bool(self._saved or candidates.join_errors)
+            or candidates.untried
+            or roster.callers_awaited
+        )
+
+
+def timer_is_late(last: Now, now: Now, deadline_s: float) -> bool:
+    return now.s - max(deadline_s, last.s) > PAUSE_S
+
+
+def wall_clock_jumped(last: Now, now: Now) -> bool:
+    return abs((now.wall_ms - last.wall_ms) / 1000 - (now.s - last.s)) > PAUSE_S

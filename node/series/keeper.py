@@ -1,0 +1,247 @@
+"""Keep the ledger up to date, copy its plans, fire them, and withdraw false alarms. No I/O and no clock.
+
+A driver calls `tick` when `wait_s` has passed or `on_change` is called, and passes the result to the engine.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from math import inf
+
+from cluster.engine.contacts import Contacts
+from cluster.protocol.engine_io import Now, Probe
+from eventbus import Event, EventBus, RecordStored
+from node.admission import Admission, PostResult, Submission
+from node.series import firing, order
+from node.series.ledger import Ledger
+from node.series.plan import Lifetimes, Plan, draft_of, message_of, read_plan
+from node.series.values import Values
+from storage import Store, candidates_of
+from validator import ExtendedRecord, Record
+from validator.series import PLAN_PREFIX, name_of, rank_of
+
+# Records stored in one tick: a few milliseconds.
+TICK_RECORDS = 100
+
+# While a plan is due and peers are awaited.
+POLL_S = 0.1
+
+# Bounds the delay when the wall clock jumps forward.
+WAIT_S_MAX = 5.0
+
+# After the store has refused a record.
+RETRY_MS = 5_000
+
+_LOAD_RECORDS = 10_000
+
+
+class Keeper:
+    """Hooks itself into `admission` and `bus`.
+
+    Args:
+        expired: plans from the journal that the store no longer holds.
+
+    Attributes:
+        totals: messages since the start: `fired` here, `withdrawn` as false, and `missed` because their life
+            was over when they could first be stored.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        bus: EventBus,
+        admission: Admission,
+        values: Values,
+        ttl_ms: int,
+        wall_ms: Callable[[], int],
+        expired: Iterable[Record] = (),
+    ) -> None:
+        self.ledger = Ledger()
+        self.lifetimes = Lifetimes(ttl_ms)
+        self.totals = dict.fromkeys(("fired", "withdrawn", "missed"), 0)
+        self.on_change: Callable[[], None] = lambda: None
+        self._store = store
+        self._admission = admission
+        self._values = values
+        self._wall_ms = wall_ms
+        self._false: list[Record] = []  # stored messages that are to be withdrawn
+        self._held_s = inf
+        self._wake_ms = inf  # when the driver calls `tick` anyway
+        self._load(expired)
+        bus.listen(self._on_events)
+        admission.screen = self.screen
+        admission.series_order.sources.append(self._newest_ms)
+
+    # --- records ----------------------------------------------------------------------------------------
+
+    def screen(self, records: list[Record], wall_ms: int) -> list[Record]:
+        """Note what a peer sent, even if the store is full. Return it without the false alarms."""
+        others = [r for r in records if type(r) is ExtendedRecord and not self._note_plan(r, wall_ms)]
+        false = [record for record in others if self.is_false(record)]
+        for record in false:
+            self._withdraw(record, wall_ms)
+        if self.ledger:
+            for record in others:
+                self._note_other(record, wall_ms)
+        return [record for record in records if record not in false] if false else records
+
+    def is_false(self, record: Record) -> bool:
+        """Whether this is a message whose plan was surely replaced before it was due."""
+        if "planned: " not in record.label or "planned" not in record.attributes:
+            return False
+        name, planned = name_of(record), rank_of(record)[0]
+        newer = self.ledger.get(name)
+        if newer is not None and order.disproves(newer, planned, record.time_stamp):
+            return True
+        member = self._values.last_member(name)
+        return member is not None and planned < rank_of(member)[0] < record.time_stamp
+
+    def _on_events(self, events: Sequence[Event]) -> None:
+        for event in events:
+            if type(event) is RecordStored and type(event.record) is ExtendedRecord and not event.source:
+                record = event.record
+                if (self.ledger or record.id[0] == ".") and not self._note_plan(record, self._wall_ms()):
+                    self._note_other(record, self._wall_ms())
+
+    def _note_plan(self, record: Record, wall_ms: int) -> bool:
+        """Return whether the record is a plan."""
+        plan = read_plan(record)
+        if plan is None:
+            return False
+        if self._adopt(plan, wall_ms, held_ms=record.time_stamp) and plan.raw:
+            # What ends a plan can arrive before it.
+            for other in (self._store.get(plan.id, wall_ms), self._values.last_member(plan.name)):
+                if other is not None:
+                    self._note_other(other, wall_ms)
+        return True
+
+    def _note_other(self, record: Record, wall_ms: int) -> None:
+        if record.is_tombstone:
+            if plan := self.ledger.with_message(record.id):
+                self._retracted(plan, wall_ms)
+            return
+        if not order.replaces_plans(record) or (plan := self.ledger.get(name_of(record))) is None:
+            return
+        rank_ms = rank_of(record)[0]
+        if (record.id, rank_ms) == (plan.id, plan.planned):
+            self._sent(plan, wall_ms)
+        elif rank_ms >= plan.planned and plan.id:
+            self._replaced(plan, rank_ms, wall_ms)
+
+    def _retracted(self, plan: Plan, wall_ms: int) -> None:
+        self._adopt(order.retracted(plan), wall_ms)
+
+    def _replaced(self, plan: Plan, rank_ms: int, wall_ms: int) -> None:
+        self._adopt(order.replaced(plan.name, plan, rank_ms), wall_ms)
+
+    def _sent(self, plan: Plan, wall_ms: int) -> None:
+        # The message gets a head start: a node that had only the empty plan would never fire.
+        if self._adopt(order.sent(plan), wall_ms):
+            self.ledger.copies.set(plan.name, wall_ms + self.lifetimes.first_ms // 2)
+
+    def _adopt(self, plan: Plan, wall_ms: int, held_ms: int | None = None) -> bool:
+        """Take the plan if it is the newest. `held_ms` is the stamp of the record that it came in."""
+        old = self.ledger.get(plan.name)
+        if old is not None and not order.outranks(plan, old):
+            return False
+        copy_ms = wall_ms if held_ms is None else self._next_copy_ms(plan, held_ms)
+        self.ledger.put(plan, copy_ms)
+        if old is not None and old.id and order.disproves(plan, old.planned, old.due_at):
+            message = self._store.get(old.id, wall_ms)
+            if message is not None and self.is_false(message):
+                self._false.append(message)
+        if self._false or min(copy_ms, plan.due_at if plan.raw else inf) < self._wake_ms:
+            self.on_change()
+        return True
+
+    def _newest_ms(self, name: str) -> int:
+        plan = self.ledger.get(name)
+        return 0 if plan is None else plan.planned
+
+    def _load(self, expired: Iterable[Record]) -> None:
+        candidates, seq, wall_ms = candidates_of(self._store), 0, self._wall_ms()
+        # At time 0 nothing has expired.
+        while arrived := candidates(seq, 0, _LOAD_RECORDS, prefixes=(PLAN_PREFIX,)):
+            for _, record in arrived:
+                self._note_plan(record, wall_ms)
+            seq = arrived[-1][0]
+        for record in expired:
+            self._note_plan(record, wall_ms)
+
+    # --- time -------------------------------------------------------------------------------------------
+
+    def wait_s(self, now: Now) -> float:
+        """Return when to call `tick` again; infinity without plans."""
+        due, copy = self.ledger.due.first(), self.ledger.copies.first()
+        if copy is None:
+            self._wake_ms = inf
+            return inf
+        wait_s = 0.0 if self._false else min(max(copy[0] - now.wall_ms, 0) / 1000, WAIT_S_MAX)
+        if due is not None:
+            is_held = self._held_s < inf
+            wait_s = min(wait_s, POLL_S if is_held else max(due[0] - now.wall_ms, 0) / 1000)
+        if self._admission.clock_error(now.wall_ms):
+            wait_s = WAIT_S_MAX
+        self._wake_ms = now.wall_ms + wait_s * 1000
+        return wait_s
+
+    def tick(self, contacts: Contacts, now: Now) -> Probe | None:
+        if self._admission.clock_error(now.wall_ms):
+            return None
+        while self._false:
+            self._withdraw(self._false.pop(), now.wall_ms)
+        self._copy_due(now.wall_ms)
+        if self._first_due(now.wall_ms) is not None:
+            self._held_s = max(min(self._held_s, now.s), contacts.awake_s)
+            if firing.is_informed(contacts, now, self._held_s):
+                self._fire_due(firing.horizon_ms(contacts, now), now.wall_ms)
+        plan = self._first_due(now.wall_ms)
+        if plan is None:
+            self._held_s = inf
+        due_at = None if plan is None else plan.due_at
+        return firing.probe(contacts, now, due_at, min(self._held_s, now.s)) if self.ledger.due else None
+
+    def store(self, plan: Plan, wall_ms: int) -> Submission:
+        """Store the record that carries the plan at this time."""
+        number = self.lifetimes.copy_at(plan, wall_ms)
+        return self._admission.store_own(*draft_of(plan, number, self.lifetimes), wall_ms)
+
+    def _first_due(self, by_ms: int) -> Plan | None:
+        first = self.ledger.due.first()
+        return None if first is None or first[0] > by_ms else self.ledger.get(first[1])
+
+    def _fire_due(self, horizon_ms: int, wall_ms: int) -> None:
+        for _ in range(TICK_RECORDS):
+            if (plan := self._first_due(horizon_ms)) is None:
+                return
+            self._fire(plan, wall_ms)
+            self._held_s = inf
+
+    def _fire(self, plan: Plan, wall_ms: int) -> None:
+        submission = self._admission.store_own(*message_of(plan), wall_ms)
+        if submission.result is PostResult.FULL:
+            self.ledger.due.set(plan.name, wall_ms + RETRY_MS)
+            return
+        self.totals["fired"] += submission.result is PostResult.STORED
+        self.totals["missed"] += submission.result in (PostResult.REFUSED, PostResult.CONFLICT)
+        self._sent(plan, wall_ms)
+
+    def _copy_due(self, wall_ms: int) -> None:
+        for _ in range(TICK_RECORDS):
+            first = self.ledger.copies.first()
+            if first is None or first[0] > wall_ms or (plan := self.ledger.get(first[1])) is None:
+                return
+            if wall_ms >= self.lifetimes.end_ms(plan):
+                self.ledger.drop(plan.name)
+            else:
+                self._copy(plan, wall_ms)
+
+    def _copy(self, plan: Plan, wall_ms: int) -> None:
+        is_full = self.store(plan, wall_ms).result is PostResult.FULL
+        next_ms = wall_ms + RETRY_MS if is_full else self._next_copy_ms(plan, wall_ms)
+        self.ledger.copies.set(plan.name, next_ms)
+
+    def _next_copy_ms(self, plan: Plan, after_ms: int) -> int:
+        lifetimes = self.lifetimes
+        return min(lifetimes.copy_ms(plan, lifetimes.copy_at(plan, after_ms) + 1), lifetimes.end_ms(plan))
+
+    def _withdraw(self, message: Record, wall_ms: int) -> None:
+        self.totals["withdrawn"] += self._admission.withdraw(message, wall_ms)

@@ -1,0 +1,92 @@
+"""The newest plan of each name, and the timers for them. A renewal costs the same however many there are."""
+
+from bisect import bisect_left, bisect_right, insort
+from heapq import heappop, heappush
+
+from node.series.plan import Plan
+
+
+class Timers:
+    """One time for each name. A timer that moves later keeps its place in the heap until that comes up."""
+
+    def __init__(self) -> None:
+        self._times: dict[str, int] = {}
+        self._queued: dict[str, int] = {}
+        self._heap: list[tuple[int, str]] = []
+
+    def __len__(self) -> int:
+        return len(self._times)
+
+    def set(self, name: str, at_ms: int) -> None:
+        self._times[name] = at_ms
+        if at_ms < self._queued.get(name, at_ms + 1):
+            self._queued[name] = at_ms
+            heappush(self._heap, (at_ms, name))
+
+    def clear(self, name: str) -> None:
+        self._times.pop(name, None)
+
+    def first(self) -> tuple[int, str] | None:
+        while self._heap:
+            at_ms, name = self._heap[0]
+            if self._times.get(name) == at_ms:
+                return at_ms, name
+            heappop(self._heap)
+            if self._queued.get(name) == at_ms:
+                del self._queued[name]
+                if name in self._times:
+                    self.set(name, self._times[name])
+        return None
+
+
+class Ledger:
+    """Independent of the store, so it also holds plans that have expired there or did not fit.
+
+    Attributes:
+        due: when each plan with a message is due.
+        copies: when to store the next copy of each plan.
+    """
+
+    def __init__(self) -> None:
+        self._plans: dict[str, Plan] = {}
+        self._by_id: dict[str, Plan] = {}
+        self._names: list[str] = []  # sorted
+        self.due = Timers()
+        self.copies = Timers()
+
+    def __len__(self) -> int:
+        return len(self._plans)
+
+    def get(self, name: str) -> Plan | None:
+        return self._plans.get(name)
+
+    def with_message(self, id: str) -> Plan | None:
+        """Return the plan whose message is still to be sent under this id."""
+        return self._by_id.get(id)
+
+    def under(self, prefix: str, after: str = "") -> list[Plan]:
+        names = self._names
+        start = max(bisect_left(names, prefix), bisect_right(names, after))
+        end = bisect_right(names, prefix, key=lambda name: name[: len(prefix)])
+        return [self._plans[name] for name in names[start:end]]
+
+    def put(self, plan: Plan, copy_ms: int) -> None:
+        if (old := self._plans.get(plan.name)) is None:
+            insort(self._names, plan.name)
+        else:
+            self._release(old)
+        self._plans[plan.name] = plan
+        self.copies.set(plan.name, copy_ms)
+        if plan.raw:
+            self._by_id[plan.id] = plan
+            self.due.set(plan.name, plan.due_at)
+
+    def drop(self, name: str) -> None:
+        self._release(self._plans.pop(name))
+        self.copies.clear(name)
+        del self._names[bisect_left(self._names, name)]
+
+    def _release(self, plan: Plan) -> None:
+        self.due.clear(plan.name)
+        if self._by_id.get(plan.id) is plan:
+            del self._by_id[plan.id]

@@ -1,0 +1,126 @@
+"""The plan: a hidden record that holds a finished message and its due time (docs/decisions/0020).
+
+Its text is a JSON object, and its id holds the format's version and a hash of that text. The first record of
+a plan is short-lived, so that frequent renewals do not fill the store. Copies carry it on. Id, label and time
+stamp of each follow from the text, so all nodes make the same records.
+"""
+
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+
+from validator import TTL_S_MIN, Record, read_label
+from validator.label import label_error
+from validator.series import PLAN_PREFIX
+
+TEXT_BYTES_MAX: Final = 64 * 1024
+DELAY_MS_MIN: Final = 10_000
+# In multiples of `--ttl`.
+DELAY_TTLS_MAX: Final = 7
+
+_Time = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+
+
+class Plan(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+    """The state of a name. Without `raw` it is *empty*: it only keeps older plans from firing.
+
+    Attributes:
+        planned: its rank in the series, in Unix milliseconds.
+        since, gap: from `since` to `planned`, no two posts to the name were more than `gap` ms apart.
+        due_at, id, raw, label: the message. An empty plan keeps the first two if the message was sent.
+        expects: the message is an alarm for a missing report.
+    """
+
+    name: str
+    planned: _Time
+    since: _Time
+    gap: _Time = 0
+    due_at: _Time = 0
+    id: str = ""
+    raw: str = ""
+    label: str = ""
+    expects: bool = False
+
+    @property
+    def attributes(self) -> dict[str, str]:
+        return read_label(self.label)
+
+    @property
+    def text(self) -> str:
+        return _encode(self).decode()
+
+
+_encode = msgspec.json.Encoder().encode
+_decode = msgspec.json.Decoder(Plan).decode
+
+
+class Draft(NamedTuple):
+    """A record that still lacks its signature."""
+
+    id: str
+    raw: str
+    label: str
+    time_stamp: int
+
+
+@dataclass(frozen=True, slots=True)
+class Lifetimes:
+    """The times that follow from the cluster's TTL."""
+
+    ttl_ms: int
+
+    @property
+    def first_ms(self) -> int:
+        """The life of a plan's first record: an hour by default."""
+        return min(max(self.ttl_ms // 24_000, TTL_S_MIN) * 1000, self.ttl_ms)
+
+    @property
+    def delay_ms_max(self) -> int:
+        return DELAY_TTLS_MAX * self.ttl_ms
+
+    def end_ms(self, plan: Plan) -> int:
+        """From then on, neither this plan nor an older one can fire."""
+        return plan.planned + self.delay_ms_max + self.ttl_ms
+
+    def copy_ms(self, plan: Plan, number: int) -> int:
+        """The time stamp of a copy. Number 0 is the first record."""
+        return plan.planned + (number and self.first_ms // 2 + (number - 1) * self._period_ms)
+
+    def copy_at(self, plan: Plan, wall_ms: int) -> int:
+        """The number of the latest copy that is due."""
+        return max((wall_ms - self.copy_ms(plan, 1)) // self._period_ms + 1, 0)
+
+    @property
+    def _period_ms(self) -> int:
+        return max(self.ttl_ms // 2, 1)
+
+
+def draft_of(plan: Plan, number: int, lifetimes: Lifetimes) -> Draft:
+    text = plan.text
+    # The store lets ids with a number into its reserve: all but those of new plans.
+    suffix = f"~{number}" if number or not plan.raw else ""
+    life_ms = lifetimes.ttl_ms if number else lifetimes.first_ms
+    label = f"ttl: {max(-(-life_ms // 1000), TTL_S_MIN)}\n"
+    id = PLAN_PREFIX + sha256(text.encode()).hexdigest()[:24] + suffix
+    return Draft(id, text, label, lifetimes.copy_ms(plan, number))
+
+
+def message_of(plan: Plan) -> Draft:
+    return Draft(plan.id, plan.raw, plan.label, plan.due_at)
+
+
+def read_plan(record: Record) -> Plan | None:
+    """Return None for other records. 39f914c let clients post under any id, but not with a label."""
+    if not (record.label and record.id.startswith(PLAN_PREFIX)):
+        return None
+    try:
+        plan = _decode(record.raw)
+    except (ValueError, RecursionError):
+        return None
+    # A rank from the future would block the name.
+    is_sound = plan.planned <= record.time_stamp and not (
+        plan.raw and (not plan.id or label_error(plan.label))
+    )
+    return plan if is_sound else None

@@ -1,0 +1,219 @@
+"""What clients do with plans: schedule, cancel and look up. No I/O and no clock."""
+
+from collections.abc import Callable
+from hashlib import sha256
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from node.admission import Admission, PostedRecord, Submission
+from node.series import order
+from node.series.keeper import Keeper
+from node.series.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, TEXT_BYTES_MAX, Plan
+from node.series.values import Values
+from storage import Store
+from validator import ID_BYTES_MAX, Outcome, Record, Verdict
+from validator.label import CONTROL, label_error
+from validator.manifest import FILE_TYPE
+from validator.series import member, name_of
+
+# The caller computes the due time a moment before, and ntfy's times are whole seconds.
+_SLACK_MS = 1_000
+
+
+class Scheduled(NamedTuple):
+    """Acknowledge a plan when `records` are safe. The last of them carries it; before it comes `back`."""
+
+    plan: Plan
+    records: tuple[Record, ...]
+
+
+class Planner:
+    def __init__(
+        self, keeper: Keeper, store: Store, admission: Admission, values: Values, wall_ms: Callable[[], int]
+    ) -> None:
+        self.keeper = keeper
+        self._ledger = keeper.ledger
+        self._store = store
+        self._admission = admission
+        self._values = values
+        self._wall_ms = wall_ms
+
+    def get(self, name: str) -> Plan | None:
+        """Return the plan whose message is still to be sent."""
+        plan = self._ledger.get(name)
+        return plan if plan is not None and plan.raw else None
+
+    def with_message(self, id: str) -> Plan | None:
+        """Like `get`, by the id of the future message."""
+        return self._ledger.with_message(id)
+
+    def waiting(self, prefix: str = "") -> list[Plan]:
+        """Return the plans whose messages are still to be sent, by name."""
+        return [plan for plan in self._ledger.under(prefix) if plan.raw]
+
+    def late_since(self, name: str) -> int | None:
+        """Return when the expected report was due, if its alarm was sent and nothing has come since."""
+        plan = self._ledger.get(name)
+        return plan.due_at if plan is not None and _is_late(plan) else None
+
+    def names(self, prefix: str = "", after: str = "") -> list[str]:
+        """Return the names that are waiting or late, sorted."""
+        return [plan.name for plan in self._ledger.under(prefix, after) if plan.raw or _is_late(plan)]
+
+    def counts(self) -> tuple[int, int]:
+        """Return how many names are waiting, and how many are late."""
+        return len(self._ledger.due), sum(map(_is_late, self._ledger.under("")))
+
+    def schedule(
+        self, name: str, posted: PostedRecord, due_ms: int, back: str = ""
+    ) -> Scheduled | Submission:
+        """Replace the plan of `name`, or return the refusal.
+
+        Args:
+            posted: the message. Without an id it gets one, and `series`. With an id it must belong to `name`.
+            back: makes the plan an expectation. It is posted first if the report is late.
+        """
+        wall_ms = self._wall_ms()
+        verdict = _name_error(name) or _message_error(posted, back) or self._time_error(due_ms, wall_ms)
+        if verdict := verdict or self._order_error(name, wall_ms):
+            return self._admission.refuse(verdict)
+        plan = self._make(name, posted, due_ms, wall_ms, expects=bool(back))
+        if isinstance(plan, Submission):
+            return plan
+        records: list[Record] = []
+        if back and self._is_back(name, plan.planned):
+            value = _as_member(name, PostedRecord(back), plan.planned)
+            (submission,) = self._admission.submit_many([value], wall_ms)
+            if submission.verdict is not None or submission.record is None:
+                return submission
+            records.append(submission.record)
+            plan = self._make(name, posted, due_ms, wall_ms, expects=True)  # now it ranks after `back`
+            if isinstance(plan, Submission):
+                return plan
+        submission = self.keeper.store(plan, wall_ms)
+        if submission.verdict is not None or submission.record is None:
+            return submission
+        return Scheduled(plan, (*records, submission.record))
+
+    def cancel(self, name: str) -> Submission | None:
+        """Store an empty plan, even if no plan is known: one may be on its way.
+
+        Returns:
+            None if no plan is known and the empty one was refused, as under `--validator ed25519`.
+        """
+        wall_ms, previous = self._wall_ms(), self._ledger.get(name)
+        if _name_error(name):
+            return None
+        if verdict := self._order_error(name, wall_ms):
+            submission = self._admission.refuse(verdict)
+        elif refusal := self._admission.obstacle(wall_ms):
+            submission = refusal
+        else:
+            submission = self.keeper.store(order.replaced(name, previous, self._rank(name, wall_ms)), wall_ms)
+        return None if submission.verdict and not (previous and previous.id) else submission
+
+    def _make(
+        self, name: str, posted: PostedRecord, due_ms: int, wall_ms: int, *, expects: bool
+    ) -> Plan | Submission:
+        planned = self._rank(name, wall_ms)
+        message = self._admission.rehearse(_as_member(name, posted, planned), wall_ms)
+        if isinstance(message, Submission):
+            if message.verdict is not None and message.verdict.code == "unsigned":
+                return replace(message, verdict=_UNSIGNED)
+            return message
+        attributes = message.attributes | {"planned": str(planned)}
+        label = "".join(f"{key}: {attributes[key]}\n" for key in sorted(attributes))
+        if verdict := self._id_error(name, message, wall_ms) or _label_error(label):
+            return self._admission.refuse(verdict)
+        since, gap = order.continuity(self._ledger.get(name), planned)
+        return Plan(name, planned, since, gap, due_ms, message.id, message.raw, label, expects)
+
+    def _rank(self, name: str, wall_ms: int) -> int:
+        return max(wall_ms, self._admission.series_order.newest_ms(name) + 1)
+
+    def _is_back(self, name: str, planned: int) -> bool:
+        previous, newest = self._ledger.get(name), self._values.newest(name)
+        if previous is not None and previous.id and previous.due_at <= planned:
+            return True
+        return newest is not None and "planned" in newest.attributes
+
+    def _time_error(self, due_ms: int, wall_ms: int) -> Verdict | None:
+        delay_ms, most_ms = due_ms - wall_ms, self.keeper.lifetimes.delay_ms_max
+        allowed = f"choose a time from {DELAY_MS_MIN // 1000}s to {_span(most_ms)} ahead"
+        if delay_ms < -_SLACK_MS:
+            return _reject("bad-delay", f"the time is {_span(-delay_ms)} in the past; {allowed}")
+        if delay_ms < DELAY_MS_MIN - _SLACK_MS:
+            return _reject("bad-delay", f"the time is too near, only {_span(delay_ms)} ahead; {allowed}")
+        if delay_ms > most_ms:
+            limit = f"{DELAY_TTLS_MAX} times --ttl"
+            return _reject("bad-delay", f"the time is too far, {_span(delay_ms)} ahead; {allowed} ({limit})")
+        return None
+
+    def _order_error(self, name: str, wall_ms: int) -> Verdict | None:
+        if self._admission.series_order.can_follow(name, wall_ms):
+            return None
+        reason = f"the last post to {name} is stamped over a minute ahead of this node's clock"
+        return Verdict(Outcome.IGNORE, "wrong-clock", f"{reason}; set the clocks, or use another name")
+
+    def _id_error(self, name: str, message: Record, wall_ms: int) -> Verdict | None:
+        if name_of(message) != name:
+            return _reject("bad-attribute", f"the id and the attribute series do not make the name {name}")
+        if self._store.get(message.id, wall_ms) is not None:
+            return Verdict(Outcome.IGNORE, "id-conflict", "a record already has this id; use another id")
+        return None
+
+
+def _is_late(plan: Plan) -> bool:
+    return plan.expects and not plan.raw
+
+
+def _as_member(name: str, posted: PostedRecord, planned: int) -> PostedRecord:
+    if posted.id is not None:
+        return posted
+    token = sha256(f"{planned} {name} {posted.raw}".encode(errors="replace")).hexdigest()[:16]
+    id, series = member(name, token)
+    return replace(posted, id=id, attributes={**(posted.attributes or {}), "series": series})
+
+
+def _name_error(name: str) -> Verdict | None:
+    fits = 0 < len(name.encode(errors="replace")) <= ID_BYTES_MAX
+    if fits and not CONTROL.search(name) and name.encode(errors="replace").decode() == name:
+        return None
+    return _reject("bad-id", f"a name has 1 to {ID_BYTES_MAX} bytes of UTF-8, and no control characters")
+
+
+def _message_error(posted: PostedRecord, back: str) -> Verdict | None:
+    for what, text in (("the text", posted.raw), ("back", back)):
+        if (size := len(text.encode(errors="replace"))) > TEXT_BYTES_MAX:
+            most = f"a message for later may have at most {TEXT_BYTES_MAX}"
+            return _reject("too-large", f"{what} is too long: it has {size} bytes, and {most}")
+    if (posted.attributes or {}).get("type") == FILE_TYPE:
+        return _reject("bad-attribute", "a file cannot be sent later; send it now, or plan a link to it")
+    if posted.signature is not None:
+        return _reject("unsigned", "nodes sign a message for later when it is due; send no signature")
+    return None
+
+
+def _label_error(label: str) -> Verdict | None:
+    error = label_error(label)
+    return _reject("bad-attribute", f"{error}, with `planned`, which the node adds") if error else None
+
+
+def _span(ms: int) -> str:
+    seconds = max(ms, 0) // 1000
+    parts = zip(
+        (seconds // 86_400, seconds // 3600 % 24, seconds // 60 % 60, seconds % 60), "dhms", strict=True
+    )
+    return "".join(f"{count}{unit}" for count, unit in parts if count) or "0s"
+
+
+def _reject(code: str, reason: str) -> Verdict:
+    return Verdict(Outcome.REJECT, code, reason)
+
+
+_UNSIGNED = _reject(
+    "unsigned",
+    "a message for later is signed by the nodes, which cannot sign with --validator ed25519; "
+    "post it when it is due, or use --validator hmac",
+)
