@@ -33,8 +33,11 @@ from api.openapi.declare import (
     ResponseDoc,
     operation,
 )
+from api.routes.catching_up import misses_need_ready
 from api.routes.posting import body_bytes
 from api.routes.stream import SSE
+from api.series.routes import VALUE_ANSWERS, VALUE_PARAMETERS, VALUE_PROBLEMS
+from api.series.values import answer_value
 from api.websockets.routes import SocketRoutes
 from node.node import Node
 
@@ -86,6 +89,7 @@ def make_blueprint(
     _add_posting(routes, publishing, receiver)
     _add_ending(routes, publishing)
     _add_reading(routes, topics)
+    _add_value(routes, receiver.node, topics.paths)
     return routes
 
 
@@ -231,6 +235,23 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
     async def receive_by_websocket(topic: str) -> Response:
         """Receive the messages of topics of ntfy over a WebSocket."""
         raise Problem("upgrade-required", "connect to this route with a WebSocket client", ntfy=40016)
+
+
+def _add_value(routes: Blueprint, node: Node, paths: TopicPaths) -> None:
+    answer = misses_need_ready(node)(answer_value)
+
+    @routes.get("/<topic:topic>/<series>")
+    @operation(
+        *VALUE_ANSWERS,
+        problems=VALUE_PROBLEMS,
+        parameters=(_TOPIC, _SERIES, *VALUE_PARAMETERS),
+        refusal=NtfyProblemView,
+    )
+    async def get_newest(topic: str, series: str) -> Response:
+        """Get the newest message with this sequence id, as `GET /v1/series/{name}` does."""
+        if not (is_name(topic) and is_name(series)) or topic in paths.reserved:
+            raise Problem("not-found", "no such route; /docs lists all routes")
+        return await answer(node, f"{topic}/{series}")
 
 
 def _params() -> NtfyParams:

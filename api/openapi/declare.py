@@ -9,7 +9,7 @@ JSON: Final = "application/json"
 NDJSON: Final = "application/x-ndjson"
 PLAIN: Final = "text/plain"
 
-# A Python type, or a JSON Schema as a dict.
+# A Python type, a JSON Schema as a dict, or a tuple of alternatives.
 Shape = Any
 
 TEXT: Final[Shape] = {"type": "string"}

@@ -109,7 +109,8 @@ class _Schemas:
     """Describes each named type once, under `components`, and hands out references."""
 
     def __init__(self, shapes: Iterable[Shape]) -> None:
-        types = list(dict.fromkeys(shape for shape in shapes if not isinstance(shape, Mapping)))
+        single = (each for shape in shapes for each in (shape if isinstance(shape, tuple) else (shape,)))
+        types = list(dict.fromkeys(shape for shape in single if not isinstance(shape, Mapping)))
         schemas, self.components = msgspec.json.schema_components(
             types, ref_template="#/components/schemas/{name}"
         )
@@ -118,6 +119,8 @@ class _Schemas:
             component["description"] = inspect.cleandoc(component.get("description", ""))
 
     def of(self, shape: Shape) -> JsonObject:
+        if isinstance(shape, tuple):
+            return {"anyOf": [*map(self.of, shape)]}
         return {**cast("JsonObject", shape)} if isinstance(shape, Mapping) else self._by_type[shape]
 
     def content(self, content: Mapping[str, Shape]) -> JsonObject:

@@ -47,17 +47,21 @@ _SIGNATURE = Parameter(
     "Signature of the id and an empty text. Needed only if the nodes cannot sign (`--validator ed25519`).",
     {**TEXT, "minLength": 1},
 )
-_LOCATION = {"Location": "Path of the record."}
-_STORED = (
-    ResponseDoc(201, "The record is stored.", {JSON: ReceiptView}, _LOCATION),
-    ResponseDoc(202, "Stored, but on fewer nodes than asked for.", {JSON: ReceiptView}, _LOCATION),
+LOCATION = {"Location": "Path of the record."}
+STORED = (
+    ResponseDoc(201, "The record is stored.", {JSON: ReceiptView}, LOCATION),
+    ResponseDoc(202, "Stored, but on fewer nodes than asked for.", {JSON: ReceiptView}, LOCATION),
 )
-_TEXT = {**TEXT, "minLength": 1, "description": "The text of the record."}
+TEXT_BODY = {**TEXT, "minLength": 1, "description": "The text of the record."}
 _BATCH = {**TEXT, "description": "A batch: one `PostedRecord` on each line."}
-_CACHE_HEADERS = {
+CACHE_HEADERS = {
     "ETag": "Digest of the record.",
     "Cache-Control": "`no-cache`: ask again before you use a copy, as the text may have been taken back.",
 }
+RETRACT_PROBLEMS = (
+    *("bad-id", "bad-signature", "empty-field", "unsigned", "local-only", "old-peer"),
+    *("store-full", "not-durable", "wrong-clock"),
+)
 
 _post = operation(
     ResponseDoc(
@@ -65,39 +69,29 @@ _post = operation(
         "The node already held this record. For a batch: one `ReceiptView` for each line, in order.",
         {JSON: ReceiptView, NDJSON: TEXT},
     ),
-    *_STORED,
+    *STORED,
     problems=("bad-json", *EXTENDED_RECORD),
     parameters=(TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
-    body={JSON: PostedRecord, NDJSON: _BATCH, PLAIN: _TEXT},
+    body={JSON: PostedRecord, NDJSON: _BATCH, PLAIN: TEXT_BODY},
     example="curl -d 'hello' {node}/v1/records",
 )
 _put = operation(
-    ResponseDoc(200, "The node already held this record.", {JSON: ReceiptView}, _LOCATION),
-    *_STORED,
+    ResponseDoc(200, "The node already held this record.", {JSON: ReceiptView}, LOCATION),
+    *STORED,
     problems=EXTENDED_RECORD,
     parameters=(ID, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
-    body={PLAIN: _TEXT},
+    body={PLAIN: TEXT_BODY},
     example="date | curl -T - {node}/v1/records/clock/now",
 )
 retract_operation = partial(
     operation,
     ResponseDoc(200, "The text is taken back.", {JSON: ReceiptView}),
     ResponseDoc(202, "Taken back, but so far on fewer nodes than asked for.", {JSON: ReceiptView}),
-    problems=(
-        "bad-id",
-        "bad-signature",
-        "empty-field",
-        "unsigned",
-        "local-only",
-        "old-peer",
-        "store-full",
-        "not-durable",
-        "wrong-clock",
-    ),
+    problems=RETRACT_PROBLEMS,
     parameters=(ID, WAIT_FOR_NODES, TIMEOUT, _SIGNATURE),
 )
 _get = operation(
-    ResponseDoc(200, "The record.", {JSON: RecordView}, _CACHE_HEADERS),
+    ResponseDoc(200, "The record.", {JSON: RecordView}, CACHE_HEADERS),
     NOT_MODIFIED,
     problems=("bad-id", "not-found", "catching-up", "retracted"),
     parameters=(ID,),
@@ -160,11 +154,14 @@ def make_blueprint(node: Node) -> Blueprint:
     @misses_need_ready(node)
     async def get_record(id: str) -> Response:
         """Get the record with this id."""
-        record = visible_record(node, id)
-        headers = {"etag": f'"{record.digest.hex()}"', "cache-control": "no-cache", "content-type": JSON}
-        return not_modified(headers) or json_response(record_view(node, record), headers)
+        return record_response(node, visible_record(node, id))
 
     return routes
+
+
+def record_response(node: Node, record: Record) -> Response:
+    headers = {"etag": f'"{record.digest.hex()}"', "cache-control": "no-cache", "content-type": JSON}
+    return not_modified(headers) or json_response(record_view(node, record), headers)
 
 
 async def answer_retract(node: Node, id: str) -> Response:
@@ -183,3 +180,15 @@ def visible_record(node: Node, id: str) -> Record:
             raise Problem("retracted", detail, expires_at=node.ends_at(tombstone))
         raise Problem("not-found", "there is no record with this id, or it has expired")
     return record
+
+
+def visible_value(node: Node, name: str) -> Record:
+    """Like `visible_record`, for the newest value of a name."""
+    check_utf8(request.scope["raw_path"], "bad-id", "name in the path")
+    if (newest := node.series.newest(name)) is not None:
+        return newest
+    if node.series.last_value(name) is not None:
+        raise Problem("not-found", "the value of this name was deleted")
+    if node.tombstone(name) is not None:
+        return visible_record(node, name)
+    raise Problem("not-found", "this name has no value, or it has expired")

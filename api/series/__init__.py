@@ -1,0 +1,1 @@
+"""`/v1/series`: current values, and messages for later."""

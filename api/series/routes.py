@@ -1,0 +1,155 @@
+"""The routes of `/v1/series`."""
+
+from quart import Blueprint, Response, request
+
+from api.errors import Problem
+from api.feeds.encodings import RecordView, record_view
+from api.http.params import ATTRIBUTE, TIMEOUT, TTL, WAIT_FOR_NODES, Query
+from api.http.reply import json_response
+from api.openapi.declare import (
+    EXTENDED_RECORD,
+    JSON,
+    NOT_MODIFIED,
+    PLAIN,
+    TEXT,
+    Parameter,
+    ResponseDoc,
+    operation,
+)
+from api.publish import ReceiptView
+from api.routes.catching_up import PREFER, misses_need_ready, require_ready_if_preferred
+from api.routes.listing import PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
+from api.routes.posting import body_bytes, post_one, posted_text, requested_wait
+from api.routes.records import CACHE_HEADERS, ID, LOCATION, RETRACT_PROBLEMS, STORED, TEXT_BODY
+from api.series.values import (
+    FRESH,
+    RANK,
+    SWITCHES,
+    answer_value,
+    as_value,
+    check_name,
+    is_on,
+    page_limit,
+    page_of,
+    retract_series,
+)
+from api.series.views import HistoryView, RetractedSeriesView, SeriesPageView, SeriesView, plan_view
+from node.node import Node
+
+_NAME = ID._replace(name="name", text="Name of the series, percent-encoded. The rules for ids apply.")
+_SWITCH = {**TEXT, "enum": list(SWITCHES)}
+_LIMIT = Parameter(
+    "limit",
+    "query",
+    f"Maximum number of entries, by default {PAGE_RECORDS_DEFAULT}.",
+    {"type": "integer", "minimum": 1, "maximum": PAGE_RECORDS_MAX},
+)
+_BEFORE = {**TEXT, "pattern": f"^{RANK.pattern}$"}
+
+VALUE_PARAMETERS = (
+    Parameter("history", "query", "`1`: list all values, newest first.", _SWITCH),
+    _LIMIT,
+    Parameter("before", "query", "With `history`: the `next` of the page before.", _BEFORE),
+    PREFER._replace(text="`caught-up`: refuse with `catching-up` while a newer value may be missing."),
+)
+VALUE_ANSWERS = (
+    ResponseDoc(200, "The newest value, or the history.", {JSON: (RecordView, HistoryView)}, CACHE_HEADERS),
+    NOT_MODIFIED,
+)
+VALUE_PROBLEMS = ("bad-id", "not-found", "catching-up", "retracted")
+
+_put = operation(
+    ResponseDoc(200, "The node already held the value with this `Dayfly-Id`.", {JSON: ReceiptView}, LOCATION),
+    *STORED,
+    problems=EXTENDED_RECORD,
+    parameters=(_NAME, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
+    body={PLAIN: TEXT_BODY},
+    example="curl -X PUT -d 21.5 {node}/v1/series/home/temp",
+)
+_get = operation(
+    *VALUE_ANSWERS,
+    problems=VALUE_PROBLEMS,
+    parameters=(_NAME, *VALUE_PARAMETERS),
+    example="curl {node}/v1/series/home/temp",
+)
+_list = operation(
+    ResponseDoc(200, "A page.", {JSON: SeriesPageView}),
+    problems=("catching-up",),
+    parameters=(
+        Parameter("prefix", "query", "Only names that begin with this text.", TEXT),
+        Parameter("waiting", "query", "`1`: only names that have a plan, or are late.", _SWITCH),
+        _LIMIT,
+        Parameter("after", "query", "Only names that sort after this one.", TEXT),
+        PREFER,
+    ),
+    example="curl {node}/v1/series",
+)
+_delete = operation(
+    ResponseDoc(200, "The values are taken back.", {JSON: RetractedSeriesView}),
+    ResponseDoc(202, "Taken back, but so far on fewer nodes than asked for.", {JSON: RetractedSeriesView}),
+    problems=(*RETRACT_PROBLEMS, "catching-up"),
+    parameters=(_NAME, WAIT_FOR_NODES, TIMEOUT),
+    example="curl -X DELETE {node}/v1/series/home/door",
+)
+
+
+def make_blueprint(node: Node) -> Blueprint:
+    routes = Blueprint("series", __name__)
+
+    @routes.put("/v1/series/<any_id:name>")
+    @_put
+    async def put_value(name: str) -> Response:
+        """Store the request body as the newest value of this name.
+
+        Each value is a record with an id of its own, and the attribute `series`."""
+        check_name(name)
+        if Query(request.query_string).keys() & {"in", "at", "back"}:
+            raise Problem("bad-request", "this node cannot send messages later; send it when it is due")
+        wait = requested_wait()
+        posted = posted_text(await body_bytes())
+        return (await post_one(node, as_value(name, posted, node.wall_ms()), wait)).response()
+
+    @routes.get("/v1/series/<any_id:name>")
+    @_get
+    @misses_need_ready(node)
+    async def get_value(name: str) -> Response:
+        """Get the newest value of this name, or all its values.
+
+        A record whose id is the name counts as a value."""
+        return await answer_value(node, name)
+
+    @routes.get("/v1/series", strict_slashes=False)
+    @_list
+    async def list_series() -> Response:
+        """List the names that have values or a plan, each with its newest value."""
+        await require_ready_if_preferred(node)
+        return json_response(_page(node, Query(request.query_string)), FRESH)
+
+    @routes.delete("/v1/series/<any_id:name>")
+    @_delete
+    async def delete_series(name: str) -> Response:
+        """Take back all values of this name, and cancel its plan.
+
+        You can safely repeat the request. If the nodes cannot sign, take back each value by its id."""
+        return await retract_series(node, name, requested_wait())
+
+    return routes
+
+
+def _page(node: Node, query: Query) -> SeriesPageView:
+    prefix, after, limit = query.get("prefix", ""), query.get("after", ""), page_limit(query)
+    names = node.plans.names(prefix, after)[: limit + 1]
+    if not is_on(query, "waiting"):
+        names = sorted({*names, *node.series.names(prefix, after, limit + 1)})
+    return SeriesPageView(*page_of((_row(node, name) for name in names), limit))
+
+
+def _row(node: Node, name: str) -> SeriesView:
+    newest, plan = node.series.newest(name), node.plans.get(name)
+    return SeriesView(
+        name,
+        node.series.count(name),
+        None if newest is None else record_view(node, newest),
+        None if plan is None else plan_view(plan),
+        node.plans.late_since(name),
+    )

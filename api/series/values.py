@@ -1,0 +1,130 @@
+"""Set, read and retract the values of one name. `name` is always from the path of the current request."""
+
+import re
+from collections.abc import Iterable
+from typing import Final, TypeVar
+
+import msgspec
+import trio
+from msgspec.structs import replace
+from quart import Response, request
+
+from api.errors import Problem
+from api.feeds.encodings import record_view
+from api.http.params import Query, check_utf8, parse_limit
+from api.http.reply import json_response
+from api.openapi.declare import JSON
+from api.publish import SLICE_LINES, Wait, accepted, begin_wait
+from api.routes.catching_up import require_ready, require_ready_if_preferred
+from api.routes.listing import PAGE_BYTES_MAX, PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
+from api.routes.records import record_response, visible_value
+from api.series.views import HistoryView, RetractedSeriesView
+from node.admission import PostedRecord
+from node.new_id import new_member
+from node.node import Node
+from validator import ID_BYTES_MAX, Record
+from validator.label import CONTROL
+from validator.series import Rank, name_in, rank_of
+
+RANK: Final = re.compile(r"([0-9]{1,18})-((?:[0-9a-f]{2}){1,32})")
+SWITCHES: Final = {"1": True, "true": True, "yes": True, "": True, "0": False, "false": False, "no": False}
+FRESH: Final = {"content-type": JSON, "cache-control": "no-cache"}
+
+_View = TypeVar("_View")
+
+
+def check_name(name: str) -> None:
+    """A member's id may hold only the beginning of its name, so the rules for ids do not cover it."""
+    check_utf8(request.scope["raw_path"], "bad-id", "name in the path")
+    if (size := len(name.encode())) > ID_BYTES_MAX:
+        raise Problem("too-large", f"the name has {size} bytes; at most {ID_BYTES_MAX} are allowed")
+    if CONTROL.search(name):
+        raise Problem("bad-id", "the name has a control character, such as a tab or a line break; remove it")
+
+
+def is_on(query: Query, name: str) -> bool:
+    text = query.get(name, "0")
+    if text not in SWITCHES:
+        raise Problem("bad-request", f"{name}={text[:40]!r} is not valid; write 1 or 0")
+    return SWITCHES[text]
+
+
+def as_value(name: str, posted: PostedRecord, wall_ms: int) -> PostedRecord:
+    """Make `posted` a member of the series. A client that signs, or may repeat itself, chooses the id."""
+    attributes = posted.attributes or {}
+    id, series = new_member(name, wall_ms)
+    if posted.id is None and posted.signature is not None:
+        fix = f"sign an id such as {id!r} with the attribute series, and send it as Dayfly-Id"
+        raise Problem("bad-request", f"a signature covers the id: {fix}, or use `dayfly set --sign`")
+    id, series = id if posted.id is None else posted.id, attributes.get("series", series)
+    if (other := name_in(id, series)) != name:
+        fix = "leave out `id` and `series`"
+        raise Problem("bad-request", f"this would be a value of {other[:80]!r}, not of {name[:80]!r}; {fix}")
+    return replace(posted, id=id, attributes={**attributes, "series": series})
+
+
+async def answer_value(node: Node, name: str) -> Response:
+    """The newest value, or the history. Use it inside `misses_need_ready`."""
+    check_name(name)
+    await require_ready_if_preferred(node)  # what the node holds may not be the newest
+    query = Query(request.query_string)
+    if not is_on(query, "history"):
+        return record_response(node, visible_value(node, name))
+    limit, before = page_limit(query), _parse_rank(query.get("before"))
+    values = node.series.history(name, before, limit + 1)
+    if not values and before is None:
+        visible_value(node, name)  # says why
+    views, more = page_of((record_view(node, value) for value in values), limit)
+    time_ms, digest = rank_of(values[len(views) - 1]) if more else (0, b"")
+    return json_response(HistoryView(views, more, f"{time_ms}-{digest.hex()}" if more else ""), FRESH)
+
+
+def page_limit(query: Query) -> int:
+    return parse_limit(query.get("limit"), PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX)
+
+
+def page_of(views: Iterable[_View], limit: int) -> tuple[list[_View], bool]:
+    """Return the views that fit into a page, at least one, and whether there are more."""
+    page, size = list[_View](), 0
+    for view in views:
+        if len(page) == limit or size >= PAGE_BYTES_MAX:
+            return page, True
+        page.append(view)
+        size += len(msgspec.json.encode(view))
+    return page, False
+
+
+async def retract_series(node: Node, name: str, wait: Wait | None) -> Response:
+    """Retract the oldest value first, so that no reader sees an old one become the newest."""
+    check_name(name)
+    await require_ready(node)  # or values that have not arrived yet would stay
+    values, stored = node.series.history(name)[::-1], list[Record]()
+    has_plan = node.plans.get(name) is not None
+    with begin_wait(node, len(values) + 1, wait) as waiter:
+        if (cancelled := node.plans.cancel(name)) is not None:
+            stored.append(accepted(node, cancelled)[0])
+        for start in range(0, len(values), SLICE_LINES):
+            if start:
+                await node.wait_for_peers()
+                await trio.lowlevel.checkpoint()
+            stored += [accepted(node, node.retract(v.id))[0] for v in values[start : start + SLICE_LINES]]
+        if waiter is not None:
+            waiter.ask([record.digest for record in stored])
+        if error := await node.wait_until_safe(stored):
+            raise Problem("not-durable", f"{error}; the values are gone from memory, but not from the disk")
+        reach, status = None, 200
+        if waiter is not None and stored:
+            await waiter.wait()
+            reach = min(waiter.reaches().values(), key=lambda reach: reach.ok)
+            status = 202 if waiter.falls_short(reach) else 200
+    response = json_response(RetractedSeriesView(name, len(values), has_plan, reach), {"content-type": JSON})
+    response.status_code = status
+    return response
+
+
+def _parse_rank(text: str | None) -> Rank | None:
+    if text is None:
+        return None
+    if (found := RANK.fullmatch(text)) is None:
+        raise Problem("bad-request", f"before={text[:40]!r} is not valid; send the `next` of a page")
+    return int(found[1]), bytes.fromhex(found[2])
