@@ -18,6 +18,7 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "bad-json": (400, "The body is not the JSON that this route expects"),
     "bad-request": (400, "The request is not valid"),
     "bad-attribute": (400, "An attribute of the record is not allowed"),
+    "bad-delay": (400, "The time for this message is not understood, or not allowed"),
     "bad-digest": (400, "The bytes do not have the hash that you sent"),
     "bad-id": (400, "This id is not allowed"),
     "bad-signature": (400, "The signature does not match the text"),

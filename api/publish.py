@@ -22,6 +22,7 @@ from api.errors import Problem
 from node.admission import PostedRecord, PostResult, Submission
 from node.node import Node
 from node.reach import Reach
+from node.series.plan import Plan
 from node.waiting import TooManyWaiters, Waiter
 from validator import ID_BYTES_MAX, Record
 
@@ -30,6 +31,9 @@ SLICE_LINES = 200
 SLICE_BYTES = 256 * 1024
 
 RATE_POLL_S = 0.1
+
+# A plan exists to outlive its node, so its answer waits this long for one peer's copy.
+PLAN_COPY_S = 1.0
 
 _Piece = TypeVar("_Piece")
 
@@ -87,6 +91,25 @@ async def publish_with_receipt(node: Node, posted: PostedRecord, wait: Wait | No
 async def retract(node: Node, id: str, signature: str | None, wait: Wait | None = None) -> ReceiptView:
     """Like `publish_with_receipt`, for a tombstone."""
     return await _settle(node, lambda: node.retract(id, signature), wait)
+
+
+async def schedule(
+    node: Node, name: str, posted: PostedRecord, due_ms: int, back: str = "", wait: Wait | None = None
+) -> tuple[Plan, Reach]:
+    """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
+    brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
+    with begin_wait(node, 1, wait or brief) as waiter:
+        assert waiter is not None
+        made = node.plans.schedule(name, posted, due_ms, back)
+        if isinstance(made, Submission):
+            accepted(node, made)
+            raise AssertionError("a plan was refused without a reason; this is a bug")
+        digest = made.records[-1].digest
+        waiter.ask([digest])
+        if error := await node.wait_until_safe(made.records, hand_off=_needs_handoff(wait)):
+            raise _not_saved(error)
+        await waiter.wait()
+        return made.plan, waiter.reaches(timed=wait is not None)[digest]
 
 
 async def publish_batch(

@@ -9,12 +9,16 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 
 from validator.record import Record
+from validator.series import rank_of
 
 NOTE_PREFIX: Final = ".later/series-v1/"
 
 
 class SeriesNote(NamedTuple):
-    """The time stamp and the series of a retracted text. The note's text is the two, with a space between."""
+    """The time and the series of a retracted text. The note's text is the two, with a space between.
+
+    The time is that of its rank, so a value that replaced a false alarm counts as later than the alarm.
+    """
 
     time_stamp: int
     series: str
@@ -29,7 +33,7 @@ def note_text(retracted: Record) -> str:
     attributes = retracted.attributes
     if "series" not in attributes or "ends" in attributes or "/" not in retracted.id:
         return ""
-    return f"{retracted.time_stamp} {attributes['series']}"
+    return f"{rank_of(retracted)[0]} {attributes['series']}"
 
 
 def read_note(text: str) -> SeriesNote | None:

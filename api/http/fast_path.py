@@ -22,6 +22,7 @@ from api.http.http1 import GuardedH11
 from api.http.reply import Reply, TopicPost
 from api.http.state import ClientSlot, ServerState
 from node.files.files import FileError
+from node.inputs.json_text import DELAY_NAMES
 
 # Half of one socket read, so head and body can arrive together. For a larger body the saving is negligible.
 FAST_BYTES_MAX: Final = 32 * 1024
@@ -33,10 +34,17 @@ NTFY_HEADERS: Final = frozenset(
     for name in (b"title", b"priority", b"tags", b"click", b"icon", b"ttl")
 )
 
+# Only topics and series can wait. Other routes must refuse these, which Quart's hook does.
+DELAY_HEADERS: Final = frozenset(
+    prefix + name.encode() for prefix in (b"", b"x-", b"dayfly-") for name in DELAY_NAMES
+)
+
+_FIELD_HEADERS: Final = NTFY_HEADERS | DELAY_HEADERS
+
 _UNUSUAL: Final = frozenset({b"transfer-encoding", b"expect", b"upgrade", b"proxy-connection"})
 
 # One test rules out all three sets for a plain post.
-_NOT_PLAIN: Final = _UNUSUAL | NTFY_HEADERS | FORWARDED
+_NOT_PLAIN: Final = _UNUSUAL | _FIELD_HEADERS | FORWARDED
 
 # The path needs no decoding, and the query has only printable ASCII, without a fragment.
 _TOPIC_LINE: Final = re.compile(rf'(POST|PUT) (/(?:({NAME})(?:/{NAME})?)?)(?:\?([!"$-~]*))? HTTP/1\.1')
@@ -97,7 +105,7 @@ def parse_post(state: ServerState, data: bytes) -> FastPost | None:
     ):
         return None
     if not _NOT_PLAIN.isdisjoint(values):
-        if not (_UNUSUAL.isdisjoint(values) and (post.is_topic or NTFY_HEADERS.isdisjoint(values))):
+        if not (_UNUSUAL.isdisjoint(values) and (post.is_topic or _FIELD_HEADERS.isdisjoint(values))):
             return None
         post.is_forwarded = not FORWARDED.isdisjoint(values)
     post.end += size
@@ -181,7 +189,9 @@ def skips_quart(state: ServerState, scope: HTTPScope) -> bool:
         scope["method"] == "POST"
         and scope["raw_path"] in state.fast_routes
         and not scope["query_string"]
-        and not any(name.startswith(ATTRIBUTE_HEADER) or name in NTFY_HEADERS for name, _ in scope["headers"])
+        and not any(
+            name.startswith(ATTRIBUTE_HEADER) or name in _FIELD_HEADERS for name, _ in scope["headers"]
+        )
     )
 
 

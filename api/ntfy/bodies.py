@@ -9,7 +9,7 @@ from api.errors import Problem
 from api.files.bodies import Form, in_pieces
 from api.http.params import parse_json
 from api.ntfy.posting import FIELD_BY_NAME, JsonMessage, body_text, merged
-from node.inputs.json_text import place_fields
+from node.inputs.json_text import DELAY_NAMES, place_fields
 
 FORM_FIELDS_MAX: Final = 64
 
@@ -41,7 +41,11 @@ def read_json(body: bytes, content_type: str = "") -> tuple[str, dict[str, str]]
 
 
 def _rewrite(data: bytes) -> bytes:
-    fields = _OBJECT.decode(place_fields(data, (*_Strict.__struct_fields__, *_TEXT_KEYS)))
+    fields = _OBJECT.decode(place_fields(data, (*_Strict.__struct_fields__, *_TEXT_KEYS, *DELAY_NAMES)))
+    # ntfy knows only `delay` here, and would send the message at once.
+    times = [fields.pop(key) for key in DELAY_NAMES if key in fields]
+    if times := [raw for raw in times if bytes(raw) not in (b"null", b'""')]:
+        fields["delay"] = times[-1]
     others = [fields.pop(key) for key in _TEXT_KEYS if key in fields]
     texts = [raw for raw in others if bytes(raw).startswith(b'"')]
     if texts and bytes(fields.get("message", b"null")) in (b"null", b'""'):

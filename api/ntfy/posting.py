@@ -68,7 +68,7 @@ _NAMES: Final = {
     "attach": ("x-attach", "attach", "a"),
     "filename": ("x-filename", "filename", "file", "f"),
     "markdown": ("x-markdown", "markdown", "md"),
-    "delay": ("x-delay", "delay", "x-at", "at", "x-in", "in"),
+    "delay": ("x-delay", "delay", "x-at", "at", "x-in", "in", "dayfly-delay", "dayfly-at", "dayfly-in"),
     "email": ("x-email", "x-e-mail", "email", "e-mail", "mail", "e"),
     "call": ("x-call", "call"),
     "template": ("x-template", "template", "tpl"),
@@ -84,7 +84,6 @@ _SEPARATORS: Final = {"tags": ",", "actions": ";"}
 
 # ntfy's features that this node lacks, with their error codes. They are refused, not silently ignored.
 _REFUSED: Final = {
-    "delay": (40004, "this node cannot send messages later; send it when it is due"),
     "email": (40001, "this node sends no e-mail"),
     "call": (40032, "this node makes no phone calls"),
     "poll_id": (40000, "this node cannot wake iPhones; the upstream must be an ntfy server that can"),
@@ -168,6 +167,9 @@ class NtfyParams:
         is_packed = self._headers.get("content-encoding", "identity").lower() != "identity"
         return not (self._json or is_packed or self.value("attach") or self.is_set("up"))
 
+    def forbids_cache(self) -> bool:
+        return self.value("cache").lower() in ("0", "no", "false", "off")
+
     def is_set(self, name: str) -> bool:
         return is_true(self.value(name))
 
@@ -222,7 +224,7 @@ def record_of(
         "attach": attach,
         "filename": attach and _file_name(params.value("filename")),
     }
-    ttl = UNCACHED_S if params.value("cache").lower() in ("0", "no", "false", "off") else None
+    ttl = UNCACHED_S if params.forbids_cache() else None
     label = _without_empty(attributes)
     if label:
         _check_size(label | {"ttl": str(ttl)} if ttl else label)

@@ -9,6 +9,7 @@ from api.feeds.encodings import record_view
 from api.http.reply import media_type
 from api.ntfy.attachments import ONE_COPY, Attachments, Rest
 from api.ntfy.bodies import read_form, read_json
+from api.ntfy.later import due_ms_of, send_later
 from api.ntfy.message_id import ENTROPY_BITS, make_id
 from api.ntfy.messages import Message, answer_of
 from api.ntfy.old_login import refuse_old_login
@@ -67,6 +68,9 @@ class Publishing:
             params, body, content_type = params.with_fields(await read_form(body, content_type)), b"", ""
         if uses_template(params):
             params, body, content_type = apply_template(params, body, content_type), b"", ""
+        if (due_ms := due_ms_of(params, self._node.wall_ms())) is not None:
+            posted = record_of(self._new_id(topic, due_ms), params, body, content_type, series)
+            return answer_of(await send_later(self._node, posted, due_ms))
         posted = record_of(id, params, body, content_type, series)
         if isinstance(posted, PostedFile):
             return await self._attach(posted, topic, sent)
@@ -76,8 +80,8 @@ class Publishing:
         """Dismiss a notification; see `end_of`."""
         return await self._store(end_of(self._new_id(topic), series, ends))
 
-    def _new_id(self, topic: str) -> str:
-        message_id = make_id(self._node.wall_ms(), secrets.randbits(ENTROPY_BITS))
+    def _new_id(self, topic: str, due_ms: int = 0) -> str:
+        message_id = make_id(due_ms or self._node.wall_ms(), secrets.randbits(ENTROPY_BITS))
         return f"{self._topics.check_topic(topic)}/{message_id}"
 
     async def _attach(self, posted: PostedFile, topic: str, sent: Publication) -> Message:

@@ -1,6 +1,6 @@
 """ntfy subscriptions and polls, over HTTP and WebSocket."""
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
@@ -16,6 +16,7 @@ from api.feeds.feed import Feed
 from api.feeds.hub import Feeds, Reader
 from api.http.body import Live, LiveResponse
 from api.http.params import Query
+from api.ntfy.later import waiting
 from api.ntfy.message_id import is_id
 from api.ntfy.messages import Filter, Form, MessageEncoding
 from api.ntfy.posting import NtfyParams, is_true, merged, priority_of
@@ -42,11 +43,16 @@ _TYPES: Final = {
 
 
 class WantedMessages(NamedTuple):
-    """A subscription. With `polls`, it ends after the stored messages."""
+    """A subscription. With `polls`, it ends after the stored messages.
+
+    `scheduled` yields the encoded messages that wait, if the client asked for them. It looks for them at its
+    first step, so a poll that reads it after `feed` cannot miss one that falls due meanwhile.
+    """
 
     feed: Feed
     encoding: MessageEncoding
     polls: bool
+    scheduled: Iterator[bytes] | None = None
 
 
 class TopicFeeds:
@@ -87,7 +93,7 @@ class TopicFeeds:
         headers = {"content-type": _TYPES[form], "cache-control": "no-store", "x-accel-buffering": "no"}
         headers["x-content-type-options"] = "nosniff"  # or a page of another site could run it as a script
         if wanted.polls:
-            return _poll_response(wanted.feed, headers)
+            return _poll_response(wanted, headers)
 
         def begin() -> Live:
             reader = self._feeds.open("ntfy", address)
@@ -111,11 +117,12 @@ class TopicFeeds:
         )
         if wanted.polls:
             await socket.accept()
-            async with aclosing(_stored(wanted.feed)) as pieces:
+            async with aclosing(_stored(wanted)) as pieces:
                 async for frames in pieces:
                     await socket.send(frames)
             raise Closed(NORMAL_END, "")
         greeting = wanted.encoding.control_event("open", self._feeds.node.wall_ms())
+        greeting += b"".join(wanted.scheduled or ())
         socket.ping_interval_s = KEEP_ALIVE_S
         reader = self._feeds.open("ntfy", socket.address)
         try:
@@ -144,7 +151,12 @@ class TopicFeeds:
         start = await self._start(since, topics, polls=polls)
         encoding = MessageEncoding(form, topics, wanted, self._series, polls, base_url)
         await self._series.load()
-        return WantedMessages(self._feeds.follow(start, encoding.prefixes, encoding), encoding, polls)
+        scheduled = None
+        if is_true(params.text("x-scheduled", "scheduled", "sched")) and since not in ("none", "latest"):
+            views = waiting(self._feeds.node, encoding.prefixes)
+            scheduled = filter(None, (encoding.encode((view,)) for view in views))
+        feed = self._feeds.follow(start, encoding.prefixes, encoding)
+        return WantedMessages(feed, encoding, polls, scheduled)
 
     async def _start(self, since: str, topics: tuple[str, ...], *, polls: bool) -> Position:
         if since == "latest":
@@ -160,31 +172,37 @@ class TopicFeeds:
     async def _pieces(self, reader: Reader, wanted: WantedMessages) -> AsyncGenerator[bytes]:
         node, control_event = self._feeds.node, wanted.encoding.control_event
         yield control_event("open", node.wall_ms())
+        for data in wanted.scheduled or ():
+            yield data
         async with aclosing(reader.chunks(wanted.feed, KEEP_ALIVE_S)) as chunks:
             async for data in chunks:
                 yield data or control_event("keepalive", node.wall_ms())
                 del data  # a retracted text must not stay in memory
 
 
-def _poll_response(feed: Feed, headers: dict[str, str]) -> Response:
+def _poll_response(wanted: WantedMessages, headers: dict[str, str]) -> Response:
     """Most polls have one chunk. Sent whole, it takes one write instead of two, and no task switch."""
-    first = feed.next_chunk()
-    second = None if first is None else feed.next_chunk()
-    if first is None or second is None:
-        return Response(b"" if first is None else first.data, 200, headers)
-    response = Response(_stored(feed, first.data + second.data), 200, headers)
+    first = wanted.feed.next_chunk()
+    second = None if first is None else wanted.feed.next_chunk()
+    taken = b"".join([chunk.data for chunk in (first, second) if chunk is not None])
+    if second is None and wanted.scheduled is None:
+        return Response(taken, 200, headers)
+    response = Response(_stored(wanted, taken), 200, headers)
     response.timeout = None
     return response
 
 
-async def _stored(feed: Feed, taken: bytes = b"") -> AsyncGenerator[bytes]:
-    """Yield `taken`, which was read from `feed` already, and then the rest."""
+async def _stored(wanted: WantedMessages, taken: bytes = b"") -> AsyncGenerator[bytes]:
+    """Yield `taken`, which was read from the feed already, and then the rest."""
     if taken:
         yield taken
     del taken  # a retracted text must not stay in memory
-    while (chunk := feed.next_chunk()) is not None:
+    while (chunk := wanted.feed.next_chunk()) is not None:
         yield chunk.data
         del chunk
+        await trio.lowlevel.checkpoint()
+    for data in wanted.scheduled or ():
+        yield data
         await trio.lowlevel.checkpoint()
 
 

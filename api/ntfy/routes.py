@@ -36,6 +36,7 @@ from api.openapi.declare import (
 from api.routes.catching_up import misses_need_ready
 from api.routes.posting import body_bytes
 from api.routes.stream import SSE
+from api.series.later import AT, IN
 from api.series.routes import VALUE_ANSWERS, VALUE_PARAMETERS, VALUE_PROBLEMS
 from api.series.values import answer_value
 from api.websockets.routes import SocketRoutes
@@ -49,6 +50,7 @@ _TOPICS = Parameter("topic", "path", "Names of topics, with commas between them.
 _STARTS = {**TEXT, "pattern": rf"^\s*(none|latest|[A-Za-z0-9]{{12}}|{SINCE_FORMS})\s*$"}
 _SINCE = Parameter("since", "query", "`all`, `none`, `latest`, `10m`, a Unix time, or a message id.", _STARTS)
 _POLL = Parameter("poll", "query", "`1`: send only the messages that the node has now.", TEXT)
+_SCHEDULED = Parameter("scheduled", "query", "`1`: also send the messages that wait for their time.", TEXT)
 
 _posts = partial(
     operation,
@@ -132,13 +134,13 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
         return response
 
     @routes.route("/", methods=["POST", "PUT"])
-    @_posts(body={JSON: JsonMessage})
+    @_posts(parameters=(IN, AT), body={JSON: JsonMessage})
     async def post_json() -> Response:
         """Post a message to a topic of ntfy, as JSON."""
         return await post("")
 
     @routes.route("/<topic:topic>", methods=["POST", "PUT"], strict_slashes=False)
-    @_posts(parameters=(_TOPIC,), body={PLAIN: TEXT}, optional_body=True)
+    @_posts(parameters=(_TOPIC, IN, AT), body={PLAIN: TEXT}, optional_body=True)
     async def post_message(topic: str) -> Response:
         """Post a message to a topic of ntfy.
 
@@ -149,7 +151,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
     @routes.get("/<topic:topic>/publish")
     @routes.get("/<topic:topic>/send")
     @routes.get("/<topic:topic>/trigger")
-    @_posts(parameters=(_TOPIC, Parameter("message", "query", "The text of the message.", TEXT)))
+    @_posts(parameters=(_TOPIC, Parameter("message", "query", "The text of the message.", TEXT), IN, AT))
     async def post_by_get(topic: str) -> Response:
         """Post a message to a topic of ntfy with a GET request.
 
@@ -159,7 +161,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
         return await post(topic)
 
     @routes.route("/<topic:topic>/<series>", methods=["POST", "PUT"])
-    @_posts(parameters=(_TOPIC, _SERIES), body={PLAIN: TEXT}, optional_body=True)
+    @_posts(parameters=(_TOPIC, _SERIES, IN, AT), body={PLAIN: TEXT}, optional_body=True)
     async def update_message(topic: str, series: str) -> Response:
         """Post a message that replaces an earlier notification on all phones."""
         return await post(topic, series)
@@ -213,7 +215,7 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
     @routes.get("/<topic:topic>/raw")
     @operation(
         ResponseDoc(200, "The messages.", {NDJSON: TEXT, SSE: SSE_EVENT, PLAIN: TEXT}),
-        parameters=(_TOPICS, _SINCE, _POLL),
+        parameters=(_TOPICS, _SINCE, _POLL, _SCHEDULED),
         server_messages=(Message,),
         refusal=NtfyProblemView,
     )
@@ -228,7 +230,7 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
     @operation(
         ResponseDoc(101, "The WebSocket is open."),
         problems=("bad-origin",),
-        parameters=(_TOPICS, _SINCE, _POLL),
+        parameters=(_TOPICS, _SINCE, _POLL, _SCHEDULED),
         server_messages=(Message,),
         refusal=NtfyProblemView,
     )

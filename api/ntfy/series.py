@@ -12,6 +12,7 @@ from api.ntfy.resume import SCAN_RECORDS
 from eventbus import Event, RecordStored
 from node.node import Node
 from validator import Record
+from validator.series import rank_of
 from validator.series_note import SeriesNote
 
 # Below this size, expired entries stay in the index.
@@ -70,7 +71,7 @@ class Series:
             return
         key = record.id.rpartition("/")[0], attributes["series"]
         newest_ms, ends_ms = self._newest.get(key, (0, 0))
-        self._newest[key] = max(newest_ms, record.time_stamp), max(ends_ms, self._node.ends_at(record))
+        self._newest[key] = max(newest_ms, rank_of(record)[0]), max(ends_ms, self._node.ends_at(record))
         if len(self._newest) >= self._purge_at:
             now_ms = self._node.wall_ms()
             self._newest = {key: times for key, times in self._newest.items() if times[1] > now_ms}

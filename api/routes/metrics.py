@@ -166,6 +166,13 @@ def _waiters(node: Node) -> Iterator[Metric]:
     yield _histogram("dayfly_reach_seconds", help, waiters.reach)
 
 
+def _plans(node: Node) -> Iterator[Metric]:
+    (waiting, late), totals = node.plans.counts(), node.plans.keeper.totals
+    yield metric("dayfly_series_waiting", "Names with a message for later or an expected report.", waiting)
+    yield metric("dayfly_series_late", "Names whose expected report is missing.", late)
+    yield metric("dayfly_planned_total", "Messages for later, by what this node did.", totals, "result")
+
+
 def _videos(node: Node) -> Iterator[Metric]:
     view, worker = node.videos.view(), node.videos.worker
     states = {state: view.states.get(state, 0) for state in JOB_STATES}
@@ -212,4 +219,4 @@ def _feeds(counts: FeedStatistics) -> Iterator[Metric]:
     yield metric("dayfly_feed_records_total", "Records sent to clients of feeds.", records, "kind")
 
 
-SOURCES: tuple[Source, ...] = (_node, _store, _admission, _cluster, _files, _waiters, _videos)
+SOURCES: tuple[Source, ...] = (_node, _store, _admission, _cluster, _files, _waiters, _plans, _videos)

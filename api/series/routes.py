@@ -2,7 +2,6 @@
 
 from quart import Blueprint, Response, request
 
-from api.errors import Problem
 from api.feeds.encodings import RecordView, record_view
 from api.http.params import ATTRIBUTE, TIMEOUT, TTL, WAIT_FOR_NODES, Query
 from api.http.reply import json_response
@@ -21,6 +20,7 @@ from api.routes.catching_up import PREFER, misses_need_ready, require_ready_if_p
 from api.routes.listing import PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.posting import body_bytes, post_one, posted_text, requested_wait
 from api.routes.records import CACHE_HEADERS, ID, LOCATION, RETRACT_PROBLEMS, STORED, TEXT_BODY
+from api.series.later import AT, BACK, IN, answer_later, refuse_ignored_delay, wants_later
 from api.series.values import (
     FRESH,
     RANK,
@@ -33,7 +33,14 @@ from api.series.values import (
     page_of,
     retract_series,
 )
-from api.series.views import HistoryView, RetractedSeriesView, SeriesPageView, SeriesView, plan_view
+from api.series.views import (
+    HistoryView,
+    RetractedSeriesView,
+    ScheduledView,
+    SeriesPageView,
+    SeriesView,
+    plan_view,
+)
 from node.node import Node
 
 _NAME = ID._replace(name="name", text="Name of the series, percent-encoded. The rules for ids apply.")
@@ -58,11 +65,13 @@ VALUE_ANSWERS = (
 )
 VALUE_PROBLEMS = ("bad-id", "not-found", "catching-up", "retracted")
 
+_STORED_OR_PLANNED = (ReceiptView, ScheduledView)
+
 _put = operation(
     ResponseDoc(200, "The node already held the value with this `Dayfly-Id`.", {JSON: ReceiptView}, LOCATION),
-    *STORED,
-    problems=EXTENDED_RECORD,
-    parameters=(_NAME, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
+    *(answer._replace(content={JSON: _STORED_OR_PLANNED}) for answer in STORED),
+    problems=(*EXTENDED_RECORD, "bad-delay"),
+    parameters=(_NAME, IN, AT, BACK, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
     body={PLAIN: TEXT_BODY},
     example="curl -X PUT -d 21.5 {node}/v1/series/home/temp",
 )
@@ -95,16 +104,18 @@ _delete = operation(
 
 def make_blueprint(node: Node) -> Blueprint:
     routes = Blueprint("series", __name__)
+    routes.before_app_request(refuse_ignored_delay)
 
     @routes.put("/v1/series/<any_id:name>")
     @_put
     async def put_value(name: str) -> Response:
         """Store the request body as the newest value of this name.
 
-        Each value is a record with an id of its own, and the attribute `series`."""
+        Each value is a record with an id of its own, and the attribute `series`. With `in` or `at`, the node
+        stores a plan instead, and any node sends the value when it is due."""
         check_name(name)
-        if Query(request.query_string).keys() & {"in", "at", "back"}:
-            raise Problem("bad-request", "this node cannot send messages later; send it when it is due")
+        if wants_later():
+            return await answer_later(node, name, await body_bytes())
         wait = requested_wait()
         posted = posted_text(await body_bytes())
         return (await post_one(node, as_value(name, posted, node.wall_ms()), wait)).response()

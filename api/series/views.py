@@ -19,6 +19,15 @@ class PlanView(msgspec.Struct, frozen=True):
     expects: bool
 
 
+class ScheduledView(PlanView, frozen=True, omit_defaults=True):
+    """The answer to a message for later. `warning` says why it may be lost. If the client waited for other
+    nodes, `reach` says how many hold the plan."""
+
+    name: str
+    warning: str = ""
+    reach: Reach | None = None
+
+
 class SeriesView(msgspec.Struct, frozen=True):
     """One name. `count` is the number of its values. `newest` is null if there is none, or if `ends: delete`
     came after it. `late_since` says when a report was due that has not come."""

@@ -73,6 +73,14 @@ groups:
         annotations:
           summary: "The clocks of {{ $labels.instance }} and {{ $labels.name }} differ by {{ $value }} s."
 
+      - alert: DayflyReportLate
+        # Every node counts the same names. The minute lets a false alarm be withdrawn.
+        expr: max by (job) (dayfly_series_late) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Expected reports that are missing in {{ $labels.job }}: {{ $value }}."
+
       - alert: DayflyOverloaded
         expr: dayfly_loop_lag_seconds > 0.5
         for: 5m

@@ -63,6 +63,19 @@ tests:
           - exp_labels: {severity: critical, job: dayfly, instance: a}
             exp_annotations: {summary: "a should have peers and has none."}
 
+  - name: a report is missing, and then comes
+    interval: 1m
+    input_series:
+      - {series: 'dayfly_series_late{job="dayfly", instance="a"}', values: "0 2x4 0x4"}
+      - {series: 'dayfly_series_late{job="dayfly", instance="b"}', values: "0 2x4 0x4"}
+    alert_rule_test:
+      - alertname: DayflyReportLate
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dayfly}
+            exp_annotations: {summary: "Expected reports that are missing in dayfly: 2."}
+      - {alertname: DayflyReportLate, eval_time: 8m, exp_alerts: []}
+
   - name: a node does not catch up
     interval: 1m
     input_series:

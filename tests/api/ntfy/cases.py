@@ -154,7 +154,7 @@ BEYOND_NTFY = [
 
 TOKEN = b"view, a, https://a.lan/?token=" + b"t" * 700
 REFUSED = [
-    Case((40004, "later"), (), b'{"topic":"t","Message":"hi","Delay":"1h"}', "POST /"),
+    Case((40004, "not a time"), (), b'{"topic":"t","Message":"hi","Delay":"soon"}', "POST /"),
     Case((40013, "not an http"), (), b'{"topic":"t","ATTACH":"a.png"}', "POST /"),
     Case((40042, "template needs JSON"), request="POST /t?Template=yes"),
     Case((40009, "no topic"), (), b'{"message":"a"}', "POST /"),
@@ -176,7 +176,7 @@ REFUSED = [
     Case((41301, "shorten `title`"), (b"Title: " + b"t" * 2040, b"Cache: no")),
     form((40014, "curl -T"), (b'"file"; filename="a.png"', b"\x89PNG")),
     form((40000, "'colour' is unknown"), (b'"colour"', b"red")),
-    form((40004, "later"), (b'"delay"', b"1h")),
+    form((40004, "not a time"), (b'"delay"', b"soon")),
     form((41301, "at most 64"), *[(b'"tags"', b"a")] * 65),
     form((40000, "headers of more than 65536"), (b'"message"' + b";a=b" * 20_000, b"hi")),
     form((40000, "headers of more than 65536"), (b'"message"' + b"\r\na: b" * 20_000, b"hi")),

@@ -65,6 +65,21 @@ def listens(form):
     return run
 
 
+def waits(*requests):
+    """Plan a message, send `requests`, in which `FIRST` is its id, and poll with and without `scheduled`."""
+
+    def run(talk):
+        first = talk.post(
+            "In: 1h", "Title: Late", path="/TOPIC" if "FIRST" in str(requests) else "/TOPIC/job"
+        )
+        for request in requests:
+            talk.ask(request.replace("FIRST", first["id"]), body="y" if request.startswith("POST") else "")
+        talk.poll()
+        talk.poll("scheduled=1")
+
+    return run
+
+
 def sequence(*requests):
     def run(talk):
         for request in requests:
@@ -170,7 +185,28 @@ CONVERSATIONS = {
     "e-mail": posts("Email: a@a.example"),
     "call": posts("Call: +12025550100"),
     "delay": posts("In: 30m"),
-    "bad delay": posts("In: never"),
+    **{
+        f"delay {header}": posts(header)
+        for header in (
+            *("In: never", "In: 5s", "In: 10s", "In: 4d", "In: 8d", "X-Delay: 1h30m", "Delay: 2 days"),
+            *("At: 1700000000", "At: 4000000000", "At: tomorrow, 10am", "At: tomorow 11:59pm"),
+        )
+    },
+    "delay in query": posts(path="/TOPIC?delay=20+min"),
+    "delay json": posts_json(message="a", delay="1h"),
+    "delay json in": posts_json(message="a", **{"in": "1h"}),
+    "delay uncached": posts("In: 1h", "Cache: no"),
+    "delay file": posts("In: 1h", body=PNG),
+    "delay link": posts("In: 1h", "Attach: https://a.example/c.jpg"),
+    "waiting": waits(
+        "GET /TOPIC/json?poll=1&sched=1&title=Other", "GET /TOPIC/json?poll=1&sched=1&since=latest"
+    ),
+    "waiting replaced": waits("POST /TOPIC/job?in=2h"),
+    "waiting sent now": waits("POST /TOPIC/job"),
+    "waiting cancelled": waits("DELETE /TOPIC/job"),
+    "waiting cleared": waits("PUT /TOPIC/job/clear"),
+    "waiting replaced by id": waits("POST /TOPIC/FIRST?in=2h"),
+    "waiting cancelled by id": waits("DELETE /TOPIC/FIRST"),
     "bad sequence in path": posts(path="/TOPIC/a.b"),
     "bad sequence": posts("X-Sequence-ID: a b"),
     "health": asks("GET /v1/health"),

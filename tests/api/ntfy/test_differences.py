@@ -35,7 +35,10 @@ EXPLAINS = {
         "long text: *.message: * -> 'xxx*",
     ],
     "`Cache: no`": ["no cache: *.expires: absent -> 'a time'", "feed *: [456].*.expires: absent -> 'a time'"],
-    "`Delay`, `At`, `In`": ["delay: 200 -> 40004"],
+    "a delay of more than 3 days": ["delay In: 4d: 40006 -> 200"],
+    "a time with a word that is not known": ["delay At: tomorow 11:59pm: 200 -> 40004"],
+    "JSON with `in` or `at` instead of `delay`": ["delay json in: 2.events*"],
+    "a file with a delay": ["delay file: 200 -> 40014"],
     "`since=1d`": ["since 1d: 40008 -> 200"],
     "a clear or delete before a later message of its series": [
         "delete and post again: 4.events.[12].*",

@@ -125,8 +125,6 @@ def test_a_notification_ends_with_a_record_of_its_own() -> None:
     ("headers", "number"),
     [
         ({"email": "a@b.c"}, 40001),
-        ({"x-delay": "10m"}, 40004),
-        ({"at": "tomorrow"}, 40004),
         ({"p": "6"}, 40007),
         ({"attach": "ftp://a.b/c.jpg"}, 40013),
         ({"actions": "dance"}, 40018),
@@ -139,7 +137,7 @@ def test_a_notification_ends_with_a_record_of_its_own() -> None:
 def test_what_cannot_be_done_is_refused_with_the_number_of_ntfy(
     headers: Mapping[str, str], number: int
 ) -> None:
-    """A message is never delivered without its delay or its file."""
+    """A message is never delivered without its e-mail or its file."""
     with pytest.raises(Problem) as refused:
         made(headers=headers)
     assert refused.value.ntfy == number

@@ -1,0 +1,110 @@
+"""Messages for later over HTTP: `in`, `at` and `back`, and their refusal by routes that cannot wait."""
+
+from typing import Final
+
+import msgspec
+from quart import Response, current_app, request
+
+from api.errors import Problem
+from api.http.fast_path import DELAY_HEADERS
+from api.http.params import Query, header_text
+from api.http.reply import json_response
+from api.openapi.declare import JSON, TEXT, Parameter, operation_of
+from api.publish import Wait, schedule
+from api.routes.posting import posted_text, requested_wait
+from api.series.values import as_value
+from api.series.views import ScheduledView, plan_view
+from node.inputs.json_text import DELAY_NAMES
+from node.inputs.times import EXAMPLES, future_ms
+from node.node import Node
+from node.reach import Reach
+
+_TIME: Final = {**TEXT, "minLength": 1}
+
+IN: Final = Parameter(
+    "in",
+    "query",
+    "Send the message after this time, such as `26h`, unless another post to its name replaces it.",
+    _TIME,
+)
+AT: Final = Parameter("at", "query", f"Like `in`: {EXAMPLES}. Words are in the node's time zone.", _TIME)
+BACK: Final = Parameter(
+    "back",
+    "query",
+    "With `in` or `at`: makes it an alarm for a missing report. Posted first if this report is late.",
+    {**TEXT, "minLength": 1},
+)
+
+ONE_COPY: Final = (
+    "no other node has confirmed the plan and this node has no disk, so nothing is sent if it stops;"
+    " start a second node, or use --data-dir"
+)
+
+
+def wants_later() -> bool:
+    return bool(_delays()) or "back" in Query(request.query_string)
+
+
+async def answer_later(node: Node, name: str, body: bytes) -> Response:
+    """Replace the plan of `name` with that of the current request. Raises Problem."""
+    due_ms, wait, posted = _due_ms(node.wall_ms()), requested_wait(), posted_text(body)
+    back = Query(request.query_string).get("back")
+    if back is not None and not back.strip():
+        raise Problem("empty-field", "`back` is empty; write the text for a late report, or leave it out")
+    posted = posted if posted.signature else as_value(name, posted, due_ms)  # the planner refuses signatures
+    plan, reach = await schedule(node, name, posted, due_ms, back or "", wait)
+    view = ScheduledView(
+        *msgspec.structs.astuple(plan_view(plan)),
+        name,
+        ONE_COPY if reach.ok < 2 and node.journal is None else "",
+        reach if wait else None,
+    )
+    response = json_response(view, {"content-type": JSON})
+    response.status_code = 202 if _falls_short(reach, wait) else 201
+    return response
+
+
+async def refuse_ignored_delay() -> None:
+    """Run before every view: one that does not declare `in` would act at once. Raises Problem."""
+    if request.method not in ("POST", "PUT", "PATCH", "DELETE") or not (delays := _delays()):
+        return
+    view = current_app.view_functions.get(request.endpoint or "")
+    if view is None or ((declared := operation_of(view)) and IN in declared.parameters):
+        return
+    raise Problem(
+        "bad-request",
+        f"this route cannot act later, so nothing was done; remove `{delays[0][0]}`,"
+        " or send a text to PUT /v1/series/NAME?in=30m",
+    )
+
+
+def _falls_short(reach: Reach, wait: Wait | None) -> bool:
+    return wait is not None and reach.ok < (wait.nodes or reach.of)
+
+
+def _delays() -> list[tuple[str, str]]:
+    """Empty ones count too: `?in=$UNSET` must not send at once."""
+    query = Query(request.query_string)
+    return [
+        *((name, query[name]) for name in DELAY_NAMES if name in query),
+        *(
+            (name, header_text(name, text))
+            for name, text in request.headers
+            if name.lower().encode() in DELAY_HEADERS
+        ),
+    ]
+
+
+def _due_ms(now_ms: int) -> int:
+    delays = _delays()
+    if not delays:
+        raise Problem("bad-request", "`back` needs the time for the next report; add for example in=26h")
+    if len(delays) > 1:
+        raise Problem(
+            "bad-request", f"there are two times, `{delays[0][0]}` and `{delays[1][0]}`; remove one"
+        )
+    ((name, text),) = delays
+    try:
+        return future_ms(text, now_ms)
+    except ValueError as error:
+        raise Problem("bad-delay", f"{name}: {error}") from None
