@@ -214,7 +214,7 @@ class MessageEncoding:
     def prefixes(self) -> tuple[str, ...]:
         return tuple(f"{topic}/" for topic in self.topics)
 
-    def encode(self, events: Iterable[FeedEvent]) -> bytes:
+    def encode(self, events: Iterable[FeedEvent | RecordView]) -> bytes:
         """Encode records and retractions, and skip all other events."""
         messages = [
             self._message(event) for event in events if isinstance(event, RecordView | RetractedEvent)

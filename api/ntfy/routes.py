@@ -50,6 +50,8 @@ _TOPICS = Parameter("topic", "path", "Names of topics, with commas between them.
 _STARTS = {**TEXT, "pattern": rf"^\s*(none|latest|[A-Za-z0-9]{{12}}|{SINCE_FORMS})\s*$"}
 _SINCE = Parameter("since", "query", "`all`, `none`, `latest`, `10m`, a Unix time, or a message id.", _STARTS)
 _POLL = Parameter("poll", "query", "`1`: send only the messages that the node has now.", TEXT)
+# As in ntfy, an empty time is none.
+_DELAY = IN._replace(schema=TEXT), AT._replace(schema=TEXT)
 _SCHEDULED = Parameter("scheduled", "query", "`1`: also send the messages that wait for their time.", TEXT)
 
 _posts = partial(
@@ -134,13 +136,13 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
         return response
 
     @routes.route("/", methods=["POST", "PUT"])
-    @_posts(parameters=(IN, AT), body={JSON: JsonMessage})
+    @_posts(parameters=_DELAY, body={JSON: JsonMessage})
     async def post_json() -> Response:
         """Post a message to a topic of ntfy, as JSON."""
         return await post("")
 
     @routes.route("/<topic:topic>", methods=["POST", "PUT"], strict_slashes=False)
-    @_posts(parameters=(_TOPIC, IN, AT), body={PLAIN: TEXT}, optional_body=True)
+    @_posts(parameters=(_TOPIC, *_DELAY), body={PLAIN: TEXT}, optional_body=True)
     async def post_message(topic: str) -> Response:
         """Post a message to a topic of ntfy.
 
@@ -151,7 +153,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
     @routes.get("/<topic:topic>/publish")
     @routes.get("/<topic:topic>/send")
     @routes.get("/<topic:topic>/trigger")
-    @_posts(parameters=(_TOPIC, Parameter("message", "query", "The text of the message.", TEXT), IN, AT))
+    @_posts(parameters=(_TOPIC, Parameter("message", "query", "The text of the message.", TEXT), *_DELAY))
     async def post_by_get(topic: str) -> Response:
         """Post a message to a topic of ntfy with a GET request.
 
@@ -161,7 +163,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
         return await post(topic)
 
     @routes.route("/<topic:topic>/<series>", methods=["POST", "PUT"])
-    @_posts(parameters=(_TOPIC, _SERIES, IN, AT), body={PLAIN: TEXT}, optional_body=True)
+    @_posts(parameters=(_TOPIC, _SERIES, *_DELAY), body={PLAIN: TEXT}, optional_body=True)
     async def update_message(topic: str, series: str) -> Response:
         """Post a message that replaces an earlier notification on all phones."""
         return await post(topic, series)

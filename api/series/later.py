@@ -54,10 +54,10 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
     posted = posted if posted.signature else as_value(name, posted, due_ms)  # the planner refuses signatures
     plan, reach = await schedule(node, name, posted, due_ms, back or "", wait)
     view = ScheduledView(
-        *msgspec.structs.astuple(plan_view(plan)),
-        name,
-        ONE_COPY if reach.ok < 2 and node.journal is None else "",
-        reach if wait else None,
+        **msgspec.structs.asdict(plan_view(plan)),
+        name=name,
+        warning=ONE_COPY if reach.ok < 2 and node.journal is None else "",
+        reach=reach if wait else None,
     )
     response = json_response(view, {"content-type": JSON})
     response.status_code = 202 if _falls_short(reach, wait) else 201
@@ -69,7 +69,9 @@ async def refuse_ignored_delay() -> None:
     if request.method not in ("POST", "PUT", "PATCH", "DELETE") or not (delays := _delays()):
         return
     view = current_app.view_functions.get(request.endpoint or "")
-    if view is None or ((declared := operation_of(view)) and IN in declared.parameters):
+    if view is None or (
+        (declared := operation_of(view)) and any(p.name == IN.name for p in declared.parameters)
+    ):
         return
     raise Problem(
         "bad-request",

@@ -21,13 +21,16 @@ EXCUSED = [
     ("", 400, "bad-ttl"),
     # The pattern of a duration knows neither the names of its units nor its limit.
     ("", 400, r"(since|wait|timeout)='[^']*' is not valid; (use a cursor|write a duration)"),
+    # A time must be understood and lie in a span from now. There is only one, and `back` needs it.
+    ("", 400, 'bad-delay|"code":4000[456]'),
+    ("PUT /v1/series", 400, "two times|`back`"),
     # The signature must fit the text, and the time stamp the clock.
     (r"\S+ /(postNewData|v1/records|v1/files)", 400, "bad-signature|bad-time|expired|Invalid data"),
     # Attributes have a limit in bytes for all together, and their headers must be UTF-8.
     ("", 400, "bad-attribute"),
     (r"\S+ /$", 413, "bytes together"),
-    # Fields that ntfy has and a node refuses by design: e-mail, delay, attachment, call.
-    (r"\S+ /$", 400, '"code":400(01|04|14|32)'),
+    # Fields that ntfy has and a node refuses by design: e-mail, attachment, call.
+    (r"\S+ /$", 400, '"code":400(01|14|32)'),
     # ntfy's priority, actions, icon and sequence id: trimmed and folded first, and the fields that an action
     # needs depend on its kind.
     (r"\S+ /$", 400, '"code":400(07|18|21|49)'),
