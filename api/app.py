@@ -10,7 +10,7 @@ from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
 
 from api.access.rules import Access
 from api.access.topics import TopicPaths
-from api.dashboard import page
+from api.dashboard import page, plot
 from api.errors import Problem, file_problem, internal
 from api.feeds.hub import Feeds
 from api.files import routes as file_routes
@@ -83,6 +83,7 @@ def create_app(
     app.register_blueprint(gossip.make_blueprint(node))
     app.register_blueprint(uploads.make_blueprint(receiver, downloads))
     app.register_blueprint(page.make_blueprint())
+    app.register_blueprint(plot.make_blueprint(node))
     paths = _add_ntfy(app, feeds, access, sockets, receiver)
     app.register_blueprint(links.make_blueprint(node, downloads))
     add_reference(app, access.credentials)  # last, because it describes all routes that are registered

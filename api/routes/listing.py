@@ -90,12 +90,18 @@ _SEARCH = Parameter(
     "Send only records with this text in their id, title or text. Upper and lower case are the same.",
     {"type": "string", "maxLength": SEARCH_CHARS_MAX},
 )
+_NEWEST = Parameter(
+    "newest",
+    "query",
+    "With 1, a series is listed only by its current value, and `prefix` also matches the names of series.",
+    {"type": "string", "enum": ["0", "1"]},
+)
 LIST_PARAMETERS = (SINCE_PARAMETER, BEFORE_PARAMETER, PREFIX_PARAMETER, _SEARCH, _LIMIT, WAIT_FOR_RECORDS)
 _list = operation(
     ResponseDoc(200, "A page, or one `RecordView` on each line.", {JSON: PageView, NDJSON: TEXT}, LISTED),
     NOT_MODIFIED,
     problems=("catching-up",),
-    parameters=(*LIST_PARAMETERS, PREFER),
+    parameters=(*LIST_PARAMETERS, _NEWEST, PREFER),
     example="curl '{node}/v1/records?search=hello&before=now&limit=20'",
 )
 
@@ -146,7 +152,11 @@ def _selection(feeds: Feeds, query: Query, *, tombstones: bool) -> Selection:
     if position.before_seq is not None and query.get("wait"):
         raise Problem("bad-request", "wait works only without before; use since to wait for new records")
     tombstones = tombstones and position.before_seq is None
-    return Selection(position, prefix, search.casefold(), tombstones, backlog=feeds.backlog)
+    if (newest := query.get("newest", "0")) not in ("0", "1"):
+        raise Problem("bad-request", f"newest must be 0 or 1, not {newest[:40]!r}")
+    return Selection(
+        position, prefix, search.casefold(), tombstones, backlog=feeds.backlog, only_newest=newest == "1"
+    )
 
 
 def _headers(node: Node, position: Position, kind: str) -> dict[str, str]:

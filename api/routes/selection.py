@@ -2,8 +2,9 @@
 
 import re
 import unicodedata
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
+from functools import cache
 from typing import Literal
 
 import trio
@@ -13,6 +14,7 @@ from api.feeds.cursor import Position
 from node.node import Node
 from validator import Record
 from validator.manifest import manifest_of
+from validator.series import name_of
 
 PIECE_RECORDS = 500
 
@@ -33,6 +35,7 @@ class Selection:
         search: matches in any case, composed or decomposed, and with any kind of space.
         tombstones: include them. `search` does not apply to them.
         only_files: only manifests.
+        only_newest: leave out the values that are not current. `prefix` then also matches names.
         backlog: needed to apply `position.start_ms`.
     """
 
@@ -42,6 +45,7 @@ class Selection:
     tombstones: bool = False
     only_files: bool = False
     backlog: Backlog | None = None
+    only_newest: bool = False
 
     async def records(self, node: Node, lock: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
         """Yield matches with their sequence numbers, and `(last seq examined, None)` after each piece.
@@ -65,10 +69,13 @@ class Selection:
         floor_ms, backwards = position.floor_ms, position.before_seq is not None
         last_seq, chars = None, 0
         arrived = self._candidates(node, seq, backwards)
+        newest_of = cache(node.series.newest) if self.only_newest else None
         for last_seq, record in arrived:
             if last_seq <= position.after_seq:  # only if the client reads backwards
                 return found, None
-            if record is None or (prefix and not record.id.startswith(prefix)):
+            if record is None:
+                continue
+            if prefix and not (record.id.startswith(prefix) or self._name_matches(record)):
                 continue
             if floor_ms and record.time_stamp < floor_ms:
                 continue
@@ -82,6 +89,8 @@ class Selection:
                 if last_seq > position.quiet_until:  # the client never saw records retracted earlier
                     found.append((last_seq, record))
                 continue
+            if newest_of and _is_outdated(record, newest_of):
+                continue
             title = record.attributes.get("title", "") if record.label else ""
             text = f"{record.id}\n{title}\n{record.raw}" if search else ""
             matches = (
@@ -93,6 +102,9 @@ class Selection:
             if chars > PIECE_CHARS:
                 break
         return found, last_seq
+
+    def _name_matches(self, record: Record) -> bool:
+        return self.only_newest and name_of(record).startswith(self.prefix)
 
     def _candidates(self, node: Node, seq: int, backwards: bool) -> list[tuple[int, Record | None]]:
         """Return the next piece. Going forward, the last piece ends at the newest sequence number."""
@@ -108,7 +120,8 @@ class Selection:
             PIECE_RECORDS,
             backwards=backwards,
             tombstones=self.tombstones,
-            prefix=self.prefix,
+            # A value's id has only the part up to the last slash in common with its name.
+            prefix=self.prefix[: self.prefix.rfind("/") + 1] if self.only_newest else self.prefix,
             kinds=kinds,
             floor_ms=self.position.floor_ms,
         )
@@ -119,6 +132,13 @@ class Selection:
         if len(arrived) < PIECE_RECORDS and (arrived[-1][0] if arrived else seq) < end:
             arrived.append((end, None))
         return arrived
+
+
+def _is_outdated(record: Record, newest_of: Callable[[str], Record | None]) -> bool:
+    if "ends: " in record.label and record.attributes.get("ends") in ("clear", "delete"):
+        return False
+    newest = newest_of(name_of(record))
+    return newest is None or newest.digest != record.digest
 
 
 def _folded(text: str, search: str) -> str:

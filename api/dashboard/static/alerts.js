@@ -3,6 +3,7 @@
 
 import { manifestIn } from "./file.js";
 import { PRIORITIES, count, plural, priorityName, visible } from "./format.js";
+import { nameOf } from "./series.js";
 
 /** The lowest priority that alerts the user. */
 const CHOICES = { off: "Off", max: "Only priority max", high: "Priority high or max", default: "Priority default or higher", min: "All records" };
@@ -66,7 +67,7 @@ export class Alerts {
       if (this.seen.size > SEEN_MAX) this.seen.delete(this.seen.values().next().value);
       if (document.hasFocus()) continue;
       this.unread += 1;
-      const { id, raw, attributes: { title = id, priority: sent } = {} } = record;
+      const { raw, attributes: { title = nameOf(record), priority: sent } = {} } = record;
       const priority = priorityName(sent) ?? "default";
       if (![this.notify, this.sound].some((select) => wants(select, priority))) continue;
       this.gathered.push({ priority, title: visible(title), text: visible((manifestIn(record)?.message || (manifestIn(record)?.name ?? raw)).slice(0, TEXT_CHARS)) });

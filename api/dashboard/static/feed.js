@@ -1,8 +1,12 @@
 // The list of records, newest first. The WebSocket brings new records, which are drawn once for each animation frame. The
-// node is asked for older ones when the user scrolls down, and for all that match a search.
+// node is asked for older ones when the user scrolls down, and for all that match a search. A series has one row, with
+// its newest value, except in a search.
 
 import { RowView } from "./row.js";
 import { count, plural } from "./format.js";
+import { numberIn } from "./plot.js";
+import { isNewer, isValue, nameOf } from "./series.js";
+import { listed } from "./summary.js";
 
 /** How many rows to keep while new records arrive at the top. */
 const ROWS_MAX = 500;
@@ -34,6 +38,8 @@ export class Feed {
     this.waiting = []; // new records without a row yet
     this.held = []; // records that arrived while the list was paused or scrolled down
     this.byDigest = new Map(); // of all records in these three lists
+    this.newest = new Map(); // by name: the entry of the newest value in these lists
+    this.shown = new Map(); // by name: the entry with the row, which is older while the list stands still
     this.older = null; // the cursor before which the older records begin, or null if there are none
     this.request = null; // an AbortController while older records are loaded
     this.gone = new Set(); // ids and digests that were removed meanwhile
@@ -69,6 +75,8 @@ export class Feed {
     const now = this.node.now();
     for (const record of records) {
       if (this.byDigest.has(record.digest) || record.expires_at <= now || !this.#matches(record)) continue;
+      if (record.attributes?.ends === "delete") this.#ended(record);
+      if (this.#isOutdated(record)) continue;
       const ageMs = record.time_stamp >= this.caughtUpAt ? Math.max(0, now - record.time_stamp) : null;
       (this.#holds() ? this.held : this.waiting).push(this.#entry(record, ageMs));
       this.unsaid += 1;
@@ -81,9 +89,9 @@ export class Feed {
     if (this.request) this.gone.add(digest);
     const entry = this.byDigest.get(digest);
     if (!entry) return;
-    this.byDigest.delete(digest);
-    entry.gone = true;
-    if (entry.view) this.#drop(entry);
+    const wasNewest = this.newest.get(entry.name) === entry;
+    this.#discard(entry);
+    if (wasNewest && (entry.record.attributes.series || entry.view?.summary)) this.#fallBack(entry.name);
     this.#draw();
   }
 
@@ -93,9 +101,55 @@ export class Feed {
   }
 
   #entry(record, ageMs) {
-    const entry = { record: lean(record), ageMs, view: null };
+    const entry = { record: lean(record), ageMs, view: null, name: nameOf(record), folded: this.#folds(record) };
     this.byDigest.set(record.digest, entry);
+    if (entry.folded) {
+      const before = this.newest.get(entry.name);
+      if (before && !before.view) this.#discard(before);
+      this.newest.set(entry.name, entry);
+    }
     return entry;
+  }
+
+  #folds(record) {
+    return !this.search && isValue(record);
+  }
+
+  #isOutdated(record) {
+    const newest = this.#folds(record) && this.newest.get(nameOf(record));
+    return Boolean(newest) && !isNewer(record, newest.record);
+  }
+
+  /** Remove the values that a record with `ends: delete` ends. */
+  #ended(record) {
+    for (const entries of [this.newest, this.shown]) {
+      const entry = entries.get(nameOf(record));
+      if (entry && isNewer(record, entry.record)) this.#discard(entry);
+    }
+  }
+
+  /** The newest value is gone, so the one before it counts again. */
+  async #fallBack(name) {
+    const record = (await listed(name).catch(() => {}))?.newest;
+    if (!record || !this.#matches(record) || this.search || this.#isOutdated(record)) return;
+    const known = this.byDigest.get(record.digest);
+    if (known) this.newest.set(name, known);
+    else this.waiting.push(this.#entry(record, null));
+    this.#draw();
+  }
+
+  #discard(entry) {
+    this.#forget(entry);
+    if (entry.view) return this.#drop(entry);
+    for (const list of [this.waiting, this.held]) {
+      const at = list.lastIndexOf(entry);
+      if (at >= 0) list.splice(at, 1);
+    }
+  }
+
+  #forget(entry) {
+    this.byDigest.delete(entry.record.digest);
+    for (const entries of [this.newest, this.shown]) if (entries.get(entry.name) === entry) entries.delete(entry.name);
   }
 
   /** Empty the list, and load the newest records that match. */
@@ -104,7 +158,7 @@ export class Feed {
     this.entries = [];
     this.waiting = [];
     this.held = [];
-    this.byDigest.clear();
+    for (const entries of [this.byDigest, this.newest, this.shown]) entries.clear();
     this.request?.abort();
     this.request = null;
     this.older = "now";
@@ -120,7 +174,7 @@ export class Feed {
     this.#count();
     let why = "";
     try {
-      const query = new URLSearchParams({ before: this.older, limit: PAGE, prefix: this.prefix, search: this.search });
+      const query = new URLSearchParams({ before: this.older, limit: PAGE, prefix: this.prefix, search: this.search, newest: this.search ? 0 : 1 });
       const answer = await fetch(`/v1/records?${query}`, { signal: request.signal });
       const page = await answer.json();
       if (this.request !== request) return; // the list was loaded again meanwhile
@@ -143,7 +197,7 @@ export class Feed {
     const now = this.node.now();
     for (const record of records) {
       const known = this.byDigest.has(record.digest) || this.gone.has(record.digest) || this.gone.has(record.id);
-      if (!known && record.expires_at > now) this.#insert(this.#entry(record, null), this.entries.length);
+      if (!known && record.expires_at > now && !this.#isOutdated(record)) this.#insert(this.#entry(record, null), this.entries.length);
     }
     const full = this.entries.length >= SCROLLED_ROWS_MAX;
     this.older = more && !full ? next : null;
@@ -164,7 +218,7 @@ export class Feed {
   #bound() {
     for (const list of [this.waiting, this.held]) {
       if (list.length <= 2 * ROWS_MAX) continue;
-      for (const entry of list.splice(0, list.length - ROWS_MAX)) this.byDigest.delete(entry.record.digest);
+      for (const entry of list.splice(0, list.length - ROWS_MAX)) this.#forget(entry);
     }
   }
 
@@ -172,7 +226,7 @@ export class Feed {
     this.frame ??= requestAnimationFrame(() => {
       this.frame = undefined;
       if (!this.#holds() && this.held.length) this.waiting.push(...this.held.splice(0));
-      for (const entry of this.waiting.splice(0, ROWS_PER_FRAME)) if (!entry.gone) this.#insert(entry, 0);
+      for (const entry of this.waiting.splice(0, ROWS_PER_FRAME)) this.#insert(entry, 0);
       if (!this.#holds() && this.entries.length > ROWS_MAX) this.#trim();
       this.#count();
       if (this.waiting.length) this.#draw();
@@ -182,21 +236,43 @@ export class Feed {
   /** Remove the oldest rows. They are loaded again when the user scrolls down. */
   #trim() {
     for (const entry of this.entries.splice(ROWS_MAX)) {
-      this.byDigest.delete(entry.record.digest);
+      this.#forget(entry);
       this.#forgetView(entry);
     }
-    this.older = this.entries.at(-1).record.cursor;
+    this.older = this.entries.findLast((entry) => entry.cursor)?.cursor ?? null;
     this.request?.abort();
     this.request = null;
   }
 
   #insert(entry, at) {
     const { time_stamp, expires_at } = entry.record;
+    const before = entry.folded && this.shown.get(entry.name);
+    if (entry.folded) this.shown.set(entry.name, entry);
+    entry.cursor = entry.record.cursor;
+    if (before) return this.#replace(before, entry, at === 0);
     entry.view = new RowView(entry, this.node, this.form);
     this.rows.classList.toggle("brisk", expires_at - time_stamp <= ANIMATED_TTL_MS);
     this.rows.insertBefore(entry.view.element, this.entries[at]?.view.element ?? null);
     this.entries.splice(at, 0, entry);
     this.observer.observe(entry.view.element);
+  }
+
+  /** Give a row its next value. Numbers change in place, or sensors would keep the list jumping. Other news goes to the top. */
+  #replace(before, entry, isNews) {
+    const [at, { element }] = [this.entries.indexOf(before), before.view];
+    this.#forget(before);
+    entry.view = before.view;
+    entry.view.set(entry);
+    if (!isNews || at === 0 || [before, entry].every(({ record }) => numberIn(record) !== null)) {
+      entry.cursor = before.cursor; // `#trim` needs the cursors in the order of the rows
+      this.entries[at] = entry;
+      return;
+    }
+    const focused = element.contains(document.activeElement) ? document.activeElement : null;
+    this.entries.splice(at, 1);
+    this.entries.unshift(entry);
+    this.rows.prepend(element);
+    focused?.focus({ preventScroll: true });
   }
 
   #drop(entry) {
@@ -218,11 +294,11 @@ export class Feed {
     for (const entry of [...this.byDigest.values()]) {
       if (entry.record.expires_at <= now) this.remove(entry.record.digest);
     }
-    for (const element of this.onScreen) element.view.drain(now, TICK_MS);
+    for (const element of this.onScreen) element.view.tick(now, TICK_MS);
   }
 
   #count() {
-    const [shown, held] = [this.entries.length, this.held.filter((entry) => !entry.gone).length];
+    const [shown, held] = [this.entries.length, this.held.length];
     const searching = Boolean(this.request) && !shown;
     $("feed-count").textContent = searching ? "Searching …" : `${count(shown)} shown`;
     $("feed-empty").hidden = searching || shown > 0;
@@ -238,8 +314,9 @@ export class Feed {
   }
 
   /** The node searches older records by the same rule. */
-  #matches({ id, raw, attributes: { title = "" } = {} }) {
-    if (!id.startsWith(this.prefix)) return false;
+  #matches(record) {
+    const { id, raw, attributes: { title = "" } = {} } = record;
+    if (!id.startsWith(this.prefix) && (this.search || !nameOf(record).startsWith(this.prefix))) return false;
     return !this.search || `${id}\n${title}\n${raw}`.toLowerCase().includes(this.search.toLowerCase());
   }
 
@@ -249,7 +326,7 @@ export class Feed {
       for (const { target, isIntersecting } of changes) {
         if (isIntersecting) {
           this.onScreen.add(target);
-          target.view.drain(now, 0);
+          target.view.tick(now, 0);
         } else {
           this.onScreen.delete(target);
         }

@@ -3,6 +3,7 @@
 import { Alerts } from "./alerts.js";
 import { Cluster } from "./cluster.js";
 import { Connection } from "./connection.js";
+import { Expected } from "./expected.js";
 import { Feed } from "./feed.js";
 import { PostForm } from "./post.js";
 import { Propagation } from "./propagation.js";
@@ -19,6 +20,7 @@ const status = new Status((nodes, others) => {
   videos.refresh();
 });
 const videos = new Videos(status);
+const expected = new Expected(status);
 const alerts = new Alerts(status.now);
 const feed = new Feed(status, (records) => alerts.add(records));
 const post = new PostForm(
@@ -30,8 +32,14 @@ acceptFiles();
 await status.refresh();
 post.commands();
 new Connection({
-  up: () => status.connection(true),
-  down: (refused) => status.connection(false, refused),
+  up: () => {
+    status.connection(true);
+    expected.tick();
+  },
+  down: (refused) => {
+    status.connection(false, refused);
+    expected.tick();
+  },
   subscribed: (again) => feed.subscribed(again),
   records: (records) => {
     for (const { source, time_stamp } of records) if (source === "here") status.notBefore(time_stamp);

@@ -4,6 +4,8 @@
 import { fileView, linkView, manifestIn } from "./file.js";
 import { bytes, clock, duration, measured, payload, priorityName, visible } from "./format.js";
 import { retract } from "./retract.js";
+import { isValue, nameOf } from "./series.js";
+import { Summary } from "./summary.js";
 
 /** How much of a text is shown before the user opens it. */
 const BRIEF = { chars: 400, lines: 8 };
@@ -11,7 +13,8 @@ const LATE = 0.1;
 
 export class RowView {
   constructor(entry, node, form) {
-    this.record = entry.record;
+    this.node = node;
+    this.form = form;
     this.open = false;
     this.element = document.getElementById("row").content.firstElementChild.cloneNode(true);
     this.element.view = this;
@@ -19,23 +22,43 @@ export class RowView {
     this.left = part(".left");
     this.bar = part(".life i");
     this.text = part(".payload");
-    part(".id").textContent = visible(this.record.id);
-    part("time").dateTime = new Date(this.record.time_stamp).toISOString();
-    part("time").textContent = clock(this.record.time_stamp, node.now());
-    part(".whence").textContent = whence(entry, node);
-    part(".label").append(...label(this.record.attributes));
-    part(".label").hidden = !part(".label").hasChildNodes();
-    part(".retract").setAttribute("aria-label", `Take back ${visible(this.record.id)}`);
     part(".retract").addEventListener("click", () => retract(this.record.id));
-    this.element.querySelector(".more button").addEventListener("click", () => {
+    part(".more button").addEventListener("click", () => {
       this.open = !this.open;
       this.show(this.form);
     });
-    this.file = manifestIn(this.record);
-    const attached = this.file ? fileView(this.record.id, this.file) : linkView(this.record.attributes);
-    if (attached) this.text.before(attached);
-    this.show(form);
-    this.drain(node.now(), 0);
+    this.set(entry);
+  }
+
+  /** Show a record. The row of a series stays for the next value, so that it keeps the focus and its plot. */
+  set(entry) {
+    const [{ record }, now] = [entry, this.node.now()];
+    const [part, name] = [(selector) => this.element.querySelector(selector), isValue(record) ? nameOf(record) : record.id];
+    this.record = record;
+    part(".id").textContent = visible(name);
+    part("time").dateTime = new Date(record.time_stamp).toISOString();
+    part("time").textContent = clock(record.time_stamp, now);
+    part(".whence").textContent = whence(entry, this.node);
+    part(".label").replaceChildren(...label(record.attributes));
+    part(".label").hidden = !part(".label").hasChildNodes();
+    part(".retract").setAttribute("aria-label", `Take back ${name === record.id ? "" : "this value of "}${visible(name)}`);
+    this.file = manifestIn(record);
+    this.attached?.remove();
+    this.attached = this.file ? fileView(record.id, this.file) : linkView(record.attributes);
+    if (this.attached) this.text.before(this.attached);
+    if (entry.folded && record.attributes.series && !this.summary) {
+      this.summary = new Summary(name);
+      part(".life").before(this.summary.element);
+    }
+    this.summary?.show(record, this.file ? "version" : "value", now);
+    this.show(this.form);
+    this.drain(now, 0);
+  }
+
+  /** Call it each second while the row is on the screen. */
+  tick(now, ms) {
+    this.drain(now, ms);
+    this.summary?.tick(now);
   }
 
   /** Show the text of the record in a format. */

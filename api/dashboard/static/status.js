@@ -1,9 +1,9 @@
 // Loads the state of the node and its peers every two seconds, and shows it in the header.
 
+import { ask } from "./ask.js";
 import { count, duration, plural, visible } from "./format.js";
 
 const EVERY_MS = 2000;
-const TIMEOUT_MS = 5000;
 
 /** If there is no room for a record of this size, the page says that the node is full. */
 const SMALL_BYTES = 1024;
@@ -141,10 +141,4 @@ export function health(connected, node, nodes, heard = 0) {
 /** Make the control characters in the texts of a peer visible. */
 function shown(peer) {
   return Object.fromEntries(Object.entries(peer).map(([key, value]) => [key, typeof value === "string" ? visible(value) : value]));
-}
-
-async function ask(path) {
-  const answer = await fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
-  if (!answer.ok) throw new Error(`${path}: ${answer.status}`);
-  return answer.json();
 }

@@ -1,0 +1,110 @@
+"""`GET /v1/plots/NAME`: a series reduced to a few points, so that a page need not load its history."""
+
+import re
+from typing import Final
+
+import msgspec
+import trio
+from quart import Blueprint, Response, request
+
+from api.http.params import check_utf8
+from api.http.reply import json_response
+from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
+from node.node import Node
+from validator import ID_BYTES_MAX
+from validator.series import Rank, rank_of
+
+POINTS_MAX: Final = 120
+VALUES_MAX: Final = 100_000  # more than a day of one value a second
+_PIECE_VALUES: Final = 500
+
+# Mirrors `numberIn` in static/plot.js. The bounds keep the result finite.
+_NUMBER: Final = re.compile(
+    r"\s{0,8}([-+]?(?:\d{1,30}(?:\.\d{0,30})?|\.\d{1,30})(?:[eE][-+]?\d\d?)?)\s{0,8}", re.ASCII
+)
+
+
+class PointView(msgspec.Struct, frozen=True, order=True):
+    """The lowest and the highest value in a span of time. `time_stamp` is that of the span's last value."""
+
+    time_stamp: int
+    low: float
+    high: float
+
+
+class PlotView(msgspec.Struct, frozen=True):
+    """The oldest point comes first. Values that are not numbers are left out."""
+
+    points: list[PointView]
+
+
+_NAME = Parameter(
+    "name",
+    "path",
+    "Name of the series, percent-encoded.",
+    {"type": "string", "minLength": 1, "maxLength": ID_BYTES_MAX},
+)
+
+
+def make_blueprint(node: Node) -> Blueprint:
+    routes = Blueprint("plots", __name__)
+    lock = trio.Lock()  # many open pages delay other tasks no more than one
+
+    @routes.get("/v1/plots/<any_id:name>")
+    @operation(
+        ResponseDoc(200, "The points; none if the name has no numbers.", {JSON: PlotView}),
+        problems=("bad-id",),
+        parameters=(_NAME,),
+    )
+    async def get_plot(name: str) -> Response:
+        """Get the numbers of a series as at most 120 points, as the dashboard plots them.
+
+        It reads the newest 100,000 values."""
+        check_utf8(request.scope["raw_path"], "bad-id", "name in the path")
+        async with lock:
+            return json_response(
+                PlotView(await _points(node, name)), {"content-type": JSON, "cache-control": "no-cache"}
+            )
+
+    return routes
+
+
+async def _points(node: Node, name: str) -> list[PointView]:
+    spans = Spans()
+    before: Rank | None = None
+    for _ in range(VALUES_MAX // _PIECE_VALUES):
+        if not (piece := node.series.history(name, before, _PIECE_VALUES)):
+            break
+        for record in piece:
+            if number := _NUMBER.fullmatch(record.raw):
+                value = float(number[1])
+                spans.add(PointView(record.time_stamp, value, value))
+        before = rank_of(piece[-1])
+        await trio.lowlevel.checkpoint()
+    return spans.points()
+
+
+class Spans:
+    """Keeps the extremes of equal spans of time, which a sample would miss. Too many spans are merged."""
+
+    def __init__(self) -> None:
+        self._span_ms = 1
+        self._points: dict[int, PointView] = {}
+
+    def add(self, point: PointView) -> None:
+        self._merge(point)
+        while len(self._points) > POINTS_MAX:
+            points, self._points = self._points, {}
+            self._span_ms *= 2
+            for each in points.values():
+                self._merge(each)
+
+    def points(self) -> list[PointView]:
+        return sorted(self._points.values())
+
+    def _merge(self, point: PointView) -> None:
+        key = point.time_stamp // self._span_ms
+        old = self._points.get(key, point)
+        self._points[key] = PointView(
+            max(old.time_stamp, point.time_stamp), min(old.low, point.low), max(old.high, point.high)
+        )
