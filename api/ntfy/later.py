@@ -43,11 +43,11 @@ async def send_later(node: Node, posted: PostedRecord | PostedFile, due_ms: int)
 
 
 def waiting(node: Node, prefixes: tuple[str, ...]) -> Iterator[RecordView]:
-    """Yield the messages that wait, the earliest first. Skips those that end while the caller sends."""
+    """Yield the messages that wait, the earliest first. A plan may change while the caller sends."""
     plans = [plan for prefix in prefixes for plan in node.plans.waiting(prefix)]
     for plan in sorted(plans, key=lambda plan: plan.due_at):
-        if node.plans.get(plan.name) is plan or node.get(plan.id) is not None:
-            yield _future_view(node, plan)
+        if current := plan if node.get(plan.id) else node.plans.get(plan.name):
+            yield _future_view(node, current)
 
 
 def _future_view(node: Node, plan: Plan) -> RecordView:

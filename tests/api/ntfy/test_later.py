@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from api.ntfy.later import waiting
 from node.series.plan import message_of
 from tests.api.live import live
 from tests.api.ntfy.test_phone import copy, replayed, say
@@ -75,6 +76,17 @@ async def test_a_post_replaces_a_waiting_message_and_a_delete_cancels_it(named):
             name = "alerts/job" if named else f"alerts/{first['id']}"
             await say(it, method, f"/{name}{suffix}", "new")
             assert [plan.raw for plan in it.node.plans.waiting(name)] == left
+
+
+async def test_a_slow_reader_gets_the_plan_that_counts_when_its_turn_comes():
+    async with live() as it:
+        for number, name in enumerate(("first", "renewed", "cancelled"), 1):
+            await say(it, "POST", f"/alerts/{name}?in={number}h", name)
+        views = waiting(it.node, ("alerts/",))
+        assert next(views).raw == "first"
+        await say(it, "POST", "/alerts/renewed?in=5h", "new")
+        await say(it, "DELETE", "/alerts/cancelled")
+        assert [view.raw for view in views] == ["new"]
 
 
 async def test_a_message_comes_as_announced_also_after_one_that_was_posted_meanwhile():

@@ -20,7 +20,7 @@ EXCUSED = [
     # The longest life is a setting, and a pattern cannot compare durations.
     ("", 400, "bad-ttl"),
     # The pattern of a duration knows neither the names of its units nor its limit.
-    ("", 400, r"(since|wait|timeout)='[^']*' is not valid; (use a cursor|write a duration)"),
+    ("", 400, r"(since|wait|timeout)='[^']*' is not valid; (use a cursor|use all|write a duration)"),
     # A time must be understood and lie in a span from now. There is only one, and `back` needs it.
     ("", 400, 'bad-delay|"code":4000[456]'),
     ("PUT /v1/series", 400, "two times|`back`"),
