@@ -215,5 +215,5 @@ def _reject(code: str, reason: str) -> Verdict:
 _UNSIGNED = _reject(
     "unsigned",
     "a message for later is signed by the nodes, which cannot sign with --validator ed25519; "
-    "post it when it is due, or use --validator hmac",
+    "post it when it is due, or use --validator hmac-sha256",
 )
