@@ -11,7 +11,7 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from validator import TTL_S_MIN, Record, read_label
+from validator import FUTURE_MS_MAX, TTL_S_MIN, Record, read_label
 from validator.label import label_error
 from validator.series import PLAN_PREFIX
 
@@ -19,6 +19,9 @@ TEXT_BYTES_MAX: Final = 64 * 1024
 DELAY_MS_MIN: Final = 10_000
 # In multiples of `--ttl`.
 DELAY_TTLS_MAX: Final = 7
+
+# A renewal must still be alive when it reaches a node whose clock is as far ahead as a link allows.
+FIRST_MS_MIN: Final = 2 * FUTURE_MS_MAX
 
 _Time = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
@@ -74,7 +77,7 @@ class Lifetimes:
     @property
     def first_ms(self) -> int:
         """The life of a plan's first record: an hour by default."""
-        return min(max(self.ttl_ms // 24_000, TTL_S_MIN) * 1000, self.ttl_ms)
+        return min(max(self.ttl_ms // 24_000 * 1000, FIRST_MS_MIN), self.ttl_ms)
 
     @property
     def delay_ms_max(self) -> int:
