@@ -27,7 +27,8 @@ from cluster.protocol.messages import (
     WireRecord,
 )
 from cluster.protocol.replica import Admitted
-from eventbus import EventBus
+from cluster.service import LEAVING
+from eventbus import Event, EventBus
 from node.admission import Admission, PostedRecord, PostResult, Submission, is_hidden
 from node.replica import StoreReplica
 from storage import MemoryStore
@@ -38,10 +39,20 @@ from validator import Record, default_chain
 # Reads never return expired records, so sweeps can be rare.
 SWEEP_S = 5.0
 
+SYNC_INTERVAL_S = 20.0
+
 RESTORED_AGE_MS = 3_000
 
 # Ticks at one instant without other input. One is normal; more than this is a busy loop.
 TICKS_AT_ONCE_MAX = 3
+
+
+class StrictBus(EventBus):
+    """The real bus only logs the exception of a listener, which would hide a violation."""
+
+    def publish(self, *events: Event) -> None:
+        for listener in self._listeners if events else ():
+            listener(events)
 
 
 class Host(StoreReplica):
@@ -54,6 +65,7 @@ class Host(StoreReplica):
         join: tuple[str, ...] = (),
         restored: Sequence[tuple[str, str]] = (),
         node_id: bytes = b"",
+        saved: tuple[str, ...] = (),
     ) -> None:
         self.world = world
         self.ttl_ms = world.ttl_ms
@@ -67,9 +79,13 @@ class Host(StoreReplica):
         # By id: the time stamp of the latest tombstone that this node stored.
         self.told: dict[str, int] = {}
         self.store = MemoryStore(world.ttl_ms, machine.limits)
-        admission = Admission(self.store, default_chain(world.ttl_ms), EventBus(), world.ttl_ms)
+        self.bus = StrictBus()
+        self.suspended_s = 0.0  # for so long the monotonic clock has stood still
+        admission = Admission(self.store, default_chain(world.ttl_ms), self.bus, world.ttl_ms)
         super().__init__(self.store, admission, lambda: self.now().wall_ms)
-        config = EngineConfig(world.ttl_ms, 20.0, join, *world.mesh, machine=machine.address)
+        config = EngineConfig(
+            world.ttl_ms, SYNC_INTERVAL_S, join, *world.mesh, saved, machine=machine.address
+        )
         self.engine = Engine(self.node_id, config, self, Random(self.node_id))
         self.replica = MemberOverlay(self, self.engine.members, self.now)
         self._inbox: deque[io.Input] = deque()
@@ -99,7 +115,7 @@ class Host(StoreReplica):
         return self.machine.address
 
     def now(self) -> Now:
-        return Now(self.world.now_s, self.world.wall_ms(self.machine))
+        return Now(self.world.now_s - self.suspended_s, self.world.wall_ms(self.machine))
 
     def submit(self, id: str, raw: str, ttl_s: int | None = None) -> Submission:
         posted = PostedRecord(raw, id, ttl=ttl_s)
@@ -235,7 +251,7 @@ class Host(StoreReplica):
         if self.links.get(endpoint.peer) is endpoint:
             del self.links[endpoint.peer]
             self.world.note(f"{self} down {endpoint.peer.hex()[:4]}: {reason}")
-            self.feed(io.LinkDown(endpoint.peer, reason))
+            self.feed(io.LinkDown(endpoint.peer, reason, stopped=reason == LEAVING))
 
     def receive(self, endpoint: Endpoint, message: Message) -> None:
         self.world.note(f"{self.name} < {endpoint.peer_name} {type(message).__name__}")
@@ -284,7 +300,9 @@ class Host(StoreReplica):
 
     def _plan(self) -> None:
         """Set the timer, unless an earlier one is already set."""
-        due_s = max(self.engine.deadline_s, self.world.now_s)
+        # The extra microsecond keeps rounding from making the timer early.
+        shift_s = self.suspended_s and self.suspended_s + 1e-6
+        due_s = max(self.engine.deadline_s + shift_s, self.world.now_s)
         if self._wake_s is None or due_s < self._wake_s:
             self._wake_s = due_s
             self.world.at(due_s, lambda: self.do(lambda: self._tick(due_s)))

@@ -1,0 +1,14 @@
+"""The rule of plans under random faults. `PLAN_SEEDS=500` runs more; `Run(seed, print).run()` traces one."""
+
+import os
+
+import pytest
+
+from tests.sim.later.seeds import Run
+
+SEEDS = int(os.environ.get("PLAN_SEEDS", "12"))
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(1, SEEDS))])
+def test_the_promises_hold_under_random_faults(seed):
+    assert Run(seed).run()["plans"]
