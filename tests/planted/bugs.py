@@ -1,7 +1,7 @@
 """All planted bugs. To add one, write a function that plants it and a `Bug`, in one of the files
 `of_….py`."""
 
-from tests.planted import of_agreement, of_files, of_links, of_records, of_spreading, of_tombstones
+from tests.planted import of_agreement, of_files, of_links, of_plans, of_records, of_spreading, of_tombstones
 
 BUGS = (
     *of_records.BUGS,
@@ -10,4 +10,5 @@ BUGS = (
     *of_agreement.BUGS,
     *of_tombstones.BUGS,
     *of_files.BUGS,
+    *of_plans.BUGS,
 )
