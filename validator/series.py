@@ -20,6 +20,7 @@ WHOLE: Final = "//"
 # The ids of plans (node/series/plan.py), with the version of their format.
 PLAN_PREFIX: Final = ".later/plan-v1/"
 
+_TOKEN_BYTES_MAX: Final = 32
 _NTFY_NAME: Final = re.compile(r"[-_A-Za-z0-9]{1,64}/[-_A-Za-z0-9]{1,64}")
 _PLANNED: Final = re.compile(r"(?:^|\n)planned: ([0-9]{1,18})\n")
 
@@ -27,7 +28,10 @@ _PLANNED: Final = re.compile(r"(?:^|\n)planned: ([0-9]{1,18})\n")
 def name_in(id: str, series: str) -> str:
     """Return the name for an id and its attribute `series`. Without the attribute, the id is the name."""
     if series.startswith(WHOLE):
-        return unquote(series.removeprefix(WHOLE)) or id
+        # With ed25519, the beginning of the id says who may post. So it must be that of the name.
+        name, (head, _, token) = unquote(series.removeprefix(WHOLE)), id.rpartition("~")
+        if name and len(token.encode(errors="replace")) <= _TOKEN_BYTES_MAX and head == _head(name, token):
+            return name
     return id[: id.rfind("/") + 1] + series if series else id
 
 
@@ -57,7 +61,11 @@ def member(name: str, token: str) -> tuple[str, str]:
     topic, slash, last = name.rpartition("/")
     if _NTFY_NAME.fullmatch(name):
         return f"{topic}/{token}", last
-    head = name.encode()[: ID_BYTES_MAX - len(token) - 1].decode(errors="ignore")
+    head = _head(name, token)
     if last and last == last.strip(" ") and head.startswith(topic + slash):
         return f"{head}~{token}", last
     return f"{head}~{token}", WHOLE + name.replace("%", "%25").replace(" ", "%20")
+
+
+def _head(name: str, token: str) -> str:
+    return name.encode(errors="replace")[: ID_BYTES_MAX - len(token) - 1].decode(errors="ignore")
