@@ -150,7 +150,6 @@ class TopicFeeds:
         since = last_id or params.text("x-since", "since", "si") or ("all" if polls else "none")
         start = await self._start(since, topics, polls=polls)
         encoding = MessageEncoding(form, topics, wanted, self._series, polls, base_url)
-        await self._series.load()
         scheduled = None
         if is_true(params.text("x-scheduled", "scheduled", "sched")) and since not in ("none", "latest"):
             views = waiting(self._feeds.node, encoding.prefixes)

@@ -1,6 +1,7 @@
 """The newest plan of each name, and the timers for them. A renewal costs the same however many there are."""
 
 from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterator
 from heapq import heappop, heappush
 
 from node.series.plan import Plan
@@ -64,11 +65,11 @@ class Ledger:
         """Return the plan whose message is still to be sent under this id."""
         return self._by_id.get(id)
 
-    def under(self, prefix: str, after: str = "") -> list[Plan]:
+    def under(self, prefix: str, after: str = "") -> Iterator[Plan]:
         names = self._names
         start = max(bisect_left(names, prefix), bisect_right(names, after))
         end = bisect_right(names, prefix, key=lambda name: name[: len(prefix)])
-        return [self._plans[name] for name in names[start:end]]
+        return (self._plans[names[at]] for at in range(start, end))
 
     def put(self, plan: Plan, copy_ms: int) -> None:
         if (old := self._plans.get(plan.name)) is None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from hashlib import sha256
+from itertools import islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -57,9 +58,10 @@ class Planner:
         plan = self._ledger.get(name)
         return plan.due_at if plan is not None and _is_late(plan) else None
 
-    def names(self, prefix: str = "", after: str = "") -> list[str]:
+    def names(self, prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
         """Return the names that are waiting or late, sorted."""
-        return [plan.name for plan in self._ledger.under(prefix, after) if plan.raw or _is_late(plan)]
+        names = (plan.name for plan in self._ledger.under(prefix, after) if plan.raw or _is_late(plan))
+        return list(islice(names, count_max))
 
     def counts(self) -> tuple[int, int]:
         """Return how many names are waiting, and how many are late."""

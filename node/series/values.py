@@ -5,6 +5,7 @@ a value; the store finds that one, so plain records cost the index nothing.
 """
 
 from bisect import bisect_left, bisect_right, insort
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from heapq import merge
 from itertools import islice
@@ -77,6 +78,10 @@ class Values:
         end = bisect_right(names, prefix, key=lambda name: name[: len(prefix)])
         return names[start : end if count_max is None else min(end, start + count_max)]
 
+    def is_unused(self, name: str) -> bool:
+        """Whether the name has no member, and is free as an id."""
+        return self._store.get(name, self._wall_ms()) is None and self.last_member(name) is None
+
     def _plain(self, name: str) -> Record | None:
         record = self._store.get(name, self._wall_ms())
         if record is None or is_hidden(record):
@@ -106,14 +111,34 @@ class Values:
         self._names = sorted(self._values)
 
     def _on_events(self, events: Sequence[Event]) -> None:
+        expired: list[Record] = []
         for event in events:
             if type(event) is RecordStored:
                 if event.record.label:
                     self._add(event.record)
             elif type(event) is RecordExpired:
-                self._discard(event.record)
+                if event.record.label:
+                    expired.append(event.record)
             elif type(event) is RecordSuperseded:
                 self._discard(event.loser)
+        if expired:
+            self._expire(expired)
+
+    def _expire(self, records: list[Record]) -> None:
+        """Cut the oldest values of a name off in one go, because each `del` moves the rest of the list."""
+        cuts, others = Counter[str](), list[Record]()
+        for record in records:
+            if (place := self._place(record)) is None:
+                continue
+            values, cut = self._values.get(place[1], ()), cuts[place[1]]
+            if cut < len(values) - 1 and values[cut].key == record.key:
+                cuts[place[1]] += 1
+            else:
+                others.append(record)
+        for name, cut in cuts.items():
+            del self._values[name][:cut]
+        for record in others:
+            self._discard(record)
 
     def _place(self, record: Record) -> tuple[_Members, str] | None:
         if "series: " not in record.label or is_hidden(record):
