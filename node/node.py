@@ -138,7 +138,7 @@ class Node(StoreReplica):
         )
         self.admission.clock_error = self.clock_watch.error_at
         self.targets = Targets(config.target, self.files)
-        self.uploads = Uploads(self.files, self.admission, self.wall_ms)
+        self.uploads = Uploads(self.files, self.admission, self.wall_ms, self.series)
         self.videos = Videos(config, self._store, self.admission, self.uploads, self.cluster, clock)
         self.files.on_record, self.files.on_whole = self.videos.note, self.videos.notify
 

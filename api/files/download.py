@@ -20,7 +20,7 @@ from api.http.body import Live, LiveResponse, client_address
 from api.http.limits import HttpLimits
 from api.http.reply import not_modified
 from api.openapi.declare import BYTES, NOT_MODIFIED, TEXT, Parameter, ResponseDoc
-from api.routes.records import visible_record
+from api.routes.records import visible_record, visible_value
 from node.files.files import File, FileError
 from node.files.reading import read_pieces
 from node.inputs.names import base_name
@@ -71,6 +71,16 @@ def visible_file(node: Node, id: str) -> File:
     return file
 
 
+def newest_file(node: Node, name: str) -> File:
+    """Return the newest version of a name, or raise Problem. Without versions, the name is an id."""
+    if node.series.last_member(name) is None:
+        return visible_file(node, name)
+    file = node.files.get(visible_value(node, name).id)
+    if file is None:
+        raise Problem("not-found", "the newest value of this name is no file; read it at /v1/series")
+    return file
+
+
 class Downloads:
     def __init__(self, node: Node, limits: HttpLimits) -> None:
         self._node, self._files = node, node.files
@@ -78,9 +88,14 @@ class Downloads:
             "downloads", limits.downloads_max, limits.downloads_per_address_max, "--downloads-max"
         )
 
-    async def answer(self, file: File) -> Response:
-        """Answer the current GET or HEAD request with a file. Raises Problem or FileError."""
+    async def answer(self, file: File, own_path: str = "") -> Response:
+        """Answer the current GET or HEAD request with a file. Raises Problem or FileError.
+
+        `own_path` names exactly this file, if the path of the request may mean another later.
+        """
         headers, size = _headers(file.manifest), file.manifest.size
+        if own_path:
+            headers["content-location"] = own_path
         if request.if_match and not request.if_match.contains(file.manifest.sha256):
             raise Problem("changed", f"If-Match names another file; this one has the ETag {headers['etag']}")
         if unchanged := not_modified(headers):
@@ -92,7 +107,7 @@ class Downloads:
         start, stop = (0, size) if part is None else (part.start, part.stop)
         if request.method == "GET":
             with self._slots.one(address):
-                if elsewhere := await self.wait_for_byte(file, start):
+                if elsewhere := await self.wait_for_byte(file, start, own_path):
                     return elsewhere
 
         slot = ExitStack()
@@ -112,7 +127,7 @@ class Downloads:
         return response
 
     # Once the headers are sent, the only way to report an error is to cut the connection.
-    async def wait_for_byte(self, file: File, start: int) -> Response | None:
+    async def wait_for_byte(self, file: File, start: int, own_path: str = "") -> Response | None:
         """Wait until the byte at `start` is here, or return a redirect if this node cannot store the file."""
         try:
             async with aclosing(
@@ -130,7 +145,9 @@ class Downloads:
                 raise FileError(error.code, f"{error.detail}; {hint}: give it a --public-url") from None
             if not url:
                 raise
-            return Response(b"", 307, {"location": url + quote(request.scope["raw_path"], "/%")})
+            return Response(
+                b"", 307, {"location": url + (own_path or quote(request.scope["raw_path"], "/%"))}
+            )
         return None
 
 

@@ -24,7 +24,9 @@ from api.http.params import check_utf8
 from api.http.reply import media_type
 from api.openapi.declare import EXTENDED_RECORD
 from api.publish import Wait, accepted, begin_wait, wait_until_saved
+from api.routes.catching_up import require_ready
 from api.routes.posting import fields_beside_body
+from api.series.values import check_name
 from node.files.files import File, FileError
 from node.files.media_types import type_by_name
 from node.files.uploads import PostedFile, Upload
@@ -45,6 +47,7 @@ OCTETS: Final = "application/octet-stream"
 FILE_TIMEOUT_DEFAULT: Final = "60s"
 
 UPLOAD_PROBLEMS: Final = (*EXTENDED_RECORD, "bad-digest", "coded", "no-room", "files-off")
+VERSION_PROBLEMS: Final = (*UPLOAD_PROBLEMS, "catching-up")
 
 _QUERY_ATTRIBUTES = ("title", "priority", "tags", "click", "icon")
 
@@ -129,6 +132,8 @@ class Receiver:
 
     async def begin(self, posted: PostedFile, length: int | None) -> Upload:
         """Raises Problem or FileError if the upload is already bound to fail."""
+        if posted.version:
+            await require_ready(self.node)  # the id depends on the versions so far
         if refusal := self.node.uploads.check(posted, length):
             accepted(self.node, refusal)
         return await self.node.uploads.begin(posted, length)
@@ -138,6 +143,8 @@ class Receiver:
 
         Without `to_targets`, the current Quart request decides whether the file goes to the targets.
         """
+        if upload.posted.version:
+            await require_ready(self.node)  # a resumable upload outlasts a restart
         record, is_new = accepted(self.node, await upload.publish())
         # Do this before the wait, in which the request can be cancelled.
         if (to_targets or _goes_to_targets()) and (file := self.node.files.get(record.id)):
@@ -212,7 +219,21 @@ def posted_file(id: str | None, name: str, type: str, fields: Mapping[str, str] 
     name = name if name.strip(".") else "file"
     if encode not in ("yes", "no"):
         raise Problem("bad-request", f"encode={encode[:40]!r} is not valid; write `yes` or `no`")
-    return PostedFile(name, type, id, signature, attributes, ttl, encode=encode == "yes", charset=charset)
+    posted = PostedFile(name, type, id, signature, attributes, ttl, encode=encode == "yes", charset=charset)
+    return _as_version(posted) if is_set("version") and request.path.startswith("/v1/") else posted
+
+
+def is_set(parameter: str) -> bool:
+    """Other values are no error: programs may already send a parameter of this name, which was ignored."""
+    return request.args.get(parameter) in ("1", "true", "yes")
+
+
+def _as_version(posted: PostedFile) -> PostedFile:
+    if posted.signature is not None or "series" in (posted.attributes or {}):
+        why = "with `version`, the node chooses the id and the attribute series, so it takes no signature"
+        raise Problem("bad-request", f"{why} and no series; leave out `version`, or use `dayfly send`")
+    check_name(name := posted.id or posted.name)
+    return replace(posted, id=name, version=True)
 
 
 def file_view(node: Node, file: File) -> FileView:

@@ -8,25 +8,34 @@ from quart import Blueprint, Response, request
 from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.hub import Feeds
-from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, visible_file
+from api.files.download import (
+    DOWNLOAD_ANSWERS,
+    DOWNLOAD_PROBLEMS,
+    RANGE,
+    Downloads,
+    newest_file,
+    visible_file,
+)
 from api.files.receive import (
     FILE_TIMEOUT_DEFAULT,
     FORM,
     OCTETS,
-    UPLOAD_PROBLEMS,
+    VERSION_PROBLEMS,
     Receiver,
     file_path,
     file_view,
+    is_set,
     naming_stored,
 )
 from api.http.params import ATTRIBUTE, TIMEOUT, TTL, WAIT_FOR_NODES
 from api.http.reply import json_response
 from api.openapi.declare import BYTES, JSON, NDJSON, TEXT, Parameter, ResponseDoc, operation
-from api.publish import Wait
+from api.publish import Wait, retract
 from api.routes.catching_up import PREFER, misses_need_ready
 from api.routes.listing import LIST_PARAMETERS, ListKind, answer_list
 from api.routes.posting import requested_wait
-from api.routes.records import ID, answer_retract, retract_operation
+from api.routes.records import ID, RETRACT_PARAMETERS, RETRACT_PROBLEMS, answer_retract, retract_operation
+from api.series.values import retract_values
 from node.files.files import File
 from node.files.views import FileView
 from node.node import Node
@@ -47,6 +56,12 @@ class FilePageView(msgspec.Struct, frozen=True, omit_defaults=True):
 NEW_ID = Parameter("id", "query", "Id of the file. By default, the node makes one.", ID.schema)
 UPLOAD_PARAMETERS = (
     Parameter("name", "query", "Name of the file. By default, the last part of its id.", TEXT),
+    Parameter(
+        "version",
+        "query",
+        "`1`: the id (by default the file's name) is a name, and changed bytes become its newest version.",
+        TEXT,
+    ),
     TTL,
     ATTRIBUTE,
     Parameter("encode", "query", "`no`: do not encode this video.", {**TEXT, "enum": ["yes", "no"]}),
@@ -57,6 +72,7 @@ UPLOAD_PARAMETERS = (
         text=f"How long to wait for nodes: at most {FILE_TIMEOUT_DEFAULT}, which is the default."
     ),
 )
+_EXACT = Parameter("exact", "query", "`1`: only the file with this id, whatever versions follow it.", TEXT)
 FORM_BODY = {FORM: {"type": "object", "properties": {"file": BYTES}, "required": ["file"]}}
 
 _STORED = tuple(
@@ -69,14 +85,14 @@ _STORED = tuple(
 )
 _post = operation(
     *_STORED,
-    problems=UPLOAD_PROBLEMS,
+    problems=VERSION_PROBLEMS,
     parameters=(NEW_ID, *UPLOAD_PARAMETERS),
     body={OCTETS: BYTES, **FORM_BODY},
     example="echo hello | curl -F 'file=@-;filename=hello.txt' {node}/v1/files",
 )
 _put = operation(
     *_STORED,
-    problems=UPLOAD_PROBLEMS,
+    problems=VERSION_PROBLEMS,
     parameters=(ID, *UPLOAD_PARAMETERS),
     body={OCTETS: BYTES},
     example="echo hello | curl -T - {node}/v1/files/hello.txt",
@@ -85,13 +101,23 @@ _get = operation(
     ResponseDoc(200, "The file. With `?spread`: its description.", {"*/*": BYTES, JSON: FileView}),
     *DOWNLOAD_ANSWERS[1:],
     problems=DOWNLOAD_PROBLEMS,
-    parameters=(ID, RANGE, Parameter("spread", "query", "Show how much of the file each node holds.", TEXT)),
+    parameters=(
+        ID,
+        RANGE,
+        Parameter("spread", "query", "Show how much of the file each node holds.", TEXT),
+        _EXACT,
+    ),
     example="curl {node}/v1/files/hello.txt",
 )
 _get_blob = operation(
     *DOWNLOAD_ANSWERS,
     problems=DOWNLOAD_PROBLEMS,
     parameters=(Parameter("sha256", "path", "What `sha256sum` prints for the file.", TEXT), RANGE),
+)
+_delete = retract_operation(
+    problems=(*RETRACT_PROBLEMS, "catching-up"),
+    parameters=(*RETRACT_PARAMETERS, _EXACT),
+    example="curl -X DELETE {node}/v1/files/old.txt",
 )
 _list = operation(
     ResponseDoc(200, "A page, or one `FileView` on each line.", {JSON: FilePageView, NDJSON: TEXT}),
@@ -122,11 +148,14 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
     @_get
     @misses_need_ready(node)
     async def get_file(id: str) -> Response:
-        """Download a file, or a range of it.
+        """Download the newest version of a file, or a range of it.
 
         If the file has not arrived at this node yet, the node fetches the requested part first."""
-        file = visible_file(node, id)
-        return _answer_availability(node, file) if "spread" in request.args else await downloads.answer(file)
+        file = visible_file(node, id) if is_set("exact") else newest_file(node, id)
+        if "spread" in request.args:
+            return _answer_availability(node, file)
+        has_versions = node.series.last_member(id) is not None
+        return await downloads.answer(file, f"{file_path(file.record.id)}?exact=1" if has_versions else "")
 
     @routes.get("/v1/files", strict_slashes=False)
     @_list
@@ -135,12 +164,14 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
         return await answer_list(feeds, turn, ListKind(_listed, FilePageView, only_files=True))
 
     @routes.delete("/v1/files/<any_id:id>")
-    @retract_operation(example="curl -X DELETE {node}/v1/files/old.txt")
+    @_delete
     async def retract_file(id: str) -> Response:
-        """Take back a file. All nodes delete it, and downloads of it end.
+        """Take back a file, with all its versions. All nodes delete it, and downloads of it end.
 
         Clients that have downloaded the file still have it."""
-        return await answer_retract(node, id)
+        if is_set("exact") or node.series.last_member(id) is None:
+            return await answer_retract(node, id)
+        return await _retract_versions(node, id)
 
     @routes.get("/v1/blobs/<sha256>")
     @_get_blob
@@ -171,6 +202,13 @@ async def _answer_upload(receiver: Receiver, id: str | None) -> Response:
         views.append(replace(file_view(receiver.node, file), reach=reach))
     headers = {"location": file_path(views[0].id), "content-type": JSON if len(views) == 1 else NDJSON}
     return Response(msgspec.json.Encoder().encode_lines(views), status, headers)
+
+
+async def _retract_versions(node: Node, name: str) -> Response:
+    """Answer as for one file, with the receipt for the name's own id."""
+    status, series = await retract_values(node, name, requested_wait())
+    view = replace(await retract(node, name, None), status=status, held=True, reach=series.reach)
+    return Response(msgspec.json.encode(view) + b"\n", status, {"content-type": JSON})
 
 
 def _answer_availability(node: Node, file: File) -> Response:

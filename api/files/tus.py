@@ -17,7 +17,7 @@ from werkzeug.http import http_date
 from api.errors import Problem
 from api.files.receive import (
     FILE_TIMEOUT_DEFAULT,
-    UPLOAD_PROBLEMS,
+    VERSION_PROBLEMS,
     Receiver,
     declared_digest,
     file_path,
@@ -51,19 +51,19 @@ _PROBLEMS = ("tus-version", "not-found", "upload-offset")
 
 _create = operation(
     ResponseDoc(201, "The upload has begun.", {}, {"Location": "Path of the upload.", **_OFFSET}),
-    problems=("tus-version", *UPLOAD_PROBLEMS),
+    problems=("tus-version", *VERSION_PROBLEMS),
     parameters=(_VERSION, _LENGTH, _METADATA, NEW_ID, *UPLOAD_PARAMETERS),
 )
 _show = operation(
     ResponseDoc(200, "The state of the upload.", {}, _OFFSET),
-    problems=(*_PROBLEMS, *UPLOAD_PROBLEMS),
+    problems=(*_PROBLEMS, *VERSION_PROBLEMS),
     parameters=(_TOKEN, _VERSION),
 )
 _patch = operation(
     ResponseDoc(
         204, "The bytes are written. After the last, `Content-Location` names the file.", {}, _OFFSET
     ),
-    problems=(*_PROBLEMS, *UPLOAD_PROBLEMS),
+    problems=(*_PROBLEMS, *VERSION_PROBLEMS),
     parameters=(_TOKEN, _VERSION, _UPLOAD_OFFSET),
     body={_PATCH_TYPE: BYTES},
 )

@@ -58,6 +58,7 @@ CACHE_HEADERS = {
     "ETag": "Digest of the record.",
     "Cache-Control": "`no-cache`: ask again before you use a copy, as the text may have been taken back.",
 }
+RETRACT_PARAMETERS = (ID, WAIT_FOR_NODES, TIMEOUT, _SIGNATURE)
 RETRACT_PROBLEMS = (
     *("bad-id", "bad-signature", "empty-field", "unsigned", "local-only", "old-peer"),
     *("store-full", "not-durable", "wrong-clock"),
@@ -81,21 +82,21 @@ _put = operation(
     problems=EXTENDED_RECORD,
     parameters=(ID, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
     body={PLAIN: TEXT_BODY},
-    example="date | curl -T - {node}/v1/records/clock/now",
+    example="echo hello | curl -T - {node}/v1/records/notes/first",
 )
 retract_operation = partial(
     operation,
     ResponseDoc(200, "The text is taken back.", {JSON: ReceiptView}),
     ResponseDoc(202, "Taken back, but so far on fewer nodes than asked for.", {JSON: ReceiptView}),
     problems=RETRACT_PROBLEMS,
-    parameters=(ID, WAIT_FOR_NODES, TIMEOUT, _SIGNATURE),
+    parameters=RETRACT_PARAMETERS,
 )
 _get = operation(
     ResponseDoc(200, "The record.", {JSON: RecordView}, CACHE_HEADERS),
     NOT_MODIFIED,
     problems=("bad-id", "not-found", "catching-up", "retracted"),
     parameters=(ID,),
-    example="curl {node}/v1/records/clock/now",
+    example="curl {node}/v1/records/notes/first",
 )
 
 

@@ -31,7 +31,7 @@ from api.series.values import (
     is_on,
     page_limit,
     page_of,
-    retract_series,
+    retract_values,
 )
 from api.series.views import (
     HistoryView,
@@ -142,14 +142,17 @@ def make_blueprint(node: Node) -> Blueprint:
         """Take back all values of this name, and cancel its plan.
 
         You can safely repeat the request. If the nodes cannot sign, take back each value by its id."""
-        return await retract_series(node, name, requested_wait())
+        status, view = await retract_values(node, name, requested_wait())
+        response = json_response(view, {"content-type": JSON})
+        response.status_code = status
+        return response
 
     return routes
 
 
 def _page(node: Node, query: Query) -> SeriesPageView:
     prefix, after, limit = query.get("prefix", ""), query.get("after", ""), page_limit(query)
-    names = node.plans.names(prefix, after)[: limit + 1]
+    names = node.plans.names(prefix, after, limit + 1)
     if not is_on(query, "waiting"):
         names = sorted({*names, *node.series.names(prefix, after, limit + 1)})
     return SeriesPageView(*page_of((_row(node, name) for name in names), limit))

@@ -94,8 +94,8 @@ def page_of(views: Iterable[_View], limit: int) -> tuple[list[_View], bool]:
     return page, False
 
 
-async def retract_series(node: Node, name: str, wait: Wait | None) -> Response:
-    """Retract the oldest value first, so that no reader sees an old one become the newest."""
+async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int, RetractedSeriesView]:
+    """Return the HTTP status and the result. The oldest goes first, so no old value becomes the newest."""
     check_name(name)
     await require_ready(node)  # or values that have not arrived yet would stay
     values, stored = node.series.history(name)[::-1], list[Record]()
@@ -117,9 +117,7 @@ async def retract_series(node: Node, name: str, wait: Wait | None) -> Response:
             await waiter.wait()
             reach = min(waiter.reaches().values(), key=lambda reach: reach.ok)
             status = 202 if waiter.falls_short(reach) else 200
-    response = json_response(RetractedSeriesView(name, len(values), has_plan, reach), {"content-type": JSON})
-    response.status_code = status
-    return response
+    return status, RetractedSeriesView(name, len(values), has_plan, reach)
 
 
 def _parse_rank(text: str | None) -> Rank | None:

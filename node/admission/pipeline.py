@@ -29,6 +29,7 @@ from validator import (
     too_large,
     write_label,
 )
+from validator.manifest import FILE_TYPE
 from validator.series_note import note_id, note_text
 
 # Time stamps of posts rise strictly, so that even 1,000 in one millisecond keep their order. This bounds
@@ -403,7 +404,8 @@ class Admission:
         if held.raw == offered.raw and offered.label in ("", held.label):
             self.totals["duplicate"] += 1
             return Submission(PostResult.EXISTS, held)
-        result, verdict = PostResult.CONFLICT, _CONFLICT
+        is_file = offered.attributes.get("type") == FILE_TYPE
+        result, verdict = PostResult.CONFLICT, _FILE_CONFLICT if is_file else _CONFLICT
         if held.is_tombstone:
             result, verdict = PostResult.RETRACTED, _RETRACTED
         elif held.raw == offered.raw:
@@ -442,11 +444,17 @@ class Admission:
         return [*rising, *[limit] * (count - len(rising))]
 
 
-def _conflict(what: str) -> Verdict:
-    return Verdict(Outcome.IGNORE, "id-conflict", f"{what}; use another id")
+def _conflict(what: str, other_way: str = "") -> Verdict:
+    return Verdict(Outcome.IGNORE, "id-conflict", f"{what}; use another id{other_way}")
 
 
-_CONFLICT = _conflict("a record with another text already has this id")
+_CONFLICT = _conflict(
+    "a record with another text already has this id",
+    ", or for a value that changes, `dayfly set NAME VALUE` or PUT /v1/series/NAME",
+)
+_FILE_CONFLICT = _conflict(
+    "another record already has this id", ", or upload the file as a new version, with ?version=1"
+)
 
 _RETRACTED = Verdict(
     Outcome.IGNORE, "retracted", "the text with this id was taken back, so the id is used up; use another id"

@@ -21,7 +21,10 @@ from node.files.copies import space_error
 from node.files.files import FILES_MAX, TOO_MANY_FILES, FileError, Files
 from node.files.media_types import HEAD_BYTES, type_by_content
 from node.inputs.text import sniff
+from node.new_id import new_member
+from node.series.values import Values
 from storage.files import NoSpace, Reservation, Spool
+from validator import Record
 from validator.manifest import CHUNK_BYTES, FILE_BYTES_MAX, FILE_NAME_BYTES_MAX, FILE_TYPE, Manifest
 
 _log = structlog.get_logger("dayfly.files")
@@ -43,6 +46,7 @@ class PostedFile(msgspec.Struct, frozen=True):
         encode: whether to transcode it, if it is a video.
         charset: what the client declared for a text, unless that is UTF-8.
         message, markdown: see `Manifest`.
+        version: `id` is a name, and the file becomes its newest version.
     """
 
     name: str
@@ -56,11 +60,17 @@ class PostedFile(msgspec.Struct, frozen=True):
     charset: str = ""
     message: str = ""
     markdown: bool = False
+    version: bool = False
 
     def record(self, text: str) -> PostedRecord:
         """`text` is the manifest as JSON."""
         attributes = (self.attributes or {}) | {"type": FILE_TYPE}
         return PostedRecord(text, self.id, self.signature, attributes, self.ttl)
+
+    def as_member(self, id: str, series: str) -> "PostedFile":
+        """`series` is empty for the first version, whose id is the name."""
+        attributes = (self.attributes or {}) | ({"series": series} if series else {})
+        return replace(self, id=id, attributes=attributes, version=False)
 
 
 class _Note(msgspec.Struct, frozen=True):
@@ -214,12 +224,15 @@ class Uploads:
         opened: set once the unfinished uploads of the previous run are loaded.
     """
 
-    def __init__(self, files: Files, admission: Admission, wall_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, files: Files, admission: Admission, wall_ms: Callable[[], int], values: Values
+    ) -> None:
         self.files = files
         self.wall_ms = wall_ms
         self.resumable: dict[str, Upload] = {}
         self.opened = trio.Event()
         self._admission = admission
+        self._values = values
 
     async def begin(self, posted: PostedFile, length: int | None) -> Upload:
         """Begin an upload of `length` bytes, or of an unknown size. Raises FileError if it does not fit."""
@@ -239,6 +252,8 @@ class Uploads:
 
     def check(self, posted: PostedFile, length: int | None) -> Submission | None:
         """Return the refusal that this file's record would get, whatever its content, or None."""
+        if posted.version:
+            posted = self._as_version(posted, lambda newest: length in (None, newest.size))
         held = None if posted.id is None else self.files.get(posted.id)
         if held is not None and not is_reserved(held.record) and length in (None, held.manifest.size):
             return None  # the client may repeat an upload
@@ -260,6 +275,8 @@ class Uploads:
         self, posted: PostedFile, manifest: Manifest, submit: Callable[[PostedRecord], Submission] | None
     ) -> Submission:
         """Post a manifest. Repeating the same content under the same id is allowed."""
+        if posted.version:
+            posted = self._as_version(posted, lambda newest: newest.content == manifest.content)
         held = None if posted.id is None else self.files.get(posted.id)
         if held is not None and held.manifest.content == manifest.content:
             record = posted.record(held.record.raw)
@@ -267,6 +284,19 @@ class Uploads:
             self._check_count()
             record = posted.record(manifest.text())
         return submit(record) if submit else self._admission.submit_many((record,), self.wall_ms())[0]
+
+    def _as_version(self, posted: PostedFile, has_bytes: Callable[[Manifest], bool]) -> PostedFile:
+        """Choose the id: the newest version's if it has these bytes and attributes, or else a new one."""
+        name, wall_ms = posted.id or "", self.wall_ms()
+        if self._values.is_unused(name):
+            return posted.as_member(name, "")
+        newest = self._values.newest(name)
+        if newest is not None and (file := self.files.get(newest.id)) and has_bytes(file.manifest):
+            again = posted.as_member(newest.id, newest.attributes.get("series", ""))
+            made = self._admission.rehearse(again.record(newest.raw), wall_ms)
+            if isinstance(made, Record) and made.label == newest.label:
+                return again
+        return posted.as_member(*new_member(name, wall_ms))
 
     def limits(self) -> dict[str, int]:
         blob_store = self.files.copies.blob_store

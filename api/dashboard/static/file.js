@@ -8,7 +8,7 @@ const PICTURES = /^image\/(png|jpeg|gif|webp|avif|bmp)$/;
 /** A picture loads without a click, so a stranger must not be able to make every open page load gigabytes. */
 const PICTURE_BYTES_MAX = 16 * 1024 * 1024;
 
-export const filePath = (id) => `/v1/files/${encodeURIComponent(id)}`;
+export const filePath = (id) => `/v1/files/${encodeURIComponent(id)}?exact=1`;
 
 /** Return the record's file manifest, or null. */
 export function manifestIn({ raw, attributes }) {

@@ -167,7 +167,7 @@ ERRORS = {
     "DELETE /a/a.b": 40049,
     "GET /a": 40401,
     "GET /a/b/c": 40401,
-    "GET /a/nothing": 40401,
+    "GET /a/b/nothing": 40401,
     "DELETE /v1/health": 40500,
     "DELETE /": 40500,
     "GET /v1/version": 40401,
