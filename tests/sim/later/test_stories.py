@@ -153,7 +153,7 @@ def test_the_alarm_of_a_node_that_was_cut_off_is_withdrawn_and_rings_nowhere_els
         cluster.run(50)
     plan = renew(cluster, a, 2)
     cluster.cut(alone)
-    renew(cluster, a, 6)
+    renew(cluster, a, 16)  # until the renewals from before the alarm have expired
     assert alone.holds(plan)
     cluster.heal()
     renew(cluster, a, 4)
