@@ -1,6 +1,7 @@
 """Wake iPhones: send ntfy's poll request to an upstream server for each message that this node took.
 
 The request holds the message's id and the SHA-256 of the topic's URL. The phone fetches the text itself.
+No single node takes the message of a plan, so there the nodes take turns, and the first claims the request.
 """
 
 import http.client
@@ -23,6 +24,7 @@ from eventbus import Event, RecordStored, Wakeup
 from node.client.connection import http_connection
 from node.node import Node
 from node.version import VERSION
+from validator import Record
 
 # Topics take turns, so that a flood in one delays no other.
 TOPICS_WAITING_MAX: Final = 1_000
@@ -32,6 +34,13 @@ REQUEST_S: Final = 10.0
 
 # Before each repetition. They also slow down a node that is over the upstream's rate limit.
 PAUSES_S: Final = (1.0, 5.0, 25.0)
+
+# Time for a claim to reach the next node. Later nodes share the last turn.
+TURN_S: Final = 0.3
+TURNS_MAX: Final = 10
+
+# A node that catches up wakes nobody for older messages of plans.
+PLANNED_AGE_MS_MAX: Final = 3_600_000
 
 # How long a stopping node goes on sending.
 _DRAIN_S: Final = 1.0
@@ -60,6 +69,9 @@ class Upstream:
         self._is_ntfy_path = is_ntfy_path
         self._waiting: dict[str, deque[str]] = {}  # message ids, by the topic's URL
         self._wakeup = Wakeup()
+        self._node = node
+        self._unclaimed: list[Record] = []
+        self._to_claim = Wakeup()
         self._threads = trio.CapacityLimiter(4)  # an abandoned thread counts until it ends
         self._logged_s: dict[str, float] = {}
         node.bus.listen(self._on_events)
@@ -67,6 +79,7 @@ class Upstream:
     async def run(self, stopped: trio.Event) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._send_all)
+            nursery.start_soon(self._claim_all, nursery)
             await stopped.wait()
             with trio.move_on_after(_DRAIN_S):
                 while self.statistics.waiting:  # noqa: ASYNC110 - once, at the stop
@@ -77,21 +90,52 @@ class Upstream:
 
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
-            if type(event) is not RecordStored or event.source or event.record.is_tombstone:
+            if type(event) is not RecordStored or event.record.is_tombstone:
                 continue
             record = event.record
+            if event.source and not self._is_recent_from_plan(record):
+                continue
             topic = record.id.rpartition("/")[0]
             if not is_name(topic) or topic in FILE_ROUTES or topic in WITHOUT_V1:
                 continue
             attributes = record.attributes
             # ntfy skips all of UnifiedPush, but a record shows that only if it is binary.
             is_silent = attributes.get("ends") in ("clear", "delete") or attributes.get("type") == BINARY
-            if not is_silent and self._is_ntfy_path(f"/{topic}"):
-                message_id = id_of(record.id, record.time_stamp, record.digest.hex())
+            if is_silent or not self._is_ntfy_path(f"/{topic}"):
+                continue
+            if "planned" in attributes:
+                self._unclaimed.append(record)
+                self.statistics.waiting += 1
+                self._to_claim.notify()
+            else:
                 for url in self._phone_urls:
-                    self._add(f"{url}/{topic}", message_id)
+                    self._add(url, record)
 
-    def _add(self, topic_url: str, message_id: str) -> None:
+    def _is_recent_from_plan(self, record: Record) -> bool:
+        is_planned = "planned: " in record.label and "planned" in record.attributes
+        return is_planned and record.time_stamp > self._node.wall_ms() - PLANNED_AGE_MS_MAX
+
+    async def _claim_all(self, nursery: trio.Nursery) -> None:
+        while True:
+            await self._to_claim.take()
+            while not self._node.cluster.ready:  # noqa: ASYNC110 - only at the start, when claims are on their way
+                await trio.sleep(TURN_S)
+            records, self._unclaimed = self._unclaimed, []
+            nursery.start_soon(self._claim, records)
+
+    async def _claim(self, records: list[Record]) -> None:
+        node = self._node
+        turn = 1 + sum(peer < node.id for peer in node.cluster.links)
+        await trio.sleep(min(turn, TURNS_MAX) * TURN_S)
+        for record in records:
+            for url in self._phone_urls:
+                if node.plans.claim(record, url):
+                    self._add(url, record)
+            self.statistics.waiting -= 1
+            await trio.lowlevel.checkpoint()
+
+    def _add(self, phone_url: str, record: Record) -> None:
+        topic_url = f"{phone_url}/{record.id.rpartition('/')[0]}"
         ids = self._waiting.get(topic_url)
         if ids is None and len(self._waiting) < TOPICS_WAITING_MAX:
             ids = self._waiting[topic_url] = deque(maxlen=REQUESTS_PER_TOPIC_MAX)
@@ -101,7 +145,7 @@ class Upstream:
         else:
             self.statistics.waiting += 1
         if ids is not None:
-            ids.append(message_id)
+            ids.append(id_of(record.id, record.time_stamp, record.digest.hex()))
             self._wakeup.notify()
 
     async def _send_all(self) -> None:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from node.admission import Admission, PostedRecord, Submission
+from node.admission import Admission, PostedRecord, PostResult, Submission
 from node.series import order
 from node.series.keeper import Keeper
 from node.series.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, TEXT_BYTES_MAX, Plan
@@ -17,6 +17,8 @@ from validator import ID_BYTES_MAX, Outcome, Record, Verdict
 from validator.label import CONTROL, label_error
 from validator.manifest import FILE_TYPE
 from validator.series import member, name_of
+
+CLAIM_PREFIX = ".later/claim-v1/"
 
 # The caller computes the due time a moment before, and ntfy's times are whole seconds.
 _SLACK_MS = 1_000
@@ -114,6 +116,18 @@ class Planner:
         else:
             submission = self.keeper.store(order.replaced(name, previous, self._rank(name, wall_ms)), wall_ms)
         return None if submission.verdict and not (previous and previous.id) else submission
+
+    def claim(self, message: Record, task: str) -> bool:
+        """Return whether this node is the first, as far as it knows, to do `task` for a plan's message.
+
+        False if the message has been withdrawn. True if the claim cannot be stored: twice beats never.
+        """
+        wall_ms = self._wall_ms()
+        if self._store.by_digest(message.digest, wall_ms) is None:
+            return False
+        id = CLAIM_PREFIX + sha256(message.digest + task.encode()).hexdigest()[:32]
+        claimed = self._admission.store_own(id, "claimed", "", message.time_stamp, wall_ms)
+        return claimed.result is not PostResult.EXISTS
 
     def _make(
         self, name: str, posted: PostedRecord, due_ms: int, wall_ms: int, *, expects: bool
