@@ -76,6 +76,7 @@ class ClusterService:
         self.engine = Engine(node_id, config.engine, replica, Random(node_id))
         self._replica = MemberOverlay(replica, self.engine.members, clock)
         self.links: dict[bytes, Link] = {}
+        self.on_link_up: Callable[[], None] = lambda: None
         self._posts = OwnPosts(self.feed, self.links)
         bus.listen(self._posts.on_events)
         self.backpressure = Backpressure(lambda: [link.window for link in self.links.values()])
@@ -401,6 +402,7 @@ class ClusterService:
             self._link_log.write("peer up", link, address=link.address)
             self._bus.publish(PeerUp(link.peer.hex(), link.hello.name))
         self.links[link.peer] = link
+        self.on_link_up()
         self.data_connections.link_up(link)
         self.clock_disputes.agreed()
         reason = "cancelled"

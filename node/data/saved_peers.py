@@ -9,6 +9,7 @@ import structlog
 import trio
 
 from cluster.address import parse_address
+from eventbus import Wakeup
 from storage import PEERS_NAME, read_peers, write_peers
 
 _log = structlog.get_logger("dayfly.node")
@@ -18,6 +19,8 @@ CALLERS_NAME = "callers"
 CALLERS_EVERY_S = 1.0
 
 SAVE_EVERY_S = 60.0
+# Between two writes, however often links come up.
+SAVE_GAP_S = 1.0
 
 
 class SavedPeers:
@@ -27,15 +30,20 @@ class SavedPeers:
         self._path = None if data_dir is None else data_dir / PEERS_NAME
         self._written: Sequence[str] = ()
         self._error = ""
+        self.linked = Wakeup()  # notify it when a link comes up
 
     def read(self) -> tuple[str, ...]:
         return () if self._path is None else tuple(a for a in read_peers(self._path) if _is_address(a))
 
     async def keep(self, known: Callable[[], Sequence[str]]) -> None:
-        """Save `known()` periodically, until cancelled."""
+        """Save `known()` after each new link and periodically, until cancelled."""
+        next_s = trio.current_time()
         while self._path is not None:
-            await trio.sleep(SAVE_EVERY_S)
+            with trio.move_on_after(SAVE_EVERY_S):
+                await self.linked.take()
+                await trio.sleep(max(next_s - trio.current_time(), 0))
             await self.write(known())
+            next_s = trio.current_time() + SAVE_GAP_S
 
     def had_callers(self) -> bool:
         return self._path is not None and self._path.with_name(CALLERS_NAME).exists()
