@@ -11,7 +11,7 @@ from cluster.protocol.engine_io import Now, Probe
 from eventbus import Event, EventBus, RecordStored
 from node.admission import Admission, PostResult, Submission
 from node.series import firing, order
-from node.series.ledger import Ledger
+from node.series.ledger import Ledger, size_of
 from node.series.plan import Lifetimes, Plan, draft_of, message_of, read_plan
 from node.series.values import Values
 from storage import Store, candidates_of
@@ -63,6 +63,9 @@ class Keeper:
         self._values = values
         self._wall_ms = wall_ms
         self._false: list[Record] = []  # stored messages that are to be withdrawn
+        limits = store.statistics()
+        self._names_max, self._size_max = limits.records_max, limits.bytes_max
+        self._is_crowded = False  # `screen` has had to leave out a plan
         self._held_s = inf
         self._wake_ms = inf  # when the driver calls `tick` anyway
         self._load(expired)
@@ -74,7 +77,9 @@ class Keeper:
 
     def screen(self, records: list[Record], wall_ms: int) -> list[Record]:
         """Note what a peer sent, even if the store is full. Return it without the false alarms."""
-        others = [r for r in records if type(r) is ExtendedRecord and not self._note_plan(r, wall_ms)]
+        others = [
+            r for r in records if type(r) is ExtendedRecord and not self._note_plan(r, wall_ms, offered=True)
+        ]
         false = [record for record in others if self.is_false(record)]
         for record in false:
             self._withdraw(record, wall_ms)
@@ -96,22 +101,33 @@ class Keeper:
 
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
-            if type(event) is RecordStored and type(event.record) is ExtendedRecord and not event.source:
+            if type(event) is RecordStored and type(event.record) is ExtendedRecord:
+                if event.source and not self._is_crowded:
+                    continue  # `screen` has noted it
                 record = event.record
                 if (self.ledger or record.id[0] == ".") and not self._note_plan(record, self._wall_ms()):
                     self._note_other(record, self._wall_ms())
 
-    def _note_plan(self, record: Record, wall_ms: int) -> bool:
-        """Return whether the record is a plan."""
+    def _note_plan(self, record: Record, wall_ms: int, *, offered: bool = False) -> bool:
+        """Return whether the record is a plan. One that is only `offered` may not fit into the store."""
         plan = read_plan(record)
         if plan is None:
             return False
-        if self._adopt(plan, wall_ms, held_ms=record.time_stamp) and plan.raw:
+        if offered and not self._has_room(plan):
+            self._is_crowded = True
+        elif self._adopt(plan, wall_ms, held_ms=record.time_stamp) and plan.raw:
             # What ends a plan can arrive before it.
             for other in (self._store.get(plan.id, wall_ms), self._values.last_member(plan.name)):
                 if other is not None:
                     self._note_other(other, wall_ms)
         return True
+
+    def _has_room(self, plan: Plan) -> bool:
+        """Beyond the store's limits, the ledger grows only by plans that the store takes."""
+        old = self.ledger.get(plan.name)
+        if old is not None and size_of(plan) <= size_of(old):
+            return True
+        return len(self.ledger) < self._names_max and self.ledger.size < self._size_max
 
     def _note_other(self, record: Record, wall_ms: int) -> None:
         if record.is_tombstone:

@@ -7,6 +7,11 @@ from heapq import heappop, heappush
 from node.series.plan import Plan
 
 
+def size_of(plan: Plan) -> int:
+    """In characters, like the store's limit but without encoding."""
+    return len(plan.name) + len(plan.id) + len(plan.raw) + len(plan.label)
+
+
 class Timers:
     """One time for each name. A timer that moves later keeps its place in the heap until that comes up."""
 
@@ -44,6 +49,7 @@ class Ledger:
     """Independent of the store, so it also holds plans that have expired there or did not fit.
 
     Attributes:
+        size: the sum of `size_of`.
         due: when each plan with a message is due.
         copies: when to store the next copy of each plan.
     """
@@ -52,6 +58,7 @@ class Ledger:
         self._plans: dict[str, Plan] = {}
         self._by_id: dict[str, Plan] = {}
         self._names: list[str] = []  # sorted
+        self.size = 0
         self.due = Timers()
         self.copies = Timers()
 
@@ -77,6 +84,7 @@ class Ledger:
         else:
             self._release(old)
         self._plans[plan.name] = plan
+        self.size += size_of(plan)
         self.copies.set(plan.name, copy_ms)
         if plan.raw:
             self._by_id[plan.id] = plan
@@ -88,6 +96,7 @@ class Ledger:
         del self._names[bisect_left(self._names, name)]
 
     def _release(self, plan: Plan) -> None:
+        self.size -= size_of(plan)
         self.due.clear(plan.name)
         if self._by_id.get(plan.id) is plan:
             del self._by_id[plan.id]

@@ -249,3 +249,21 @@ def test_a_malformed_plan_is_ignored(raw):
         Record.of(VERSION_1_ID, raw, a.chain.sign(VERSION_1_ID, raw, "ttl: 60\n"), T0, "ttl: 60\n", TTL_MS)
     )
     assert (len(a.records()), len(a.keeper.ledger)) == (1, 0)
+
+
+def test_a_full_node_notes_plans_only_up_to_the_limits_of_its_store():
+    a, full = Host(), Host(limits=StoreLimits(4))
+    for number in range(9):
+        full.take(*a.expect(name=f"a/{number}").records)
+    assert full.plans.counts() == (4, 0)
+    a.wall_ms += 1000
+    full.take(*a.expect(name="a/0").records)
+    assert full.plans.get("a/0") == a.plans.get("a/0")
+
+
+def test_a_plan_that_the_store_takes_is_noted_even_if_the_ledger_is_full():
+    a, small = Host(), Host(limits=StoreLimits(4))
+    for number in range(5):
+        small.take(*a.expect(TTL_MS, f"a/{number}").records)
+        a.wall_ms = small.wall_ms = a.wall_ms + 2 * HOUR_MS
+    assert small.plans.counts() == (5, 0)
