@@ -66,7 +66,7 @@ class ContactLog:
         self._roster = roster
         self._reconciliation = reconciliation
         self._saved = set(saved)  # not linked yet; `Candidates` forgets them as soon as any link is up
-        self._answered: set[bytes] = set()
+        self._answered: dict[bytes, str] = {}  # with its address
         self._stale_seqs: dict[bytes, int] = {}  # the last ping before the pause, by peer
         self._paused = False
         self._awake_s = self._lost_s = -inf
@@ -114,13 +114,17 @@ class ContactLog:
 
     def _note_answer(self, node: bytes, now: Now) -> None:
         if now.s < self._awake_s + WAKING_S:
-            self._answered.add(node)
+            self._answered[node] = self._membership.peers[node].address
 
     def _unheard(self) -> bool:
         roster, candidates = self._roster, self._membership.candidates
+        # A candidate forgets its node when the port closes, and a host name may have several addresses.
+        missing, addresses = list(candidates.missing()), set(self._answered.values())
+        joins = {c.join for c in missing if c.join and c.address in addresses}
+        missing = [c for c in missing if c.address not in addresses and (c.node_id or c.join not in joins)]
         return (
             any(not known.stopped and node not in self._answered for node, known in roster.departed.items())
-            or any(c.node_id not in self._answered for c in candidates.missing())
+            or any(c.node_id not in self._answered for c in missing)
             or bool(self._saved or candidates.join_errors)
             or candidates.untried
             or roster.callers_awaited

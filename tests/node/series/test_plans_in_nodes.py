@@ -134,3 +134,27 @@ async def test_ed25519_refuses_plans(tmp_path):
     verdict = node.plans.schedule("a/b", PostedRecord("x"), node.wall_ms() + 60_000).verdict
     assert (verdict.code, node.store_statistics().records) == ("unsigned", 0)
     assert "--validator ed25519" in verdict.reason
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+async def test_a_young_node_does_not_wait_for_a_dead_one_that_it_has_heard(tmp_path, no_minimum, host):
+    a = Node(config(tmp_path))
+    async with trio.open_nursery() as outer:
+        life = await outer.start(run_until_cancelled, a)
+        join = f"{host}:{a.cluster.port}"
+        async with (
+            running(Node(config(tmp_path, join=join))) as b,
+            running(Node(config(tmp_path, join=join))) as c,
+        ):
+            await until(lambda: all(len(node.cluster.links) == 2 for node in (a, b, c)))
+            plan, _ = a.plans.schedule("a/alive", PostedRecord("dead"), a.wall_ms() + 3_000)
+            await until(lambda: b.plans.get("a/alive") and c.plans.get("a/alive"))
+            life.cancel()
+            await until(lambda: b.get(plan.id) and c.get(plan.id))  # gives up before the minute is over
+
+
+async def run_until_cancelled(node, task_status):
+    async with trio.open_nursery() as nursery:
+        await nursery.start(node.run)
+        task_status.started(nursery.cancel_scope)
