@@ -3,7 +3,7 @@
     from dayfly import Client
 
     client = Client("http://127.0.0.1:8080", "http://127.0.0.1:8081")
-    client.post("the door is open", id="alerts/door")
+    client.post("the door is open")
     for record in client.watch(prefix="alerts/"):
         print(record.id, record.raw)
 
@@ -11,9 +11,10 @@ In a checkout, write `from node.client import Client`. If your program uses trio
 same methods as async functions.
 """
 
-from node.client.client import Client, Receipt
+from node.client.client import Client
 from node.client.progress import ReceivedRecord, RecordPage, WatchState
 from node.client.request import BadOption, NodeRefused, NodeUnreachable
+from node.client.results import Plan, Receipt, Series
 from node.client.transfer import FileProgress
 from node.client.watch import Watch
 from node.files.views import CopyView, FileView, TargetView
@@ -34,11 +35,13 @@ __all__ = [
     "NodeRefused",
     "NodeUnreachable",
     "Page",
+    "Plan",
     "Reach",
     "Receipt",
     "ReceivedRecord",
     "Record",
     "RecordPage",
+    "Series",
     "TargetView",
     "VideoView",
     "Watch",

@@ -2,64 +2,41 @@
 
 import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from copy import copy
+from datetime import datetime
 from pathlib import Path
 from typing import IO, Any, Literal
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
 
 import msgspec
 from msgspec.structs import replace
 
 from node.client.download import destination, save_file, write_file
+from node.client.encoding import decoded_text, record_path, wait_query, with_query, without_none
+from node.client.failover import ask_any
 from node.client.progress import ReceivedRecord, RecordPage, WatchState
 from node.client.request import (
-    CATCHING_UP,
     JSON,
     LISTING_LIMIT,
     NDJSON,
     OCTETS,
-    PAUSE_S,
     RESPONSE_TIMEOUT_S,
     NodeAddress,
     NodeRefused,
     NodeResponse,
     NodeUnreachable,
-    connect,
     node_url,
-    reconnect_as_local,
-    send,
 )
+from node.client.results import Plan, Series
+from node.client.results import Receipt as Receipt
+from node.client.series import OLD_NODE, SeriesRequests, due_query
 from node.client.transfer import FileTransfer, OnFileProgress
 from node.client.watch import Watch
 from node.files.views import FileView
-from node.inputs.text import NotText, decode, sniff
+from node.inputs.text import sniff
 from node.media.views import VideoView, video_path
 from node.new_id import new_id
-from node.reach import Reach
-
-
-class Receipt(msgspec.Struct, frozen=True):
-    """A node's response to a post or a retraction. Times are in Unix milliseconds.
-
-    Attributes:
-        result: `stored`, or `exists` if the node already had the same record, or `retracted`.
-        expires_at: when the record expires. After `retract`, when the id can be used again.
-        digest: hash of the record, as hex digits.
-        size: number of bytes in the text of the record, as UTF-8.
-        reach: how many nodes hold the record. After `retract`, how many have deleted its text. None if the
-            client did not pass `wait`.
-        held: after `retract`, whether the node knew the id. If not, check the id for a typing error.
-    """
-
-    id: str
-    result: str
-    time_stamp: int
-    expires_at: int
-    digest: str
-    size: int = 0
-    reach: Reach | None = None
-    held: bool | None = None
 
 
 class Client:
@@ -91,6 +68,10 @@ class Client:
         ]
         self._timeout_s = RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s
 
+    @property
+    def _series(self) -> SeriesRequests:
+        return SeriesRequests(self.ask, _now_ms)
+
     def post(
         self,
         raw: str | bytes,
@@ -118,8 +99,8 @@ class Client:
             UnicodeDecodeError: `raw` is no text. Without `signature`, `attributes` and `ttl`, the node
                 refuses it instead.
         """
-        id = new_id(time.time_ns() // 1_000_000) if id is None else id
-        waiting = _waiting(wait, wait_s)
+        id = new_id(_now_ms()) if id is None else id
+        waiting = wait_query(wait, wait_s)
         with self.ask_post(
             raw, waiting, id=id, signature=signature, attributes=attributes, ttl=ttl
         ) as response:
@@ -145,7 +126,7 @@ class Client:
             NodeRefused: the node does not allow this.
             NodeUnreachable: no node answered.
         """
-        with self.ask_retract(id, _waiting(wait, wait_s), signature=signature) as response:
+        with self.ask_retract(id, wait_query(wait, wait_s), signature=signature) as response:
             return response.decode(Receipt)
 
     def list(
@@ -202,12 +183,93 @@ class Client:
         Raises NodeRefused if the node refuses the request, and NodeUnreachable if no node answers.
         """
         try:
-            with self.ask("GET", _record_path(id)) as response:
+            with self.ask("GET", record_path(id)) as response:
                 return response.decode(ReceivedRecord)
         except NodeRefused as refused:
             if refused.code in ("not-found", "retracted"):
                 return None
             raise
+
+    def set(
+        self,
+        name: str,
+        raw: str | bytes,
+        *,
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+        key_file: Path | None = None,
+        wait: Literal["all"] | int | None = None,
+        wait_s: float = 2.0,
+    ) -> Receipt:
+        """Give `name` a new value. Arguments and errors are those of `post`; `key_file` is as for `send`.
+
+        The client chooses the id of the value, so a failover stores it once. It cancels a plan of `name`.
+        """
+        with self._series.ask_set(name, raw, attributes, ttl, key_file, wait_query(wait, wait_s)) as response:
+            return response.decode(Receipt)
+
+    def newest(self, name: str) -> ReceivedRecord | None:
+        """Return the current value of `name`, or None. A record whose id is `name` counts as a value."""
+        try:
+            return self._series.newest(name)
+        except NodeRefused as refused:
+            if refused.code != OLD_NODE:
+                raise
+        return self.get(name)
+
+    def history(self, name: str) -> Iterator[ReceivedRecord]:
+        """Yield the values of `name` that have not expired, newest first."""
+        return self._series.history(name)
+
+    def series(self, *, prefix: str = "", waiting: bool = False) -> Iterator[Series]:
+        """Yield the names under `prefix`, sorted. `waiting` keeps those with a plan, and late ones."""
+        return self._series.listing(prefix, waiting)
+
+    def schedule(
+        self,
+        raw: str | bytes,
+        *,
+        delay: str | float | None = None,
+        at: datetime | None = None,
+        name: str | None = None,
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+    ) -> Plan:
+        """Have the nodes post a text later. A node of an earlier release refuses with the code `old-node`.
+
+        Args:
+            delay, at: give one: a time span such as `3d` or seconds, or a time (local if it is naive).
+            name: a later plan or value of this name replaces the plan; None to create a new name.
+            attributes, ttl: as for `post`. The TTL counts from the due time.
+        """
+        return self._series.schedule(name, raw, due_query(delay, at), attributes, ttl)
+
+    def expect(
+        self,
+        name: str,
+        within: str | float,
+        raw: str | None = None,
+        *,
+        failure: str | None = None,
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+    ) -> Plan:
+        """Report that `name` is alive, and have the nodes post an alarm unless it reports again in time.
+
+        The first report after an alarm or a failure posts "NAME reports again".
+
+        Args:
+            within: a time span such as `26h`, or seconds.
+            raw: the text of the alarm; None for one that has `name` and `within`.
+            failure: post this text at once, as a failure. The alarm then waits for the next report.
+            attributes, ttl: of the alarm and the failure, as for `post`.
+        """
+        return self._series.expect(name, within, raw, failure, attributes or {}, ttl)
+
+    def retract_series(self, name: str) -> None:
+        """Retract all values of `name`, and cancel its plan. Raises the same errors as `retract`."""
+        with self._series.ask_retract(name, {}) as response:
+            response.read()
 
     def send(
         self,
@@ -223,6 +285,7 @@ class Client:
         wait_s: float | None = None,
         on_progress: OnFileProgress | None = None,
         resume_dir: Path | None = None,
+        version: bool = False,
     ) -> FileView:
         """Upload a file. An interrupted upload resumes. If a node fails, it restarts on the next.
 
@@ -236,6 +299,7 @@ class Client:
             wait_s: the longest time for `wait`; None to wait as long as the nodes make progress.
             on_progress: called regularly with the progress. It can raise an exception to stop the upload.
             resume_dir: a folder in which to save the upload's state, so that another process can resume it.
+            version: if another file has the id, store this one as its new version instead of raising.
 
         Raises:
             NodeRefused: the nodes refused the file.
@@ -251,8 +315,8 @@ class Client:
         )
 
         name = name or (str(file) if isinstance(file, str | Path) else id)
-        name = sent_name(name or new_id(time.time_ns() // 1_000_000))
-        metadata = FileMetadata(name, id, attributes or {}, ttl, key_file)
+        name = sent_name(name or new_id(_now_ms()))
+        metadata = FileMetadata(name, id, attributes or {}, ttl, key_file, version)
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress)
         with read_file(file, name, type, transfer) as local:
             sender = FileSender(transfer, local, metadata, UploadLocations(resume_dir), wait, wait_s)
@@ -266,7 +330,7 @@ class Client:
         force: bool = False,
         on_progress: OnFileProgress | None = None,
     ) -> FileView:
-        """Download a file and check its SHA-256. An interrupted download resumes, on any node.
+        """Download the newest version of a file and check its SHA-256. A download resumes, on any node.
 
         Args:
             to: a path, a folder in which to save the file under its name, or a file that is open for writing.
@@ -279,7 +343,7 @@ class Client:
             OSError: the file exists, or cannot be written.
         """
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress)
-        file = transfer.retry(lambda: transfer.availability(id))
+        file = transfer.retry(lambda: transfer.availability(id, newest=True))
         if isinstance(to, str | Path):
             save_file(transfer, file, destination(to, file.name), force)
         else:
@@ -344,11 +408,11 @@ class Client:
         body = raw.encode() if isinstance(raw, str) else raw
         # The node decodes a bare body, which would change a `str` that looks like UTF-16 or has a BOM.
         if fields == dict.fromkeys(fields) and not (isinstance(raw, str) and sniff(body)[0]):
-            method, path = ("POST", "/v1/records") if id is None else ("PUT", _record_path(id))
-            return self.ask(method, _with_query(path, query), body)
-        text = raw if isinstance(raw, str) else _decoded(raw, exact=signature is not None)
-        body = msgspec.json.encode(_without_none({"id": id, "raw": text, **fields}))
-        path = _with_query("/v1/records", query)
+            method, path = ("POST", "/v1/records") if id is None else ("PUT", record_path(id))
+            return self.ask(method, with_query(path, query), body)
+        text = raw if isinstance(raw, str) else decoded_text(raw, exact=signature is not None)
+        body = msgspec.json.encode(without_none({"id": id, "raw": text, **fields}))
+        path = with_query("/v1/records", query)
         return self.ask("POST", path, body, content_type=JSON, repeatable=id is not None)
 
     def ask_retract(
@@ -356,7 +420,7 @@ class Client:
     ) -> AbstractContextManager[NodeResponse]:
         """Like `retract`, but return the undecoded response, as `ask` does. `query` has URL parameters."""
         headers = {} if signature is None else {"dayfly-signature": signature}
-        return self.ask("DELETE", _with_query(_record_path(id), query), headers=headers)
+        return self.ask("DELETE", with_query(record_path(id), query), headers=headers)
 
     def ask_list(
         self,
@@ -375,7 +439,7 @@ class Client:
         query = {"since": since, "prefix": prefix, "search": search, "limit": first}
         if last is not None:
             query |= {"before": "now", "limit": last}
-        return self.ask("GET", _with_query(f"/v1/{what}", query), accept=NDJSON)
+        return self.ask("GET", with_query(f"/v1/{what}", query), accept=NDJSON)
 
     @contextmanager
     def ask(
@@ -403,60 +467,9 @@ class Client:
             BadOption: an address or a credential cannot be used.
         """
         given = {"accept": accept, "content-type": content_type, "prefer": "caught-up", **headers}
-        deadline_s = time.monotonic() + self._timeout_s
-        while True:
-            errors: list[str] = []
-            catching_up: NodeRefused | None = None
-            for address in self.addresses:
-                sent = False
-                with closing(address.connection(self._timeout_s)) as connection:
-                    try:
-                        connect(address, connection)
-                        sent = True
-                        try:
-                            response = send(address, connection, method, path, body, given)
-                        except NodeRefused as refused:
-                            if refused.code != "local-only" or not reconnect_as_local(connection):
-                                raise
-                            response = send(address, connection, method, path, body, given)
-                    except NodeRefused as refused:
-                        if refused.code != CATCHING_UP:
-                            raise
-                        catching_up = refused
-                    except NodeUnreachable as error:
-                        # The node may have stored the record, so do not send it to the next one.
-                        if sent and method == "POST" and not repeatable:
-                            raise
-                        errors.append(str(error))
-                    else:
-                        yield NodeResponse(address, response)
-                        return
-            if catching_up is None:
-                raise NodeUnreachable("; ".join(errors))
-            if time.monotonic() + PAUSE_S >= deadline_s:
-                raise catching_up
-            time.sleep(PAUSE_S)
+        with ask_any(self.addresses, self._timeout_s, method, path, body, given, repeatable) as response:
+            yield response
 
 
-def _decoded(raw: bytes, *, exact: bool) -> str:
-    try:
-        return decode(raw, exact=exact)
-    except NotText as error:  # callers catch the error of `bytes.decode`
-        raise UnicodeDecodeError("utf-8", raw, 0, len(raw), f"the text {error}") from None
-
-
-def _record_path(id: str) -> str:
-    return f"/v1/records/{quote(id, safe='')}"
-
-
-def _without_none(fields: Mapping[str, object]) -> dict[str, object]:
-    return {name: value for name, value in fields.items() if value is not None}
-
-
-def _with_query(path: str, query: Mapping[str, object]) -> str:
-    encoded = urlencode(_without_none(query))
-    return f"{path}?{encoded}" if encoded else path
-
-
-def _waiting(wait: Literal["all"] | int | None, wait_s: float) -> dict[str, object]:
-    return {} if wait is None else {"wait": wait, "timeout": f"{round(wait_s * 1000)}ms"}
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000

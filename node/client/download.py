@@ -108,7 +108,8 @@ class _Download:
         if self.done >= self._file.size:
             return
         headers = {"range": f"bytes={self.done}-", "if-range": f'"{self._file.sha256}"'}
-        with self._transfer.ask("GET", file_path(self._file.id), None, headers) as response:
+        # A new version must not take the place of the one that is half here.
+        with self._transfer.ask("GET", f"{file_path(self._file.id)}?exact=1", None, headers) as response:
             if response.status != 307 or not may_move:
                 self._receive(response)
                 return

@@ -83,9 +83,9 @@ class FileTransfer:
             with send(self.address, connection, method, path, body, headers) as response:
                 yield NodeResponse(self.address, response)
 
-    def availability(self, id: str) -> FileView:
-        """Ask the current node how much of the file each node holds."""
-        with self.ask("GET", f"{file_path(id)}?spread") as response:
+    def availability(self, id: str, *, newest: bool = False) -> FileView:
+        """Ask the current node how much of the file, or of its newest version, each node holds."""
+        with self.ask("GET", f"{file_path(id)}?spread{'' if newest else '&exact=1'}") as response:
             file = response.decode(FileView)
         # Behind a proxy or in a container, the node does not know the address that works for this client.
         own = [replace(node, http=self.address.node.rstrip("/")) for node in file.nodes[:1]]

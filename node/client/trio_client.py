@@ -3,16 +3,19 @@
 You can cancel a call at any time, but a cancelled post may have stored its record.
 """
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
+from datetime import datetime
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import IO, Any, Literal, Self, TypeVar
 
 import trio
 
-from node.client.client import Client, Receipt
+from node.client.client import Client
 from node.client.progress import Delivery, ReceivedRecord, WatchState
-from node.client.request import RESPONSE_TIMEOUT_S
+from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S
+from node.client.results import Plan, Receipt, Series
 from node.client.transfer import FileProgress, OnFileProgress
 from node.client.watch import Watch
 from node.files.views import FileView
@@ -81,6 +84,71 @@ class TrioClient:
         """Return the record with this id, or None. See `Client.get`."""
         return await _in_thread(partial(self._client.get, id))
 
+    async def set(
+        self,
+        name: str,
+        raw: str | bytes,
+        *,
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+        key_file: Path | None = None,
+        wait: Literal["all"] | int | None = None,
+        wait_s: float = 2.0,
+    ) -> Receipt:
+        """Give `name` a new value. See `Client.set`."""
+        given = partial(self._client.set, name, raw, attributes=attributes, ttl=ttl, key_file=key_file)
+        return await _in_thread(partial(given, wait=wait, wait_s=wait_s))
+
+    async def newest(self, name: str) -> ReceivedRecord | None:
+        """Return the current value of `name`, or None. See `Client.newest`."""
+        return await _in_thread(partial(self._client.newest, name))
+
+    async def history(self, name: str) -> AsyncGenerator[ReceivedRecord]:
+        """Yield the values of `name`, newest first. See `Client.history`, and `list` for leaving early."""
+        values = self._client.history(name)
+        while page := await _in_thread(partial(_page, values)):
+            for value in page:
+                yield value
+
+    async def series(self, *, prefix: str = "", waiting: bool = False) -> AsyncGenerator[Series]:
+        """Yield the names that begin with `prefix`. See `Client.series`, and `list` for leaving early."""
+        rows = self._client.series(prefix=prefix, waiting=waiting)
+        while page := await _in_thread(partial(_page, rows)):
+            for row in page:
+                yield row
+
+    async def schedule(
+        self,
+        raw: str | bytes,
+        *,
+        delay: str | float | None = None,
+        at: datetime | None = None,
+        name: str | None = None,
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+    ) -> Plan:
+        """Have the nodes post a text later. See `Client.schedule`."""
+        given = partial(self._client.schedule, raw, delay=delay, at=at, name=name)
+        return await _in_thread(partial(given, attributes=attributes, ttl=ttl))
+
+    async def expect(
+        self,
+        name: str,
+        within: str | float,
+        raw: str | None = None,
+        *,
+        failure: str | None = None,
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+    ) -> Plan:
+        """Report that `name` is alive, and expect the next report in time. See `Client.expect`."""
+        given = partial(self._client.expect, name, within, raw, failure=failure)
+        return await _in_thread(partial(given, attributes=attributes, ttl=ttl))
+
+    async def retract_series(self, name: str) -> None:
+        """Retract all values of `name`, and cancel its plan. See `Client.retract_series`."""
+        return await _in_thread(partial(self._client.retract_series, name))
+
     async def send(
         self,
         file: str | Path | IO[bytes],
@@ -95,11 +163,12 @@ class TrioClient:
         wait_s: float | None = None,
         on_progress: OnFileProgress | None = None,
         resume_dir: Path | None = None,
+        version: bool = False,
     ) -> FileView:
         """Upload a file. See `Client.send`."""
         given = partial(self._client.send, file, id=id, name=name, type=type, attributes=attributes, ttl=ttl)
         given = partial(given, key_file=key_file, wait=wait, wait_s=wait_s, resume_dir=resume_dir)
-        return await _in_thread(partial(given, on_progress=partial(_report, on_progress)))
+        return await _in_thread(partial(given, version=version, on_progress=partial(_report, on_progress)))
 
     async def fetch(
         self,
@@ -185,6 +254,10 @@ def _report(on_progress: OnFileProgress | None, progress: FileProgress) -> None:
     trio.from_thread.check_cancelled()
     if on_progress is not None:
         trio.from_thread.run_sync(on_progress, progress)
+
+
+def _page(items: Iterator[_T]) -> Sequence[_T]:
+    return [*islice(items, LISTING_LIMIT)]
 
 
 async def _in_thread(call: Callable[[], _T]) -> _T:

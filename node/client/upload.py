@@ -23,8 +23,10 @@ from urllib.parse import quote, urlencode
 
 from msgspec.structs import replace
 
+from node.client.encoding import attribute_headers, record_path
 from node.client.progress import ReceivedRecord
 from node.client.request import BadOption, NodeRefused
+from node.client.series import is_from_old_node, series_path
 from node.client.signing import KeyFileSigner, stored_attributes
 from node.client.transfer import BLOCK_BYTES, STALL_S, FileProgress, FileTransfer
 from node.client.tus import TusUpload
@@ -32,8 +34,10 @@ from node.files.media_types import HEAD_BYTES, type_by_content, type_by_name
 from node.files.views import FileView
 from node.inputs.names import base_name
 from node.inputs.text import decode
+from node.new_id import make_id
 from node.reach import Reach
 from validator.manifest import FILE_TYPE, MEDIA_TYPE, FileHasher, Manifest, parse_manifest
+from validator.series import member
 
 _POLL_S = 0.1
 # Unfinished uploads remembered on disk; the oldest go first.
@@ -123,6 +127,7 @@ class FileMetadata:
         attributes: Mapping[str, str],
         ttl: str | int | None,
         key: Path | None,
+        version: bool = False,
     ) -> None:
         if "type" in attributes:
             raise BadOption("a file cannot have the attribute type; give its media type with --type")
@@ -133,15 +138,38 @@ class FileMetadata:
         self.id = prefix + name.lstrip(".") if id is None else id
         if not self.id.startswith(prefix):
             raise BadOption(f"--id: with this key, an id must begin with {prefix!r}")
+        # With it, `id` and the attribute `series` can change to those of a version.
+        self.series_name = self.id if version and "series" not in attributes else None
+
+    def follow(self, newest: ReceivedRecord, manifest: Manifest) -> None:
+        """Become the version after `newest`, or `newest` itself if that has the same bytes.
+
+        The client chooses the id, because a signature covers it. It depends only on the two versions, so an
+        upload resumes, and a failover stores the file once.
+        """
+        assert self.series_name is not None
+        other = parse_manifest(newest.raw) if newest.attributes.get("type") == FILE_TYPE else None
+        if other is not None and other.sha256 == manifest.sha256:
+            self.id, series = newest.id, newest.attributes.get("series", "")
+        else:
+            entropy = int.from_bytes(hashlib.sha256(f"{newest.digest}{manifest.sha256}".encode()).digest())
+            self.id, series = member(self.series_name, make_id(newest.time_stamp + 1, entropy))
+        self.attributes.pop("series", None)
+        if series:
+            self.attributes["series"] = series
+
+    def skip_id(self) -> None:
+        """Leave a retracted id for another, the same in every process, so that the upload can resume."""
+        assert self.series_name is not None
+        number = int.from_bytes(hashlib.sha256(self.id.encode()).digest())
+        self.id, self.attributes["series"] = member(self.series_name, make_id(number >> 128, number))
 
     def headers(self, manifest: Manifest) -> dict[str, str]:
         given = {name: text for name, text in self.attributes.items() if name != "type"}
         if self._signer is not None:
             given["signature"] = self._signer.sign(self.id, manifest.text(), self.attributes)
-        # A node expects UTF-8, but `http.client` encodes headers as Latin-1.
-        headers = {f"dayfly-{name}": text.encode().decode("latin-1") for name, text in given.items()}
         digest = base64.b64encode(bytes.fromhex(manifest.sha256)).decode()
-        return {**headers, "repr-digest": f"sha-256=:{digest}:"}
+        return {**attribute_headers(given), "repr-digest": f"sha-256=:{digest}:"}
 
 
 class UploadLocations:
@@ -191,6 +219,8 @@ class FileSender:
     locations: UploadLocations
     wait: Literal["all"] | int | None
     wait_s: float | None
+    _has_chosen: bool = False
+    _is_old_node: bool = False
 
     def attempt(self) -> FileView:
         """Upload what the node lacks, then wait for other nodes.
@@ -198,6 +228,7 @@ class FileSender:
         The wait is part of the attempt, so if the node dies before others have the file, the next one gets
         it.
         """
+        self._choose_version()
         tus = TusUpload(self._ask, self.file.manifest.size)
         query = {"id": self.metadata.id}
         if self._needs_others():
@@ -220,6 +251,31 @@ class FileSender:
                 raise NodeRefused(refused.status, refused.code, why) from None
         self.locations.forget()
         return self.transfer.availability(self.metadata.id) if self.wait is None else self._wait_for_nodes()
+
+    def _choose_version(self) -> None:
+        """Only once: a later attempt would store the file again, after a newer version or a retraction."""
+        if not self.metadata.series_name or self._has_chosen:
+            return
+        try:
+            with self.transfer.ask("GET", series_path(self.metadata.series_name)) as response:
+                self.metadata.follow(response.decode(ReceivedRecord), self.file.manifest)
+        except NodeRefused as refused:
+            if refused.status not in (404, 410):
+                raise
+            self._is_old_node = is_from_old_node(refused)
+        while not self._is_old_node and self._is_retracted():
+            self.metadata.skip_id()
+        self._has_chosen = True
+
+    def _is_retracted(self) -> bool:
+        try:
+            with self.transfer.ask("GET", record_path(self.metadata.id)) as response:
+                response.read()
+        except NodeRefused as refused:
+            if refused.status not in (404, 410):
+                raise
+            return refused.code == "retracted"
+        return False
 
     def _begin(self, tus: TusUpload, path: str, headers: Mapping[str, str]) -> None:
         try:
@@ -246,6 +302,8 @@ class FileSender:
             raise
         if file.sha256 != self.file.manifest.sha256:
             why = f"another file has the id {file.id!r}; choose another id with --id"
+            if self._is_old_node:
+                why += ", or upgrade the node: it is of an earlier release, without versions"
             raise NodeRefused(409, "id-conflict", why)
         with self.transfer.ask("GET", f"/v1/records/{quote(file.id, safe='')}") as response:
             if response.decode(ReceivedRecord).attributes != self.metadata.attributes:

@@ -1,0 +1,36 @@
+"""How the client's arguments become paths, queries and texts."""
+
+from collections.abc import Mapping
+from typing import Literal
+from urllib.parse import quote, urlencode
+
+from node.inputs.text import NotText, decode
+
+
+def decoded_text(raw: bytes, *, exact: bool) -> str:
+    try:
+        return decode(raw, exact=exact)
+    except NotText as error:  # callers catch the error of `bytes.decode`
+        raise UnicodeDecodeError("utf-8", raw, 0, len(raw), f"the text {error}") from None
+
+
+def record_path(id: str) -> str:
+    return f"/v1/records/{quote(id, safe='')}"
+
+
+def without_none(fields: Mapping[str, object]) -> dict[str, object]:
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def with_query(path: str, query: Mapping[str, object]) -> str:
+    encoded = urlencode(without_none(query))
+    return f"{path}?{encoded}" if encoded else path
+
+
+def wait_query(wait: Literal["all"] | int | None, wait_s: float) -> dict[str, object]:
+    return {} if wait is None else {"wait": wait, "timeout": f"{round(wait_s * 1000)}ms"}
+
+
+def attribute_headers(fields: Mapping[str, str]) -> dict[str, str]:
+    # A node expects UTF-8, but `http.client` encodes headers as Latin-1.
+    return {f"dayfly-{name}": text.encode().decode("latin-1") for name, text in fields.items()}

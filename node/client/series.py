@@ -1,0 +1,210 @@
+"""The requests behind the client's methods for values, plans and expected reports."""
+
+import math
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from datetime import datetime
+from pathlib import Path
+from urllib.parse import quote
+
+import msgspec
+
+from node.client.encoding import attribute_headers, decoded_text, with_query
+from node.client.progress import ReceivedRecord
+from node.client.request import LISTING_LIMIT, BadOption, NodeRefused, NodeResponse
+from node.client.results import Plan, Receipt, Series
+from node.inputs.duration import duration_s
+from node.new_id import new_id, new_member
+
+# The client's own error code for a node without `/v1/series`.
+OLD_NODE = "old-node"
+OLD_NODE_REASON = "the node is of an earlier release, without values and messages for later; upgrade it"
+
+# On a failure, and on the plan that follows it. The next report reads it there, because the failure can
+# expire before a daily job runs again.
+FAILED_TAG = "command-failed"
+
+_TEXT = "text/plain; charset=utf-8"
+
+
+class _History(msgspec.Struct):
+    records: list[ReceivedRecord]
+    more: bool
+    next: str = ""
+
+
+class _Listing(msgspec.Struct):
+    series: list[Series]
+    more: bool
+
+
+class SeriesRequests:
+    def __init__(
+        self, send: Callable[..., AbstractContextManager[NodeResponse]], now_ms: Callable[[], int]
+    ) -> None:
+        """`send` is `Client.ask`."""
+        self._send = send
+        self._now_ms = now_ms
+
+    def ask_set(
+        self,
+        name: str,
+        raw: str | bytes,
+        attributes: Mapping[str, str] | None,
+        ttl: str | int | None,
+        key_file: Path | None,
+        query: Mapping[str, object],
+    ) -> AbstractContextManager[NodeResponse]:
+        """The id is made here. If two nodes take the request, the earlier record wins and keeps its rank."""
+        from node.client.signing import KeyFileSigner, stored_attributes  # slow import
+
+        path, text = series_path(name), _text(raw)
+        id, series = new_member(name, self._now_ms())
+        stored = stored_attributes({**_own(attributes), "series": series}, ttl)
+        fields = {**stored, "id": id}
+        if key_file is not None:
+            signer = KeyFileSigner(key_file)
+            if not name.startswith(signer.prefix):
+                raise BadOption(f"with this key, a name must begin with {signer.prefix!r}")
+            fields["signature"] = signer.sign(id, text, stored)
+        return self._ask("PUT", with_query(path, query), text, fields)
+
+    def newest(self, name: str) -> ReceivedRecord | None:
+        try:
+            with self._ask("GET", series_path(name)) as response:
+                return response.decode(ReceivedRecord)
+        except NodeRefused as refused:
+            if refused.code in ("not-found", "retracted"):
+                return None
+            raise
+
+    def history(self, name: str) -> Iterator[ReceivedRecord]:
+        query: dict[str, object] = {"history": 1, "limit": LISTING_LIMIT}
+        while True:
+            try:
+                with self._ask("GET", with_query(series_path(name), query)) as response:
+                    page = response.decode(_History)
+            except NodeRefused as refused:
+                if refused.code in ("not-found", "retracted"):
+                    return
+                raise
+            yield from page.records
+            if not page.more:
+                return
+            query["before"] = page.next
+
+    def listing(self, prefix: str, waiting: bool, limit: int = LISTING_LIMIT) -> Iterator[Series]:
+        query = {"prefix": prefix or None, "waiting": 1 if waiting else None, "limit": limit}
+        while True:
+            with self._ask("GET", with_query("/v1/series", query)) as response:
+                page = response.decode(_Listing)
+            yield from page.series
+            if not page.more:
+                return
+            query["after"] = page.series[-1].name
+
+    def state_of(self, name: str) -> Series | None:
+        """None if `name` is at most the id of a plain record."""
+        first = next(self.listing(name, False, limit=1), None)  # a name sorts before all that it begins
+        return first if first is not None and first.name == name else None
+
+    def schedule(
+        self,
+        name: str | None,
+        raw: str | bytes,
+        query: Mapping[str, object],
+        attributes: Mapping[str, str] | None,
+        ttl: str | int | None,
+    ) -> Plan:
+        """The name is made here, so that after a failover the second plan replaces the first."""
+        from node.client.signing import stored_attributes  # slow import
+
+        path = with_query(series_path(new_id(self._now_ms()) if name is None else name), query)
+        with self._ask("PUT", path, _text(raw), stored_attributes(_own(attributes), ttl)) as response:
+            return response.decode(Plan)
+
+    def expect(
+        self,
+        name: str,
+        within: str | float,
+        raw: str | None,
+        failure: str | None,
+        attributes: Mapping[str, str],
+        ttl: str | int | None,
+    ) -> Plan:
+        """A value cancels the plan of its name, so the plan always comes last."""
+        span, back = _span(within), f"{name} reports again"
+        if failure is not None:
+            tags = ",".join(filter(None, (attributes.get("tags"), FAILED_TAG)))
+            attributes = {**attributes, "tags": tags}
+            self._set(name, failure, attributes, ttl)
+        elif (state := self.state_of(name)) and has_failed(state) and state.late_since is None:
+            self._set(name, back, {}, ttl)  # after an alarm, the node does this
+        text = f"{name} has not reported for {span}" if raw is None else raw
+        return self.schedule(name, text, {"in": span, "back": back}, attributes, ttl)
+
+    def ask_retract(self, name: str, query: Mapping[str, object]) -> AbstractContextManager[NodeResponse]:
+        return self._ask("DELETE", with_query(series_path(name), query))
+
+    def _set(self, name: str, text: str, attributes: Mapping[str, str], ttl: str | int | None) -> None:
+        with self.ask_set(name, text, attributes, ttl, None, {}) as response:
+            response.decode(Receipt)
+
+    @contextmanager
+    def _ask(
+        self, method: str, path: str, text: str | None = None, fields: Mapping[str, str] = {}
+    ) -> Generator[NodeResponse]:
+        body = None if text is None else text.encode()
+        try:
+            with self._send(
+                method, path, body, content_type=_TEXT, headers=attribute_headers(fields)
+            ) as response:
+                yield response
+        except NodeRefused as refused:
+            if is_from_old_node(refused):
+                raise NodeRefused(refused.status, OLD_NODE, OLD_NODE_REASON) from None
+            raise
+
+
+def is_from_old_node(refused: NodeRefused) -> bool:
+    """`refused` answers a request under `/v1/series`."""
+    return refused.code == "not-found" and "no such route; /" in str(refused)
+
+
+def due_query(delay: str | float | None, at: datetime | None) -> dict[str, object]:
+    if at is not None and delay is None:
+        return {"at": f"{at.timestamp():.3f}".removesuffix(".000")}
+    if delay is not None and at is None:
+        return {"in": _span(delay)}
+    raise BadOption("give either delay or at")
+
+
+def has_failed(state: Series) -> bool:
+    last = state.plan or state.newest
+    return last is not None and FAILED_TAG in last.attributes.get("tags", "").split(",")
+
+
+def series_path(name: str) -> str:
+    if not name:
+        raise BadOption("a name cannot be empty")
+    return f"/v1/series/{quote(name, safe='')}"
+
+
+def _own(attributes: Mapping[str, str] | None) -> Mapping[str, str]:
+    if attributes and "series" in attributes:
+        raise BadOption("the name sets the attribute series; leave that out")
+    return attributes or {}
+
+
+def _text(raw: str | bytes) -> str:
+    return raw if isinstance(raw, str) else decoded_text(raw, exact=False)
+
+
+def _span(span: str | float) -> str:
+    """Return a duration with a unit. The node would read a bare number, or `10am`, as a point in time."""
+    text = str(span).strip()
+    try:
+        duration_s(text, math.inf)
+    except ValueError as error:
+        raise BadOption(str(error)) from None
+    return text if text[-1].isalpha() else f"{text}s"
