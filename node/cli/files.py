@@ -13,12 +13,12 @@ from typing import Any, Literal, cast
 import click
 import msgspec
 
-from node.cli.attributes import attribute_options, manifest_in
+from node.cli.attributes import attribute_options, headline, manifest_in
 from node.cli.jobs import wait_for_video
 from node.cli.options import json_option, node_options, text_to_send, wants_json
-from node.cli.pasted import find_pasted, why_missing
+from node.cli.pasted import current, find_pasted, why_missing
 from node.cli.peer_words import tell_lost
-from node.cli.table import byte_size
+from node.cli.table import byte_size, print_table
 from node.client import Client, FileView, NodeRefused
 from node.client.download import destination
 from node.client.transfer import OnFileProgress, file_path
@@ -28,7 +28,7 @@ from node.media.views import play_path
 from node.settings.folders import cache_folder
 from node.settings.values import positive
 from node.system import expand_wildcards
-from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, tell
+from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, shown_json, tell
 
 _STDIN = Path("-")
 # Paths of open descriptors, as from `<(command)`. Their last part is not a file name.
@@ -82,6 +82,8 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
     dayfly send holiday.mp4 notes.pdf
     dayfly send holiday.mp4 --wait
     tar c src | dayfly send --name src.tar --ttl 1h
+
+    Without --id, a changed file becomes a new version, and `dayfly get` gives the newest.
 
     If an upload breaks off, run the same command again. It continues where it stopped; a pipe needs --name
     for that. The exit code is 4 if too few nodes get a file, or if a video does not become ready.
@@ -152,7 +154,8 @@ def _send_one(client: Client, path: Path, options: dict[str, Any]) -> FileView:
         if (is_nameless or not path.is_file()) and not source.peek(1):
             raise NodeRefused(400, "empty-field", f"nothing to send: {_shown(path)} is empty")
         with _bars(options["name"] or _shown(path)) as on_progress:
-            return client.send(source, on_progress=on_progress, resume_dir=_resume_dir(), **options)
+            options = options | {"version": options["id"] is None, "resume_dir": _resume_dir()}
+            return client.send(source, on_progress=on_progress, **options)
 
 
 def _print_sent(file: FileView, as_json: bool) -> None:
@@ -203,6 +206,7 @@ def _bars(name: str) -> AbstractContextManager[OnFileProgress | None]:
 
 @click.command()
 @click.argument("record_id", callback=text_to_send, metavar="ID")
+@click.option("--history", is_flag=True, help="List all values of this name, oldest first.")
 @click.option(
     "-o",
     "--output",
@@ -212,11 +216,14 @@ def _bars(name: str) -> AbstractContextManager[OnFileProgress | None]:
 @click.option("--force", is_flag=True, help="Replace a file that exists.")
 @node_options
 @click.option("--json", "as_json", is_flag=True, help="Print the whole record as JSON, not only its text.")
-def get(record_id: str, output: str | None, force: bool, client: Client, as_json: bool) -> None:
-    """Print the text of one record, or download a file.
+def get(
+    record_id: str, history: bool, output: str | None, force: bool, client: Client, as_json: bool
+) -> None:
+    """Print a text or the newest value, or download a file.
 
     \b
     dayfly get alerts/door
+    dayfly get home/temp --history
     dayfly get holiday.mp4          on a terminal, saves it under its name
     dayfly get holiday.mp4 -o .     does the same in a script
     dayfly get src.tar | tar x      a pipe gets exactly the bytes that were sent
@@ -225,7 +232,12 @@ def get(record_id: str, output: str | None, force: bool, client: Client, as_json
     """
     if as_json and output is not None:
         end("give --json or --output, not both", EXIT_USAGE)
-    record = client.get(record_id) or find_pasted(client, record_id)
+    if history:
+        if output is not None:
+            end("give --history or --output, not both", EXIT_USAGE)
+        _print_history(client, record_id, wants_json(as_json))
+        return
+    record = current(client, record_id) or find_pasted(client, record_id)
     if record is None:
         end(f"there is no record with the id {record_id!r}; {why_missing(client, record_id)}", EXIT_REFUSED)
     manifest = manifest_in(record)
@@ -247,6 +259,21 @@ def get(record_id: str, output: str | None, force: bool, client: Client, as_json
             _show(f"Attachment: {link}")
     else:
         click.echo(record.raw.encode(), nl=False)
+
+
+def _print_history(client: Client, name: str, as_json: bool) -> None:
+    values = [*client.history(name)][::-1]
+    if not values:
+        end(f"there is no value with the name {name!r}; {why_missing(client, name)}", EXIT_REFUSED)
+    if as_json:
+        for value in values:
+            click.echo(shown_json(msgspec.json.encode(value)))
+        return
+    rows = [
+        [datetime.fromtimestamp(value.time_stamp / 1000).strftime("%a %H:%M:%S"), value.id, headline(value)]
+        for value in values
+    ]
+    print_table(["time", "id", "text"], rows, spare=("id",), cut=True, empty="")
 
 
 def _show(text: str) -> None:

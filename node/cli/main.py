@@ -19,9 +19,10 @@ from node.cli.jobs import jobs
 from node.cli.keygen import keygen
 from node.cli.options import json_option, node_options, setting_options
 from node.cli.peers import forget, peers
-from node.cli.post import post, retract
+from node.cli.post import post, retract, set_value
 from node.cli.records import list_records, watch
 from node.cli.reload import reload
+from node.cli.series.expect import expect
 from node.cli.service.command import service
 from node.client import BadOption, Client, NodeRefused, NodeUnreachable
 from node.demo.command import demo
@@ -210,6 +211,8 @@ for _command in (
     up,
     service,
     post,
+    set_value,
+    expect,
     send,
     retract,
     get,

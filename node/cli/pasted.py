@@ -8,24 +8,30 @@ import unicodedata
 from itertools import takewhile
 
 from node.cli.attributes import manifest_in
-from node.client import Client, ReceivedRecord
+from node.client import Client, NodeRefused, ReceivedRecord
+from node.client.series import OLD_NODE, OLD_NODE_REASON
 from node.inputs.names import display_key
 from node.terminal import EXIT_REFUSED, end
 
 _NAMED_MAX = 5
 
 
+def current(client: Client, name: str) -> ReceivedRecord | None:
+    """Return the newest value of `name`, or else the record with this id, such as an older value."""
+    return (client.newest(name) if name else None) or client.get(name)
+
+
 def find_pasted(client: Client, id: str) -> ReceivedRecord | None:
     """Return the record whose id looks like the unknown `id`. Exit if several do."""
     for other in sorted({unicodedata.normalize(form, id) for form in ("NFC", "NFD")} - {id}):
-        if record := client.get(other):
+        if record := current(client, other):
             return record
     wanted = display_key(id)
     # `send` gives the file `.env` the id `env`, and `ann/env` if it is signed.
     folder, slash, name = wanted.rpartition("/")
     if name.startswith(".") and name.lstrip("."):
         bare = folder + slash + name.lstrip(".")
-        record = client.get(bare) or find_pasted(client, bare)
+        record = current(client, bare) or find_pasted(client, bare)
         if record and (manifest := manifest_in(record)) and display_key(manifest.name) == name:
             return record
     prefix = "".join(takewhile(lambda char: "!" <= char <= "~", wanted))
@@ -37,7 +43,7 @@ def find_pasted(client: Client, id: str) -> ReceivedRecord | None:
     if len(alike) > 1:
         ids = ", ".join(ascii(each.id) for each in alike[:_NAMED_MAX])
         end(f"{len(alike)} ids look like {id!r}; give one exactly: {ids}", EXIT_REFUSED)
-    return alike[0] if alike else None
+    return (client.newest(alike[0].id) or alike[0]) if alike else None
 
 
 def why_missing(client: Client, id: str) -> str:
@@ -46,7 +52,13 @@ def why_missing(client: Client, id: str) -> str:
         files = client.files(search=_search(wanted), last=1000)
         if named := [file.id for file in files if display_key(file.name) == wanted]:
             return f"a file with this name has the id {' or '.join(named[-_NAMED_MAX:])}"
-    return "it may have expired, or was taken back"
+    gone = "it may have expired, or was taken back"
+    try:
+        next(client.series(prefix=id), None)
+    except NodeRefused as refused:
+        if refused.code == OLD_NODE:
+            return f"{gone}; if it is the name of a value, {OLD_NODE_REASON}"
+    return gone
 
 
 def _search(shown: str) -> str:

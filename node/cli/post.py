@@ -1,22 +1,28 @@
-"""`dayfly post` and `dayfly retract`."""
+"""`dayfly post`, `dayfly set` and `dayfly retract`."""
 
 import json
 import os
+import re
 import sys
 from collections.abc import Callable
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import partial
 from io import BufferedReader
+from itertools import pairwise
 from pathlib import Path
 from typing import IO, Any, NoReturn, cast
 
 import click
+import msgspec
 
 from node.cli.attributes import attribute_options
 from node.cli.options import json_option, node_options, text_to_send, wants_json
 from node.cli.peer_words import ISOLATED, listed, tell_lost
 from node.cli.records import now_ms
-from node.client import Client, Reach, Receipt
+from node.cli.series.plans import delay_option, print_plan
+from node.client import Client, NodeRefused, Reach, Receipt
+from node.client.request import NodeResponse
+from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
 from node.inputs.names import plain
 from node.inputs.text import NotText, decode, sniff
 from node.new_id import new_id, new_ids
@@ -36,6 +42,19 @@ _timeout_option = click.option(
     metavar="TIME",
     help="Longest time for --wait, up to 60s.  [default: 2s]",
 )
+
+
+def _due_time(_ctx: click.Context, _param: click.Parameter, value: str | None) -> datetime | None:
+    """Click callback. The command resolves the time, because the node may be in another zone."""
+    if value is None:
+        return None
+    from node.inputs.times import future_ms
+
+    try:
+        due_ms = future_ms(value, now_ms())
+        return datetime.fromtimestamp(due_ms / 1000, UTC)
+    except (ValueError, OverflowError, OSError) as error:
+        raise click.BadParameter(str(error)) from None
 
 
 @click.command()
@@ -61,6 +80,13 @@ _timeout_option = click.option(
 )
 @attribute_options
 @click.option("--ttl", callback=text_to_send, metavar="TIME", help="How long the record lives, such as 10m.")
+@click.option("--in", "delay", callback=delay_option, metavar="TIME", help="Post it later, such as in 3d.")
+@click.option(
+    "--at",
+    callback=_due_time,
+    metavar="WHEN",
+    help="Post it at a time in your zone, such as 'friday 10am'.",
+)
 @_wait_option
 @_timeout_option
 @node_options
@@ -74,6 +100,8 @@ def post(
     key_file: Path | None,
     attributes: dict[str, str],
     ttl: str | None,
+    delay: str | None,
+    at: datetime | None,
     wait: str | None,
     timeout: str | None,
     client: Client,
@@ -83,38 +111,111 @@ def post(
 
     \b
     dayfly post hello
-    dayfly post --id alerts/door --title Door --priority high "the door is open"
+    dayfly post --prefix alerts/ --title Door --priority high "the door is open"
     date | dayfly post --ttl 10m
+    dayfly post --in 3d --prefix home/ "put out the bins"
     journalctl -f -o cat | dayfly post --lines --prefix logs/
+
+    With --in or --at, --id is a name: posting it again replaces the message, and `dayfly retract` cancels it.
 
     With --wait, the exit code is 4 if too few nodes have the record before the time is over.
     """
     if words and file is not None:
         end("give a text or --file, not both", EXIT_USAGE)
     query = _waiting(wait, timeout)
+    if is_later := delay is not None or at is not None:
+        _check_later(delay, at, {"--lines": lines, "--wait": wait, "--sign": key_file})
     if lines:
         if words not in ((), ("-",)) or id is not None or wait is not None:
             end("--lines reads standard input or --file; leave out the text, --id and --wait", EXIT_USAGE)
         _post_lines(client, file, {"id": prefix, "attributes": attributes, "ttl": ttl}, key_file, as_json)
     if prefix:
         id = prefix + (id or new_id(now_ms()))
-    record: dict[str, Any] = {
-        "id": id,
-        "raw": _text(words, file),
-        "attributes": attributes or None,
-        "ttl": ttl,
-    }
+    raw = _text(words, file)
+    if is_later:
+        print_plan(client.schedule(raw, delay=delay, at=at, name=id, attributes=attributes, ttl=ttl), as_json)
+        return
+    record: dict[str, Any] = {"id": id, "raw": raw, "attributes": attributes or None, "ttl": ttl}
     if key_file is not None:
         _signing(key_file)(record)
     with client.ask_post(query=query, **record) as response:
-        receipt, shown = response.decode(Receipt), response.decode(dict[str, Any])
+        response.read()
+    _print_receipt(response, None, wait, as_json)
+
+
+def _check_later(delay: str | None, at: datetime | None, others: dict[str, object]) -> None:
+    if delay is not None and at is not None:
+        end("give --in or --at, not both", EXIT_USAGE)
+    for option in filter(others.get, others):
+        end(f"a message for later does not work with {option}; leave that out", EXIT_USAGE)
+
+
+class _TakesNegativeNumbers(click.Command):
+    """`-3.5` is a value. Click's `ignore_unknown_options` would also store a mistyped option."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        valued = {opt for p in self.params if isinstance(p, click.Option) and not p.is_flag for opt in p.opts}
+        # No argument can hold a NUL, so it hides the dash while click parses.
+        marked = [
+            each if before in valued else re.sub(r"^(?=-\.?[0-9])", "\0", each)
+            for before, each in pairwise(["", *args])
+        ]
+        rest = super().parse_args(ctx, marked)
+        if not ctx.resilient_parsing:
+            ctx.params["name"] = ctx.params["name"].removeprefix("\0")
+            ctx.params["words"] = tuple(word.removeprefix("\0") for word in ctx.params["words"])
+        return rest
+
+
+@click.command("set", cls=_TakesNegativeNumbers)
+@click.argument("name", callback=text_to_send)
+@click.argument("words", nargs=-1, metavar="[VALUE]...")
+@click.option(
+    "--sign", "key_file", type=click.Path(path_type=Path), help="Sign the value with the key in this file."
+)
+@attribute_options
+@click.option("--ttl", callback=text_to_send, metavar="TIME", help="How long the value lives, such as 10m.")
+@_wait_option
+@_timeout_option
+@node_options
+@json_option
+def set_value(
+    name: str,
+    words: tuple[str, ...],
+    key_file: Path | None,
+    attributes: dict[str, str],
+    ttl: str | None,
+    wait: str | None,
+    timeout: str | None,
+    client: Client,
+    as_json: bool,
+) -> None:
+    """Give a name a new value. `dayfly get` prints the newest.
+
+    \b
+    dayfly set home/temp 21.5
+    date | dayfly set clock/now
+
+    Earlier values stay until they expire. A message or alarm that waits under this name is cancelled.
+    """
+    query = _waiting(wait, timeout)
+    with SeriesRequests(client.ask, now_ms).ask_set(
+        name, _text(words, None), attributes, ttl, key_file, query
+    ) as response:
+        response.read()
+    _print_receipt(response, name, wait, as_json)
+
+
+def _print_receipt(response: NodeResponse, name: str | None, wait: str | None, as_json: bool) -> None:
+    receipt, shown = response.decode(Receipt), response.decode(dict[str, Any])
     if wants_json(as_json):
         click.echo(json.dumps(shown))
     else:
-        what = "was already there" if receipt.result == "exists" else "posted"
+        what = "set" if name else "was already there" if receipt.result == "exists" else "posted"
         expires = datetime.fromtimestamp(receipt.expires_at / 1000).strftime("%a %H:%M:%S")
         click.echo(
-            f"{plain(receipt.id)}  {what}, {receipt.size} bytes, expires {expires}{_reached(receipt.reach)}"
+            f"{plain(name or receipt.id)}  {what}, {receipt.size} bytes, expires {expires}"
+            + _reached(receipt.reach)
         )
     tell_lost(receipt.reach, "may lack the record")
     if receipt.reach is not None and response.status == 202:
@@ -197,21 +298,66 @@ def _end_too_long(name: str) -> NoReturn:
 def retract(
     id: str, key_file: Path | None, wait: str | None, timeout: str | None, client: Client, as_json: bool
 ) -> None:
-    """Take back the text with this id. All nodes delete it.
+    """Take back a text, or a series with its plan, on all nodes.
 
     \b
     dayfly retract alerts/door
     dayfly retract --wait all alerts/door
 
     Whoever has read the text still has it. The id cannot be used again until the time that the command
-    prints.
+    prints. The name of a series can get a new value at once.
 
     With --wait, the exit code is 4 if too few nodes have deleted the text before the time is over.
     """
+    query = _waiting(wait, timeout)
+    if not (is_series := _is_series(client, id)):
+        held = _retract_record(client, id, key_file, query, as_json)
+        if is_series is None and not held:
+            tell(f"if {id!r} is a name, its values and its plan remain: {OLD_NODE_REASON}")
+    elif key_file is None:
+        _retract_series(client, id, query, as_json)
+    else:  # a signature covers one id
+        for value in [*client.history(id)][::-1]:
+            _retract_record(client, value.id, key_file, query, as_json)
+        if (state := SeriesRequests(client.ask, now_ms).state_of(id)) and (state.plan or state.late_since):
+            _retract_series(client, id, query, as_json)  # nodes that take plans can sign
+
+
+def _is_series(client: Client, name: str) -> bool | None:
+    """None if the node is too old to know."""
+    try:
+        return SeriesRequests(client.ask, now_ms).state_of(name) is not None
+    except NodeRefused as refused:
+        if refused.code == OLD_NODE:
+            return None
+        if refused.code == "bad-request":  # no id can be so, which the retraction will explain
+            return False
+        raise
+
+
+def _retract_series(client: Client, name: str, query: dict[str, str | None], as_json: bool) -> None:
+    with SeriesRequests(client.ask, now_ms).ask_retract(name, query) as response:
+        shown = response.decode(dict[str, Any])
+    reach: Reach | None = msgspec.convert(shown.get("reach"), Reach | None)
+    if wants_json(as_json):
+        click.echo(json.dumps(shown))
+    else:
+        click.echo(f"{plain(name)}  taken back, with all values and any plan{_reached(reach)}")
+    tell_lost(reach, "may still serve the values")
+    if reach is not None and response.status == 202:
+        _end_partial(reach, query["wait"], "have deleted the values")
+    if reach is None and query["wait"] is not None:
+        end("the node has taken the series back, but did not confirm that others have", EXIT_PARTIAL)
+
+
+def _retract_record(
+    client: Client, id: str, key_file: Path | None, query: dict[str, str | None], as_json: bool
+) -> bool:
+    """Return whether the node knew the id."""
     request: dict[str, Any] = {"id": id, "raw": "", "attributes": {}, "ttl": None}
     if key_file is not None:
         _signing(key_file)(request)
-    with client.ask_retract(id, _waiting(wait, timeout), signature=request.get("signature")) as response:
+    with client.ask_retract(id, query, signature=request.get("signature")) as response:
         receipt, shown = response.decode(Receipt), response.decode(dict[str, Any])
     if wants_json(as_json):
         click.echo(json.dumps(shown))
@@ -223,7 +369,8 @@ def retract(
         click.echo("Whoever has read the text still has it. If it was a password, change it.")
     tell_lost(receipt.reach, "may still serve the text")
     if receipt.reach is not None and response.status == 202:
-        _end_partial(receipt.reach, wait, "have deleted the text")
+        _end_partial(receipt.reach, query["wait"], "have deleted the text")
+    return bool(receipt.held)
 
 
 def _waiting(wait: str | None, timeout: str | None) -> dict[str, str | None]:

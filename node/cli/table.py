@@ -86,11 +86,13 @@ def print_table(
 
 
 def time_span(ms: int) -> str:
-    """Round to the largest unit: `24h`, `5m`, `12s`."""
+    """Round to the largest unit: `3d`, `47h`, `5m`, `12s`."""
     seconds = round(max(ms, 0) / 1000)
     minutes = round(seconds / 60)
     if seconds < 60:
         return f"{seconds}s"
+    if round(minutes / 60) >= 48:
+        return f"{round(minutes / 1440)}d"
     return f"{minutes}m" if minutes < 60 else f"{round(minutes / 60)}h"
 
 

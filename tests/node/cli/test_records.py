@@ -164,7 +164,16 @@ def test_list_is_a_table_on_a_terminal_or_ndjson_if_asked(node: NodeProcess) -> 
 
 @pytest.mark.parametrize(
     ("seconds", "shown"),
-    [(0.2, "0s"), (59.4, "59s"), (59.6, "1m"), (3569, "59m"), (3571, "1h"), (5000, "1h"), (86_399, "24h")],
+    [
+        (0.2, "0s"),
+        (59.4, "59s"),
+        (59.6, "1m"),
+        (3569, "59m"),
+        (3571, "1h"),
+        (5000, "1h"),
+        (86_399, "24h"),
+        (259_199, "3d"),
+    ],
 )
 def test_a_time_span_is_rounded_to_its_largest_unit(seconds: float, shown: str) -> None:
     """A record that was posted a second ago lives for another 24 hours, not 23."""

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from node.client import Client, NodeRefused
 from node.settings.key_files import KeyFileError
 from node.settings.signing_keys import new_keys, read_signature
 from tests.api.nodes import lone_node
@@ -50,6 +51,27 @@ def test_what_a_listed_publisher_signs_is_taken(signed_only: NodeProcess, keys: 
     results = [dayfly(*post, "open"), *[dayfly(*post, "--id", "alerts/door", "öpen") for _ in range(2)]]
     assert [(r.code, r.lines[0]["result"]) for r in results] == [(0, "stored"), (0, "stored"), (0, "exists")]
     assert results[0].lines[0]["id"].startswith("alerts/")
+
+
+@pytest.mark.heavy
+def test_a_publisher_sets_and_retracts_values_but_cannot_plan(signed_only: NodeProcess, keys: Path) -> None:
+    client, sign = Client(signed_only.url), ("--sign", str(keys / "alerts"), "--node", signed_only.url)
+    client.set("alerts/level", "1", key_file=keys / "alerts", ttl="1h")
+    assert dayfly("set", "alerts/level", "2", *sign).code == 0
+    assert [value.raw for value in client.history("alerts/level")] == ["2", "1"]
+    assert dayfly("retract", "alerts/level", *sign).code == 0
+    with pytest.raises(NodeRefused, match="unsigned"):
+        client.expect("alerts/level", "1h")
+    assert [*client.series(prefix="alerts/level")] == []
+
+
+@pytest.mark.heavy
+def test_a_signed_retraction_also_cancels_the_plan(keys: Path) -> None:
+    with lone_node(*HMAC, "--validator-key-file", str(keys / "one")) as node:
+        client = Client(node.url)
+        client.expect("job", "1h", failure="broke")
+        assert dayfly("retract", "job", "--sign", str(keys / "one"), "--node", node.url).code == 0
+        assert [*client.series()] == []
 
 
 def test_what_nobody_signed_is_refused_with_the_way_out(signed_only: NodeProcess) -> None:

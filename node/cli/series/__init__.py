@@ -1,0 +1,1 @@
+"""Commands for current values, messages for later and expected reports."""

@@ -1,0 +1,36 @@
+"""`dayfly list` on a terminal: one row for a series."""
+
+from collections.abc import Iterable
+
+from node.client import ReceivedRecord
+from validator.series import name_in
+
+# How many records the default listing reads to fill the screen. A day of one value a minute has 1,440.
+READ_RECORDS_MAX = 20_000
+
+
+def fold(newest_first: Iterable[ReceivedRecord], rows_max: int) -> tuple[dict[str, ReceivedRecord], bool]:
+    """Return the newest record of up to `rows_max` names, oldest first, and whether there are more names."""
+    newest: dict[str, ReceivedRecord] = {}
+    deleted, more = 0, False
+    for record in newest_first:
+        if record.attributes.get("ends") == "clear":
+            continue
+        name = name_in(record.id, record.attributes.get("series", ""))
+        other = newest.get(name)
+        if other is None and len(newest) - deleted >= rows_max and not _deletes(record):
+            more = True
+            break
+        if other is None or _rank(record) > _rank(other):
+            newest[name] = record
+            deleted += _deletes(record) - (other is not None and _deletes(other))
+    return {name: record for name, record in reversed(newest.items()) if not _deletes(record)}, more
+
+
+def _deletes(record: ReceivedRecord) -> bool:
+    return record.attributes.get("ends") == "delete"
+
+
+def _rank(record: ReceivedRecord) -> tuple[int, str]:
+    planned = record.attributes.get("planned", "")
+    return int(planned) if planned.isdecimal() else record.time_stamp, record.digest
