@@ -55,6 +55,8 @@ def test_the_commands_work_when_typed_twice(nodes: Cluster, installed: Installed
         assert "the router is upstairs" in output
     stored = {record["id"]: record["raw"] for record in nodes.nodes[0].get("/v1/records")["records"]}
     assert "LICENSE" in stored
+    waiting = nodes.nodes[0].get("/v1/series?waiting=1")["series"]
+    assert [row["name"] for row in waiting if row["plan"]["expects"]] == ["backups/nightly"]
     assert "a secret" not in stored.values()
 
     with subprocess.Popen(
@@ -63,7 +65,7 @@ def test_the_commands_work_when_typed_twice(nodes: Cluster, installed: Installed
         stdout=subprocess.PIPE,
     ) as process:
         assert process.stdout is not None
-        assert b"notes/wifi" in process.stdout.readline()
+        assert b"the router is upstairs" in process.stdout.readline()
         process.terminate()
 
 
@@ -71,7 +73,7 @@ def test_the_python_lines_work_when_run_twice(nodes: Cluster, installed: Install
     (code,) = blocks("python")
     code = code.replace("http://127.0.0.1:8080", nodes.nodes[0].url)
     for _ in range(2):
-        assert installed.run("python", "-c", code, folder=tmp_path) == "alerts/door the door is open\n"
+        assert installed.run("python", "-c", code, folder=tmp_path) == "open\n"
 
 
 def test_a_key_is_made_and_a_node_starts_with_it(installed: Installed, tmp_path: Path) -> None:
