@@ -51,6 +51,7 @@ _LIMIT = Parameter(
     f"Maximum number of entries, by default {PAGE_RECORDS_DEFAULT}.",
     {"type": "integer", "minimum": 1, "maximum": PAGE_RECORDS_MAX},
 )
+_CACHE = {**CACHE_HEADERS, "ETag": "Digest of the value, or of the page."}
 _BEFORE = {**TEXT, "pattern": f"^{RANK.pattern}$"}
 
 VALUE_PARAMETERS = (
@@ -60,7 +61,7 @@ VALUE_PARAMETERS = (
     PREFER._replace(text="`caught-up`: refuse with `catching-up` while a newer value may be missing."),
 )
 VALUE_ANSWERS = (
-    ResponseDoc(200, "The newest value, or the history.", {JSON: (RecordView, HistoryView)}, CACHE_HEADERS),
+    ResponseDoc(200, "The newest value, or the history.", {JSON: (RecordView, HistoryView)}, _CACHE),
     NOT_MODIFIED,
 )
 VALUE_PROBLEMS = ("bad-id", "not-found", "catching-up", "retracted")

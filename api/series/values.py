@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable
+from hashlib import sha256
 from typing import Final, TypeVar
 
 import msgspec
@@ -12,7 +13,7 @@ from quart import Response, request
 from api.errors import Problem
 from api.feeds.encodings import record_view
 from api.http.params import Query, check_utf8, parse_limit
-from api.http.reply import json_response
+from api.http.reply import json_response, not_modified
 from api.openapi.declare import JSON
 from api.publish import SLICE_LINES, Wait, accepted, begin_wait
 from api.routes.catching_up import require_ready, require_ready_if_preferred
@@ -68,15 +69,18 @@ async def answer_value(node: Node, name: str) -> Response:
     check_name(name)
     await require_ready_if_preferred(node)  # what the node holds may not be the newest
     query = Query(request.query_string)
+    limit, before = page_limit(query), _parse_rank(query.get("before"))
     if not is_on(query, "history"):
         return record_response(node, visible_value(node, name))
-    limit, before = page_limit(query), _parse_rank(query.get("before"))
     values = node.series.history(name, before, limit + 1)
     if not values and before is None:
         visible_value(node, name)  # says why
     views, more = page_of((record_view(node, value) for value in values), limit)
     time_ms, digest = rank_of(values[len(views) - 1]) if more else (0, b"")
-    return json_response(HistoryView(views, more, f"{time_ms}-{digest.hex()}" if more else ""), FRESH)
+    tag = sha256(f"{more}{[view.digest for view in views]}".encode()).hexdigest()
+    page = HistoryView(views, more, f"{time_ms}-{digest.hex()}" if more else "")
+    headers = {**FRESH, "etag": f'"{tag}"'}
+    return not_modified(headers) or json_response(page, headers)
 
 
 def page_limit(query: Query) -> int:

@@ -84,6 +84,11 @@ def test_a_cache_must_ask_and_learns_of_a_new_value(node):
     assert node.ask("GET", path("cache/x"), if_none_match=headers["etag"]).status == 304
     put(node, "cache/x", "2")
     assert node.ask("GET", path("cache/x"), if_none_match=headers["etag"]).json()["raw"] == "2"
+    target = f"{path('cache/x')}?history=1"
+    etag = node.ask("GET", target).headers["etag"]
+    assert node.ask("GET", target, if_none_match=etag).status == 304
+    put(node, "cache/x", "3")
+    assert node.ask("GET", target, if_none_match=etag).status == 200
 
 
 def test_a_series_is_a_sequence_id_of_ntfy(node):
@@ -125,7 +130,7 @@ def test_pages_end_at_their_limit_and_their_size(node):
     pages = [node.get(f"/v1/series?prefix=page/&{query}") for query in ("limit=1", "", "after=page/c")]
     listed = [("".join(row["name"][-1] for row in page["series"]), page["more"]) for page in pages]
     assert listed == [("a", True), ("abc", True), ("d", False)]
-    for query in ("history=1&before=x", "history=1&limit=0", "history=maybe"):
+    for query in ("history=1&before=x", "limit=1001", "history=maybe"):
         assert refusal(node.ask("GET", f"{path('page/a')}?{query}")) == (400, "bad-request")
 
 
