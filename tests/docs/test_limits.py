@@ -15,7 +15,7 @@ UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "TiB": 1 << 40}
 # For each row: constants as `module:NAME`, or fields of `HttpLimits` and `FeedLimits`.
 SOURCES = {
     "text": "validator:RAW_BYTES_MAX",
-    "id": "validator.size_and_time:ID_BYTES_MAX",
+    "id, name of a series": "validator.size_and_time:ID_BYTES_MAX",
     "signature": "validator.size_and_time:SIGNATURE_BYTES_MAX",
     "attributes, with their names": "validator.label:ATTRIBUTES_MAX validator.label:LABEL_BYTES_MAX",
     "records in a node": "storage.base:STORE_RECORDS_MAX storage.base:STORE_BYTES_MAX",
@@ -35,7 +35,7 @@ SOURCES = {
     "`wait`, `timeout`": "api.http.params:WAIT_TIMEOUT_S_MAX",
     "records that wait for other nodes": "node.waiting:AWAITED_RECORDS_MAX",
     "`search`": "api.routes.listing:SEARCH_CHARS_MAX",
-    "`limit` of a page of records or jobs": "api.routes.listing:PAGE_RECORDS_MAX",
+    "`limit` of a page of records, series or jobs": "api.routes.listing:PAGE_RECORDS_MAX",
     "open feeds": "feeds_max feeds_per_address_max",
     "feeds on one `/v1/ws`": "subscriptions_max",
     "WebSocket message": "websocket_message_bytes_max",
