@@ -10,7 +10,7 @@ from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
 
 from api.access.rules import Access
 from api.access.topics import TopicPaths
-from api.dashboard import page, plot
+from api.dashboard import page
 from api.errors import Problem, file_problem, internal
 from api.feeds.hub import Feeds
 from api.files import routes as file_routes
@@ -29,6 +29,7 @@ from api.ntfy.attachments import Attachments
 from api.ntfy.publishing import Publishing
 from api.routes import admin, listing, metrics, posting, records, status, stream
 from api.routes.docs import REFERENCE_PATHS, add_reference
+from api.series import plot
 from api.series import routes as series_routes
 from api.statistics import ServerStatistics
 from api.websockets import routes as websocket_routes

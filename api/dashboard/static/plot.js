@@ -4,7 +4,7 @@ import { clock } from "./format.js";
 
 /** The `viewBox` of the template. */
 const [WIDTH, HEIGHT] = [240, 32];
-/** Mirrors api/dashboard/plot.py. */
+/** Mirrors api/series/plot.py. */
 const NUMBER = /^\s{0,8}[-+]?(\d{1,30}(\.\d{0,30})?|\.\d{1,30})([eE][-+]?\d\d?)?\s{0,8}$/;
 
 export const numberIn = ({ raw }) => (NUMBER.test(raw) ? Number(raw) : null);

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from api.dashboard.plot import POINTS_MAX, PointView, Spans
+from api.series.plot import POINTS_MAX, PointView, Spans
 from tests.api.nodes import lone_node
 
 
@@ -45,6 +45,7 @@ def test_a_plot_keeps_the_peaks_and_skips_what_is_no_number(node):
     assert len(points) <= POINTS_MAX
     assert (min(p["low"] for p in points), max(p["high"] for p in points)) == (-7.5, 10)
     assert node.get("/v1/plots/plot/none") == {"points": []}
+    assert node.get("/v1/plots/" + "x" * 300)["code"] == "too-large"
 
 
 def test_a_day_of_values_becomes_few_points_in_order():

@@ -5,20 +5,20 @@ from typing import Final
 
 import msgspec
 import trio
-from quart import Blueprint, Response, request
+from quart import Blueprint, Response
 
-from api.http.params import check_utf8
 from api.http.reply import json_response
-from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
+from api.openapi.declare import JSON, ResponseDoc, operation
+from api.routes.records import ID
+from api.series.values import FRESH, check_name
 from node.node import Node
-from validator import ID_BYTES_MAX
 from validator.series import Rank, rank_of
 
 POINTS_MAX: Final = 120
 VALUES_MAX: Final = 100_000  # more than a day of one value a second
 _PIECE_VALUES: Final = 500
 
-# Mirrors `numberIn` in static/plot.js. The bounds keep the result finite.
+# Mirrors `numberIn` in api/dashboard/static/plot.js. The bounds keep the result finite.
 _NUMBER: Final = re.compile(
     r"\s{0,8}([-+]?(?:\d{1,30}(?:\.\d{0,30})?|\.\d{1,30})(?:[eE][-+]?\d\d?)?)\s{0,8}", re.ASCII
 )
@@ -38,12 +38,7 @@ class PlotView(msgspec.Struct, frozen=True):
     points: list[PointView]
 
 
-_NAME = Parameter(
-    "name",
-    "path",
-    "Name of the series, percent-encoded.",
-    {"type": "string", "minLength": 1, "maxLength": ID_BYTES_MAX},
-)
+_NAME = ID._replace(name="name", text="Name of the series, percent-encoded.")
 
 
 def make_blueprint(node: Node) -> Blueprint:
@@ -60,11 +55,9 @@ def make_blueprint(node: Node) -> Blueprint:
         """Get the numbers of a series as at most 120 points, as the dashboard plots them.
 
         It reads the newest 100,000 values."""
-        check_utf8(request.scope["raw_path"], "bad-id", "name in the path")
+        check_name(name)
         async with lock:
-            return json_response(
-                PlotView(await _points(node, name)), {"content-type": JSON, "cache-control": "no-cache"}
-            )
+            return json_response(PlotView(await _points(node, name)), FRESH)
 
     return routes
 
