@@ -82,23 +82,25 @@ class Planner:
         verdict = _name_error(name) or _message_error(posted, back) or self._time_error(due_ms, wall_ms)
         if verdict := verdict or self._order_error(name, wall_ms):
             return self._admission.refuse(verdict)
-        plan = self._make(name, posted, due_ms, wall_ms, expects=bool(back))
+        planned, value = self._rank(name, wall_ms), None
+        if back and self._is_back(name, planned):
+            value = self._admission.rehearse(_as_member(name, PostedRecord(back), planned), wall_ms)
+            if isinstance(value, Submission):
+                return value
+            planned += 1  # the plan ranks after `back`, which would otherwise replace it
+        plan = self._make(name, posted, planned, due_ms, wall_ms, expects=bool(back))
         if isinstance(plan, Submission):
             return plan
-        records: list[Record] = []
-        if back and self._is_back(name, plan.planned):
-            value = _as_member(name, PostedRecord(back), plan.planned)
-            (submission,) = self._admission.submit_many([value], wall_ms)
-            if submission.verdict is not None or submission.record is None:
-                return submission
-            records.append(submission.record)
-            plan = self._make(name, posted, due_ms, wall_ms, expects=True)  # now it ranks after `back`
-            if isinstance(plan, Submission):
-                return plan
         submission = self.keeper.store(plan, wall_ms)
         if submission.verdict is not None or submission.record is None:
             return submission
-        return Scheduled(plan, (*records, submission.record))
+        if value is not None:
+            # Last, so that a refused report never says that it is back. If the store has no room for it,
+            # the alarm stays the newest value, and the next report posts it.
+            said = self._admission.store_own(value.id, value.raw, value.label, planned - 1, wall_ms)
+            if said.verdict is None and said.record is not None:
+                return Scheduled(plan, (said.record, submission.record))
+        return Scheduled(plan, (submission.record,))
 
     def cancel(self, name: str) -> Submission | None:
         """Store an empty plan, even if no plan is known: one may be on its way.
@@ -130,9 +132,8 @@ class Planner:
         return claimed.result is not PostResult.EXISTS
 
     def _make(
-        self, name: str, posted: PostedRecord, due_ms: int, wall_ms: int, *, expects: bool
+        self, name: str, posted: PostedRecord, planned: int, due_ms: int, wall_ms: int, *, expects: bool
     ) -> Plan | Submission:
-        planned = self._rank(name, wall_ms)
         message = self._admission.rehearse(_as_member(name, posted, planned), wall_ms)
         if isinstance(message, Submission):
             if message.verdict is not None and message.verdict.code == "unsigned":

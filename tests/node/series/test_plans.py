@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from cluster.engine.contacts import WAKING_S, Contact, Contacts
 from cluster.protocol.engine_io import Now
 from eventbus import RecordStored
-from node.admission import PostedRecord, PostResult, is_hidden
+from node.admission import PostedRecord, PostResult, Submission, is_hidden
 from node.series.keeper import Keeper
 from node.series.plan import TEXT_BYTES_MAX, Lifetimes, Plan, draft_of, read_plan
 from node.series.planner import Planner, Scheduled
@@ -62,6 +62,18 @@ def test_all_nodes_make_the_same_message_and_not_early():
     ours, theirs = a.values.newest(NAME), b.values.newest(NAME)
     assert (ours.key, ours.raw, ours.time_stamp) == (theirs.key, "alarm", T0 + MINUTE_MS)
     assert (a.plans.late_since(NAME), a.plans.counts()) == (T0 + MINUTE_MS, (0, 1))
+
+
+def test_a_report_whose_plan_is_refused_does_not_say_that_it_is_back(monkeypatch):
+    a = Host()
+    a.expect()
+    a.tick(MINUTE_MS)
+    with monkeypatch.context() as patch:
+        patch.setattr(a.keeper, "store", lambda *_: Submission(PostResult.FULL))
+        refusal = a.plans.schedule(NAME, PostedRecord("alarm"), a.wall_ms + MINUTE_MS, "back")
+    assert (refusal.result, a.shown()) == (PostResult.FULL, ["alarm"])
+    a.expect()
+    assert (a.values.newest(NAME).raw, a.plans.counts()) == ("back", (1, 0))
 
 
 def test_only_a_late_report_says_that_it_is_back():
