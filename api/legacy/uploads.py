@@ -10,7 +10,7 @@ from quart import Blueprint, Response, request
 
 from api.dashboard.page import FOLDER, TYPES, StaticFile, answer_file
 from api.errors import Problem
-from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, visible_file
+from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, newest_file
 from api.files.receive import FORM, OCTETS, UPLOAD_PROBLEMS, ReceivedFile, Receiver, file_path
 from api.files.routes import FORM_BODY
 from api.files.slots import Slots
@@ -90,7 +90,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     @misses_need_ready(receiver.node)
     async def video(id: str) -> Response:
         """Download a file or a part of it. For clients of the video site that Dayfly replaces."""
-        return await downloads.answer(visible_file(receiver.node, id))
+        return await downloads.answer(newest_file(receiver.node, id))
 
     @routes.get("/testpage")
     @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}), NOT_MODIFIED)

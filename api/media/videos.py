@@ -10,7 +10,7 @@ from werkzeug.routing import BaseConverter
 from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.hub import Feeds
-from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, visible_file
+from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, newest_file
 from api.http.body import client_address, watching
 from api.http.params import WAIT_FOR_RECORDS, parse_wait_s
 from api.http.reply import json_response
@@ -77,7 +77,7 @@ def make_blueprint(feeds: Feeds, downloads: Downloads) -> Blueprint:
     async def show_video(id: str) -> Response:
         """Show a video: how far its job is, and where to play it.
 
-        The id is that of the uploaded file."""
+        The id is that of the uploaded file. A name with versions means the newest."""
         wait_s = parse_wait_s("wait", request.args.get("wait") or "0s")
         view = node.videos.describe(_job(node, id))
         if wait_s and not view.is_settled:
@@ -116,7 +116,7 @@ def refuse_unusable(view: VideoView) -> None:
 
 
 def _job(node: Node, id: str) -> Job:
-    file = visible_file(node, id)
+    file = newest_file(node, id)
     job = node.videos.job_of(file)
     if job is None:
         detail = f"this file has the type {file.manifest.type}; if it is a video, send its id to /v1/jobs"
