@@ -34,7 +34,7 @@ NTFY_HEADERS: Final = frozenset(
     for name in (b"title", b"priority", b"tags", b"click", b"icon", b"ttl")
 )
 
-# Only topics and series can wait. Other routes must refuse these, which Quart's hook does.
+# Only topics and series can wait. On other routes, Quart's hook adds a warning for these.
 DELAY_HEADERS: Final = frozenset(
     prefix + name.encode() for prefix in (b"", b"x-", b"dayfly-") for name in DELAY_NAMES
 )

@@ -1,4 +1,4 @@
-"""Messages for later over HTTP: `in`, `at` and `back`, and their refusal by routes that cannot wait."""
+"""Messages for later over HTTP: `in`, `at` and `back`, and the warning of routes that cannot wait."""
 
 from typing import Final
 
@@ -64,20 +64,31 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
     return response
 
 
-async def refuse_ignored_delay() -> None:
-    """Run before every view: one that does not declare `in` would act at once. Raises Problem."""
-    if request.method not in ("POST", "PUT", "PATCH", "DELETE") or not (delays := _delays()):
-        return
-    view = current_app.view_functions.get(request.endpoint or "")
-    if view is None or (
-        (declared := operation_of(view)) and any(p.name == IN.name for p in declared.parameters)
-    ):
-        return
-    raise Problem(
-        "bad-request",
-        f"this route cannot act later, so nothing was done; remove `{delays[0][0]}`,"
-        " or send a text to PUT /v1/series/NAME?in=30m",
-    )
+def refuse_delay() -> None:
+    """Raises Problem if the current request has a time."""
+    if names := _delay_names():
+        raise Problem("bad-request", f"this route cannot act later, so nothing was done; remove `{names[0]}`")
+
+
+async def warn_of_ignored_delay(response: Response) -> Response:
+    """Run after every view. It cannot refuse: released programs may use these names for their own ends."""
+    if request.method in ("POST", "PUT", "PATCH", "DELETE") and (names := _delay_names()):
+        view = current_app.view_functions.get(request.endpoint or "")
+        declared = view and operation_of(view)
+        if response.status_code < 300 and not (
+            declared and any(p.name == IN.name for p in declared.parameters)
+        ):
+            fix = "to send a text later, use PUT /v1/series/NAME?in=30m"
+            response.headers["warning"] = f'299 - "{names[0]} was ignored, and the node acted at once; {fix}"'
+    return response
+
+
+def _delay_names() -> list[str]:
+    """Unlike `_delays`, it decodes no value, so it never raises."""
+    return [
+        *(name for name in map(str.lower, request.args) if name in DELAY_NAMES),
+        *(name.decode() for name, _ in request.scope["headers"] if name in DELAY_HEADERS),
+    ]
 
 
 def _falls_short(reach: Reach, wait: Wait | None) -> bool:

@@ -20,7 +20,7 @@ from api.routes.catching_up import PREFER, misses_need_ready, require_ready_if_p
 from api.routes.listing import PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.posting import body_bytes, post_one, posted_text, requested_wait
 from api.routes.records import CACHE_HEADERS, ID, LOCATION, RETRACT_PROBLEMS, STORED, TEXT_BODY
-from api.series.later import AT, BACK, IN, answer_later, refuse_ignored_delay, wants_later
+from api.series.later import AT, BACK, IN, answer_later, refuse_delay, wants_later, warn_of_ignored_delay
 from api.series.values import (
     FRESH,
     RANK,
@@ -105,7 +105,7 @@ _delete = operation(
 
 def make_blueprint(node: Node) -> Blueprint:
     routes = Blueprint("series", __name__)
-    routes.before_app_request(refuse_ignored_delay)
+    routes.after_app_request(warn_of_ignored_delay)
 
     @routes.put("/v1/series/<any_id:name>")
     @_put
@@ -143,6 +143,7 @@ def make_blueprint(node: Node) -> Blueprint:
         """Take back all values of this name, and cancel its plan.
 
         You can safely repeat the request. If the nodes cannot sign, take back each value by its id."""
+        refuse_delay()
         status, view = await retract_values(node, name, requested_wait())
         response = json_response(view, {"content-type": JSON})
         response.status_code = status

@@ -81,7 +81,7 @@ def place_fields(data: bytes, names: Collection[str]) -> bytes:
     If `attributes` is among them, an attribute such as `title` that stands beside it is moved into it.
     Raises MisplacedField, and what msgspec raises for input that is not an object.
     """
-    known = {*names, *LABEL_NAMES, *DELAY_NAMES, "wait"} if "attributes" in names else names
+    known = {*names, *LABEL_NAMES, "wait"} if "attributes" in names else names
     fields: dict[str, msgspec.Raw] = {}
     for key, value in _fields(data).items():
         if (name := key.lower()) not in known or (key != name and bytes(value) == b"null"):
@@ -94,11 +94,6 @@ def place_fields(data: bytes, names: Collection[str]) -> bytes:
     # To ignore it would promise more copies than there are.
     if bytes(fields.pop("wait", b"null")) not in (b"null", b"false"):
         raise MisplacedField("`wait` is no field of a record; it belongs into the URL of an HTTP post")
-    for name in DELAY_NAMES:
-        if name not in names and bytes(fields.pop(name, b"null")) not in (b"null", b"false", b"0", b'""'):
-            raise MisplacedField(
-                f"`{name}` is no field of a record, which is sent at once; use PUT /v1/series/NAME?in=30m"
-            )
     beside = {name: _attribute(name, fields.pop(name)) for name in list(fields) if name not in names}
     if beside := {name: text for name, text in beside.items() if text}:
         if bytes(fields.get("signature", b"null")) != b"null":

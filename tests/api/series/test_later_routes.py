@@ -85,27 +85,23 @@ async def test_nodes_that_cannot_sign_refuse_plans_and_name_a_validator_that_can
 
 
 @pytest.mark.heavy
-def test_no_other_route_acts_at_once_when_given_a_time():
+def test_other_routes_ignore_a_time_as_released_nodes_do_and_warn():
     original = '{"id":"a","raw":"hi","signature":"49f68a5c8493ec2c0bf489821c21fc3b"}'
     routes = [
-        *(
-            ("POST", "/v1/records"),
-            ("PUT", "/v1/records/a"),
-            ("PUT", "/v1/files/a"),
-            ("POST", "/postNewData"),
-        ),
-        *(("DELETE", "/v1/records/a"), ("DELETE", "/v1/series/a"), ("DELETE", "/alerts/a")),
+        *(("POST", "/v1/records"), ("PUT", "/v1/records/b"), ("PUT", "/v1/files/c")),
+        *(("POST", "/postNewData"), ("DELETE", "/v1/records/d")),
     ]
     with lone_node() as node:  # a real one, for its fast path
         for name in ("in", "at", "delay"):
-            for method, path in routes:
-                for query, headers in ((f"?{name}=1h", {}), ("", {name: "1h"}), ("", {f"x_{name}": "1h"})):
+            for query, headers in ((f"?{name}=1h", {}), ("", {name: "1h"}), ("", {f"x_{name}": "1h"})):
+                for method, path in routes:
                     answer = node.ask(method, path + query, original, **headers)
-                    assert answer.status == 400, (method, path, query, headers)
-                    assert b"cannot act later" in answer.body or path == "/postNewData"  # it has fixed texts
+                    assert answer.status in (200, 201), (method, path, query, headers)
+                    assert "/v1/series" in answer.headers["warning"]
+                assert node.ask("DELETE", f"/v1/series/a{query}", **headers).status == 400
+            assert "warning" not in node.ask("PUT", f"/v1/series/e?{name}=1h", "x").headers
             for kind in ("application/json", "application/x-ndjson"):
                 answer = node.ask(
                     "POST", "/v1/records", json.dumps({"raw": "x", name: "1h"}), content_type=kind
                 )
-                assert (answer.json()["status"], "/v1/series" in answer.json()["detail"]) == (400, True)
-        assert node.records == 0
+                assert answer.json()["status"] == 201
