@@ -57,6 +57,7 @@ class ReceiptView(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     detail: str = ""
     reach: Reach | None = None
     held: bool | None = None
+    warning: str = ""
 
 
 # The record is None if it was refused.

@@ -1,5 +1,7 @@
 """`/v1/files` and `/v1/blobs`."""
 
+from contextlib import suppress
+
 import msgspec
 import trio
 from msgspec.structs import replace
@@ -30,8 +32,8 @@ from api.files.receive import (
 from api.http.params import ATTRIBUTE, TIMEOUT, TTL, WAIT_FOR_NODES
 from api.http.reply import json_response
 from api.openapi.declare import BYTES, JSON, NDJSON, TEXT, Parameter, ResponseDoc, operation
-from api.publish import Wait, retract
-from api.routes.catching_up import PREFER, misses_need_ready
+from api.publish import ReceiptView, Wait, retract
+from api.routes.catching_up import PREFER, misses_need_ready, require_ready, require_ready_if_preferred
 from api.routes.listing import LIST_PARAMETERS, ListKind, answer_list
 from api.routes.posting import requested_wait
 from api.routes.records import ID, RETRACT_PARAMETERS, RETRACT_PROBLEMS, answer_retract, retract_operation
@@ -73,6 +75,10 @@ UPLOAD_PARAMETERS = (
     ),
 )
 _EXACT = Parameter("exact", "query", "`1`: only the file with this id, whatever versions follow it.", TEXT)
+_VERSIONS_MAY_STAY = (
+    "only this id is retracted: the node is catching up, and later versions may be on their way;"
+    " repeat the request when the node is ready"
+)
 FORM_BODY = {FORM: {"type": "object", "properties": {"file": BYTES}, "required": ["file"]}}
 
 _STORED = tuple(
@@ -116,7 +122,11 @@ _get_blob = operation(
 )
 _delete = retract_operation(
     problems=(*RETRACT_PROBLEMS, "catching-up"),
-    parameters=(*RETRACT_PARAMETERS, _EXACT),
+    parameters=(
+        *RETRACT_PARAMETERS,
+        _EXACT,
+        PREFER._replace(text="`caught-up`: refuse while versions may be missing."),
+    ),
     example="curl -X DELETE {node}/v1/files/old.txt",
 )
 _list = operation(
@@ -169,9 +179,7 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
         """Take back a file, with all its versions. All nodes delete it, and downloads of it end.
 
         Clients that have downloaded the file still have it."""
-        if is_set("exact") or node.series.last_member(id) is None:
-            return await answer_retract(node, id)
-        return await _retract_versions(node, id)
+        return await (answer_retract(node, id) if is_set("exact") else _retract_name(node, id))
 
     @routes.get("/v1/blobs/<sha256>")
     @_get_blob
@@ -202,6 +210,19 @@ async def _answer_upload(receiver: Receiver, id: str | None) -> Response:
         views.append(replace(file_view(receiver.node, file), reach=reach))
     headers = {"location": file_path(views[0].id), "content-type": JSON if len(views) == 1 else NDJSON}
     return Response(msgspec.json.Encoder().encode_lines(views), status, headers)
+
+
+async def _retract_name(node: Node, name: str) -> Response:
+    await require_ready_if_preferred(node)
+    with suppress(Problem):  # released programs retract files on a node that is catching up
+        await require_ready(node)
+    if node.series.last_member(name) is not None:
+        return await _retract_versions(node, name)
+    was_ready, response = node.ready, await answer_retract(node, name)
+    if not was_ready:
+        view = msgspec.json.decode(await response.get_data(), type=ReceiptView)
+        response.set_data(msgspec.json.encode(replace(view, warning=_VERSIONS_MAY_STAY)) + b"\n")
+    return response
 
 
 async def _retract_versions(node: Node, name: str) -> Response:

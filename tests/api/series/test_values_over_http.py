@@ -191,6 +191,14 @@ def test_no_range_and_no_cache_gets_an_old_version(node):
     assert refusal(node.ask("GET", target)) == (404, "not-found")
 
 
+def test_the_routes_for_videos_mean_the_newest_version(node):
+    for data, type in ((b"old", "text/csv"), (b"new", "image/png")):
+        assert node.ask("PUT", "/v1/files/clip?version=1", data, content_type=type).status == 201
+    assert node.ask("GET", "/videos/clip").body == b"new"
+    for target in ("/v1/videos/clip", "/v1/videos/clip/manifest.mpd"):
+        assert "image/png" in node.ask("GET", target).json()["detail"]
+
+
 def test_retracting_a_file_takes_all_its_versions(node):
     target = "/v1/files/all.txt"
     places = [by_put(node, "all.txt", data) for data in (b"1", b"2", b"3")]
@@ -217,6 +225,10 @@ def test_a_node_that_is_catching_up_denies_no_value():
         answers += [late.ask("DELETE", path("own/x")), late.ask("PUT", "/v1/files/a?version=1", b"1")]
         assert list(map(refusal, answers)) == [(503, "catching-up")] * 6
         assert late.ask("GET", "/a/b").status == 503
+        assert refusal(late.ask("DELETE", "/v1/files/f", prefer="caught-up")) == (503, "catching-up")
+        receipt = late.ask("DELETE", "/v1/files/f").json()
+        assert (receipt["status"], "later versions" in receipt["warning"]) == (200, True)
+        assert "warning" not in late.ask("DELETE", "/v1/files/f?exact=1").json()
 
 
 @pytest.mark.heavy
