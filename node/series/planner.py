@@ -94,7 +94,7 @@ class Planner:
         submission = self.keeper.store(plan, wall_ms)
         if submission.verdict is not None or submission.record is None:
             return submission
-        if value is not None:
+        if isinstance(value, Record):
             # Last, so that a refused report never says that it is back. If the store has no room for it,
             # the alarm stays the newest value, and the next report posts it.
             said = self._admission.store_own(value.id, value.raw, value.label, planned - 1, wall_ms)
