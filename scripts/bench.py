@@ -357,6 +357,28 @@ def reconcile(records: int, **report: Any) -> None:
 
 
 @bench.command()
+@click.option("--names", default=1_000, show_default=True, type=click.IntRange(1, 10_000))
+@click.option("--minutes", default=180, show_default=True, type=click.IntRange(62), help="Of virtual time.")
+@reported
+def renewals(names: int, minutes: int, **report: Any) -> None:
+    """Measure the memory of names that report each minute."""
+    from scripts.benches.series import RENEWALS_REQUIRED, measure_renewals  # imports the whole node
+
+    required = RENEWALS_REQUIRED if names <= 1_000 else None
+    case = Case(f"{names:,} names", partial(measure_renewals, names, minutes), required)
+    run_cases("renewals", [case], **report)
+
+
+@bench.command()
+@reported
+def values(**report: Any) -> None:
+    """Measure `get` of a value with 10 and with 10,000 older ones."""
+    from scripts.benches.series import GET_REQUIRED, measure_get  # imports the whole node
+
+    run_cases("values", [Case("dayfly", measure_get, GET_REQUIRED)], **report)
+
+
+@bench.command()
 @several("--subscribers", "counts", (100,), click.IntRange(2))
 @click.option("--records", default=20_000, show_default=True, type=click.IntRange(100, 900_000))
 @click.option(

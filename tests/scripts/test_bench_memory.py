@@ -50,3 +50,16 @@ def test_a_measurement_without_nodes_is_told_like_the_others() -> None:
     told = summary(bench("reconcile", "--records", "10000", "--json"), 8)
     assert (told["bench"], told["case"]) == ("reconcile", "1,000 anywhere")
     assert told["required"] == RECONCILE_REQUIRED["1,000 anywhere"]
+
+
+@pytest.mark.heavy
+def test_renewed_plans_fill_the_store_for_one_hour_only() -> None:
+    figures = summary(bench("renewals", "--names", "10", "--minutes", "70", "--json"), 2)["median"]
+    assert 600 <= figures["records"] <= 610
+    assert figures["records_growth_percent"] <= 1
+
+
+@pytest.mark.heavy
+def test_the_cost_of_a_value_is_told_as_a_ratio() -> None:
+    figures = summary(bench("values", "--json"), 2)["median"]
+    assert figures["get_ratio"] == pytest.approx(figures["get_10000_older_us"] / figures["get_10_older_us"])
