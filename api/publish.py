@@ -95,13 +95,19 @@ async def retract(node: Node, id: str, signature: str | None, wait: Wait | None 
 
 
 async def schedule(
-    node: Node, name: str, posted: PostedRecord, due_ms: int, back: str = "", wait: Wait | None = None
+    node: Node,
+    name: str,
+    posted: PostedRecord,
+    due_ms: int,
+    back: str = "",
+    wait: Wait | None = None,
+    failure: str = "",
 ) -> tuple[Plan, Reach]:
     """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
     brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
     with begin_wait(node, 1, wait or brief) as waiter:
         assert waiter is not None
-        made = node.plans.schedule(name, posted, due_ms, back)
+        made = node.plans.schedule(name, posted, due_ms, back, failure)
         if isinstance(made, Submission):
             accepted(node, made)
             raise AssertionError("a plan was refused without a reason; this is a bug")

@@ -20,6 +20,10 @@ WHOLE: Final = "//"
 # The ids of plans (node/series/plan.py), with the version of their format.
 PLAN_PREFIX: Final = ".later/plan-v1/"
 
+# On a failure, and on the plan that follows it. The next report reads it there, because the failure can
+# expire before a daily job runs again.
+FAILED_TAG: Final = "command-failed"
+
 _TOKEN_BYTES_MAX: Final = 32
 _NTFY_NAME: Final = re.compile(r"[-_A-Za-z0-9]{1,64}/[-_A-Za-z0-9]{1,64}")
 _PLANNED: Final = re.compile(r"(?:^|\n)planned: ([0-9]{1,18})\n")

@@ -35,6 +35,13 @@ BACK: Final = Parameter(
     {**TEXT, "minLength": 1},
 )
 
+FAILURE: Final = Parameter(
+    "failure",
+    "query",
+    "With `back`: this report is a failure. Posted first, and the next report posts `back`.",
+    {**TEXT, "minLength": 1},
+)
+
 ONE_COPY: Final = (
     "no other node has confirmed the plan and this node has no disk, so nothing is sent if it stops;"
     " start a second node, or use --data-dir"
@@ -42,7 +49,7 @@ ONE_COPY: Final = (
 
 
 def wants_later() -> bool:
-    return bool(_delays()) or "back" in Query(request.query_string)
+    return bool(_delays()) or any(name in Query(request.query_string) for name in ("back", "failure"))
 
 
 async def answer_later(node: Node, name: str, body: bytes) -> Response:
@@ -51,8 +58,11 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
     back = Query(request.query_string).get("back")
     if back is not None and not back.strip():
         raise Problem("empty-field", "`back` is empty; write the text for a late report, or leave it out")
+    failure = Query(request.query_string).get("failure")
+    if failure is not None and not (back and failure.strip()):
+        raise Problem("empty-field", "`failure` needs a text, and `back` for the next good report")
     posted = posted if posted.signature else as_value(name, posted, due_ms)  # the planner refuses signatures
-    plan, reach = await schedule(node, name, posted, due_ms, back or "", wait)
+    plan, reach = await schedule(node, name, posted, due_ms, back or "", wait, failure or "")
     view = ScheduledView(
         **msgspec.structs.asdict(plan_view(plan)),
         name=name,
@@ -111,7 +121,10 @@ def _delays() -> list[tuple[str, str]]:
 def _due_ms(now_ms: int) -> int:
     delays = _delays()
     if not delays:
-        raise Problem("bad-request", "`back` needs the time for the next report; add for example in=26h")
+        raise Problem(
+            "bad-request",
+            "`back` needs the time for the next report, as does `failure`; add for example in=26h",
+        )
     if len(delays) > 1:
         raise Problem(
             "bad-request", f"there are two times, `{delays[0][0]}` and `{delays[1][0]}`; remove one"

@@ -20,7 +20,16 @@ from api.routes.catching_up import PREFER, misses_need_ready, require_ready_if_p
 from api.routes.listing import PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.posting import body_bytes, post_one, posted_text, requested_wait
 from api.routes.records import CACHE_HEADERS, ID, LOCATION, RETRACT_PROBLEMS, STORED, TEXT_BODY
-from api.series.later import AT, BACK, IN, answer_later, refuse_delay, wants_later, warn_of_ignored_delay
+from api.series.later import (
+    AT,
+    BACK,
+    FAILURE,
+    IN,
+    answer_later,
+    refuse_delay,
+    wants_later,
+    warn_of_ignored_delay,
+)
 from api.series.values import (
     FRESH,
     RANK,
@@ -72,7 +81,7 @@ _put = operation(
     ResponseDoc(200, "The node already held the value with this `Dayfly-Id`.", {JSON: ReceiptView}, LOCATION),
     *(answer._replace(content={JSON: _STORED_OR_PLANNED}) for answer in STORED),
     problems=(*EXTENDED_RECORD, "bad-delay"),
-    parameters=(_NAME, IN, AT, BACK, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
+    parameters=(_NAME, IN, AT, BACK, FAILURE, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
     body={PLAIN: TEXT_BODY},
     example="curl -X PUT -d 21.5 {node}/v1/series/home/temp",
 )

@@ -5,11 +5,14 @@ A search walks the whole store, so a script that polls for a plain ASCII id neve
 
 import sys
 import unicodedata
+from copy import copy
 from itertools import takewhile
 
 from node.cli.attributes import manifest_in
+from node.cli.records import now_ms
 from node.client import Client, NodeRefused, ReceivedRecord
-from node.client.series import OLD_NODE, OLD_NODE_REASON
+from node.client.encoding import record_path
+from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
 from node.inputs.names import display_key
 from node.terminal import EXIT_REFUSED, end
 
@@ -18,7 +21,20 @@ _NAMED_MAX = 5
 
 def current(client: Client, name: str) -> ReceivedRecord | None:
     """Return the newest value of `name`, or else the record with this id, such as an older value."""
-    return (client.newest(name) if name else None) or client.get(name)
+    return (plain_record(client, name) or client.newest(name) if name else None) or client.get(name)
+
+
+def plain_record(client: Client, id: str) -> ReceivedRecord | None:
+    """Return the record unless its node knows `id` as a name. One that is catching up answers at once."""
+    record, holder = None, copy(client)
+    try:
+        with client.ask("GET", record_path(id)) as response:
+            record, holder.addresses = response.decode(ReceivedRecord), [response.address]
+        return None if SeriesRequests(holder.ask, now_ms).state_of(id, caught_up=False) else record
+    except NodeRefused as refused:
+        if refused.status not in (400, 404, 410):  # also a node without series
+            raise
+    return record
 
 
 def find_pasted(client: Client, id: str) -> ReceivedRecord | None:
@@ -43,7 +59,7 @@ def find_pasted(client: Client, id: str) -> ReceivedRecord | None:
     if len(alike) > 1:
         ids = ", ".join(ascii(each.id) for each in alike[:_NAMED_MAX])
         end(f"{len(alike)} ids look like {id!r}; give one exactly: {ids}", EXIT_REFUSED)
-    return (client.newest(alike[0].id) or alike[0]) if alike else None
+    return (current(client, alike[0].id) or alike[0]) if alike else None
 
 
 def why_missing(client: Client, id: str) -> str:

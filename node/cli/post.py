@@ -17,6 +17,7 @@ import msgspec
 
 from node.cli.attributes import attribute_options
 from node.cli.options import json_option, node_options, text_to_send, wants_json
+from node.cli.pasted import plain_record
 from node.cli.peer_words import ISOLATED, listed, tell_lost
 from node.cli.records import now_ms
 from node.cli.series.plans import delay_option, print_plan
@@ -325,6 +326,8 @@ def retract(
 
 def _is_series(client: Client, name: str) -> bool | None:
     """None if the node is too old to know."""
+    if name and plain_record(client, name):
+        return False
     try:
         return SeriesRequests(client.ask, now_ms).state_of(name) is not None
     except NodeRefused as refused:

@@ -261,7 +261,7 @@ class Client:
         Args:
             within: a time span such as `26h`, or seconds.
             raw: the text of the alarm; None for one that has `name` and `within`.
-            failure: post this text at once, as a failure. The alarm then waits for the next report.
+            failure: post this text, of a few KiB at most, at once. The alarm then waits for the next report.
             attributes, ttl: of the alarm and the failure, as for `post`.
         """
         return self._series.expect(name, within, raw, failure, attributes or {}, ttl)

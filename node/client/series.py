@@ -12,17 +12,14 @@ import msgspec
 from node.client.encoding import attribute_headers, decoded_text, with_query
 from node.client.progress import ReceivedRecord
 from node.client.request import LISTING_LIMIT, BadOption, NodeRefused, NodeResponse
-from node.client.results import Plan, Receipt, Series
+from node.client.results import Plan, Series
 from node.inputs.duration import duration_s
 from node.new_id import new_id, new_member
+from validator.series import FAILED_TAG
 
 # The client's own error code for a node without `/v1/series`.
 OLD_NODE = "old-node"
 OLD_NODE_REASON = "the node is of an earlier release, without values and messages for later; upgrade it"
-
-# On a failure, and on the plan that follows it. The next report reads it there, because the failure can
-# expire before a daily job runs again.
-FAILED_TAG = "command-failed"
 
 _TEXT = "text/plain; charset=utf-8"
 
@@ -93,19 +90,21 @@ class SeriesRequests:
                 return
             query["before"] = page.next
 
-    def listing(self, prefix: str, waiting: bool, limit: int = LISTING_LIMIT) -> Iterator[Series]:
+    def listing(
+        self, prefix: str, waiting: bool, limit: int = LISTING_LIMIT, caught_up: bool = True
+    ) -> Iterator[Series]:
         query = {"prefix": prefix or None, "waiting": 1 if waiting else None, "limit": limit}
         while True:
-            with self._ask("GET", with_query("/v1/series", query)) as response:
+            with self._ask("GET", with_query("/v1/series", query), caught_up=caught_up) as response:
                 page = response.decode(_Listing)
             yield from page.series
             if not page.more:
                 return
             query["after"] = page.series[-1].name
 
-    def state_of(self, name: str) -> Series | None:
+    def state_of(self, name: str, caught_up: bool = True) -> Series | None:
         """None if `name` is at most the id of a plain record."""
-        first = next(self.listing(name, False, limit=1), None)  # a name sorts before all that it begins
+        first = next(self.listing(name, False, 1, caught_up), None)  # a name sorts before all that it begins
         return first if first is not None and first.name == name else None
 
     def schedule(
@@ -132,33 +131,28 @@ class SeriesRequests:
         attributes: Mapping[str, str],
         ttl: str | int | None,
     ) -> Plan:
-        """A value cancels the plan of its name, so the plan always comes last."""
-        span, back = _span(within), f"{name} reports again"
-        if failure is not None:
-            tags = ",".join(filter(None, (attributes.get("tags"), FAILED_TAG)))
-            attributes = {**attributes, "tags": tags}
-            self._set(name, failure, attributes, ttl)
-        elif (state := self.state_of(name)) and has_failed(state) and state.late_since is None:
-            self._set(name, back, {}, ttl)  # after an alarm, the node does this
+        """One request: a failure sent apart would cancel the plan of its name, and leave no alarm."""
+        span = _span(within)
+        query = {"in": span, "back": f"{name} reports again", "failure": failure}
         text = f"{name} has not reported for {span}" if raw is None else raw
-        return self.schedule(name, text, {"in": span, "back": back}, attributes, ttl)
+        return self.schedule(name, text, query, attributes, ttl)
 
     def ask_retract(self, name: str, query: Mapping[str, object]) -> AbstractContextManager[NodeResponse]:
         return self._ask("DELETE", with_query(series_path(name), query))
 
-    def _set(self, name: str, text: str, attributes: Mapping[str, str], ttl: str | int | None) -> None:
-        with self.ask_set(name, text, attributes, ttl, None, {}) as response:
-            response.decode(Receipt)
-
     @contextmanager
     def _ask(
-        self, method: str, path: str, text: str | None = None, fields: Mapping[str, str] = {}
+        self,
+        method: str,
+        path: str,
+        text: str | None = None,
+        fields: Mapping[str, str] = {},
+        caught_up: bool = True,
     ) -> Generator[NodeResponse]:
         body = None if text is None else text.encode()
+        headers = {**attribute_headers(fields), **({} if caught_up else {"prefer": ""})}
         try:
-            with self._send(
-                method, path, body, content_type=_TEXT, headers=attribute_headers(fields)
-            ) as response:
+            with self._send(method, path, body, content_type=_TEXT, headers=headers) as response:
                 yield response
         except NodeRefused as refused:
             if is_from_old_node(refused):

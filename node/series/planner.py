@@ -16,7 +16,7 @@ from storage import Store
 from validator import ID_BYTES_MAX, Outcome, Record, Verdict
 from validator.label import CONTROL, label_error
 from validator.manifest import FILE_TYPE
-from validator.series import member, name_of
+from validator.series import FAILED_TAG, member, name_of
 
 CLAIM_PREFIX = ".later/claim-v1/"
 
@@ -70,21 +70,27 @@ class Planner:
         return len(self._ledger.due), sum(map(_is_late, self._ledger.under("")))
 
     def schedule(
-        self, name: str, posted: PostedRecord, due_ms: int, back: str = ""
+        self, name: str, posted: PostedRecord, due_ms: int, back: str = "", failure: str = ""
     ) -> Scheduled | Submission:
         """Replace the plan of `name`, or return the refusal.
 
         Args:
             posted: the message. Without an id it gets one, and `series`. With an id it must belong to `name`.
-            back: makes the plan an expectation. It is posted first if the report is late.
+            back: makes the plan an expectation. Posted first if the report is late, or follows a failure.
+            failure: posted first in place of `back`, with the attributes of the message.
         """
         wall_ms = self._wall_ms()
         verdict = _name_error(name) or _message_error(posted, back) or self._time_error(due_ms, wall_ms)
         if verdict := verdict or self._order_error(name, wall_ms):
             return self._admission.refuse(verdict)
         planned, value = self._rank(name, wall_ms), None
-        if back and self._is_back(name, planned):
-            value = self._admission.rehearse(_as_member(name, PostedRecord(back), planned), wall_ms)
+        if failure:
+            attributes = posted.attributes or {}
+            tags = ",".join(filter(None, (attributes.get("tags"), FAILED_TAG)))
+            posted = replace(posted, attributes={**attributes, "tags": tags})
+        if failure or (back and self._is_back(name, planned)):
+            first = replace(posted, id=None, raw=failure) if failure else PostedRecord(back)
+            value = self._admission.rehearse(_as_member(name, first, planned), wall_ms)
             if isinstance(value, Submission):
                 return value
             planned += 1  # the plan ranks after `back`, which would otherwise replace it
@@ -100,6 +106,8 @@ class Planner:
             said = self._admission.store_own(value.id, value.raw, value.label, planned - 1, wall_ms)
             if said.verdict is None and said.record is not None:
                 return Scheduled(plan, (said.record, submission.record))
+            if failure:  # the alarm waits, but the sender must learn that nobody was told
+                return said
         return Scheduled(plan, (submission.record,))
 
     def cancel(self, name: str) -> Submission | None:
@@ -153,6 +161,9 @@ class Planner:
         previous, newest = self._ledger.get(name), self._values.newest(name)
         if previous is not None and previous.id and previous.due_at <= planned:
             return True
+        for line in previous.label.split("\n") if previous else ():
+            if line.startswith("tags: ") and FAILED_TAG in line.removeprefix("tags: ").split(","):
+                return True
         return newest is not None and "planned" in newest.attributes
 
     def _time_error(self, due_ms: int, wall_ms: int) -> Verdict | None:

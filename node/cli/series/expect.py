@@ -12,7 +12,7 @@ from node.cli.attributes import attribute_options
 from node.cli.options import json_option, node_options, text_to_send
 from node.cli.series.plans import delay_option, print_plan
 from node.client import BadOption, Client, NodeRefused, NodeUnreachable
-from node.terminal import EXIT_USAGE, end, tell
+from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end, tell
 
 _COMMAND = "dayfly.expect.command"
 
@@ -64,7 +64,7 @@ def expect(
     expecting it: dayfly retract NAME.
 
     COMMAND runs without a shell. If it fails, the end of its output is posted at once. The exit code is that
-    of COMMAND, even if no node answers.
+    of COMMAND if it fails. Otherwise it is 0 only if a node has taken the report.
     """
     context = click.get_current_context()
     command: list[str] | None = context.meta.get(_COMMAND)
@@ -92,6 +92,8 @@ def expect(
             _tell(warning)
     except (BadOption, NodeRefused, NodeUnreachable) as error:
         _tell(f"the command {'failed' if failure else 'succeeded'}, but reporting that did not work: {error}")
+        own = EXIT_USAGE if isinstance(error, BadOption) else EXIT_REFUSED
+        sys.exit(outcome.code or (EXIT_UNREACHABLE if isinstance(error, NodeUnreachable) else own))
     sys.exit(outcome.code)
 
 

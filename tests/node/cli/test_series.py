@@ -245,8 +245,33 @@ def test_expect_takes_no_forgotten_command_for_a_report(run, client):
 @heavy
 def test_expect_runs_the_command_without_a_node():
     done = dayfly("expect", "j", "--within", "1h", "--node", str(free_port()), *python("print('ran')"))
-    assert (done.code, done.out) == (0, "ran\n")
+    assert (done.code, done.out) == (3, "ran\n")
     assert "reporting that did not work: no node answers" in done.err
+
+
+@heavy
+def test_a_refused_report_is_no_success(run):
+    expect = ("expect", "job/far", "--within", "30d")
+    assert [run(*expect, *python(f"exit({code})")).code for code in (0, 7)] == [1, 7]
+
+
+def test_a_refused_failure_leaves_the_previous_alarm(client):
+    plan = client.expect("job/kept", "1h")
+    with pytest.raises(NodeRefused, match="too far"):
+        client.expect("job/kept", "30d", failure="broke")
+    assert (state(client, "job/kept").plan.id, texts(client, "job/kept")) == (plan.id, [])
+
+
+@heavy
+def test_a_node_that_is_catching_up_gives_and_retracts_what_it_holds():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as silent,
+        lone_node("--join", f"127.0.0.1:{silent.getsockname()[1]}", "--join-timeout", "5m") as late,
+    ):
+        late.post("its own", "own")
+        assert dayfly("get", "own", "--node", late.url).out == "its own"
+        assert dayfly("retract", "own", "--node", late.url).code == 0
+        assert late.ask("GET", "/v1/records/own").status == 410
 
 
 def started(node, name, code, **streams):
