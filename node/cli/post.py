@@ -311,6 +311,8 @@ def retract(
     With --wait, the exit code is 4 if too few nodes have deleted the text before the time is over.
     """
     query = _waiting(wait, timeout)
+    if key_file is not None:
+        _signing(key_file)  # a bad key is named before any node is asked
     if not (is_series := _is_series(client, id)):
         held = _retract_record(client, id, key_file, query, as_json)
         if is_series is None and not held:

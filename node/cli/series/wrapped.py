@@ -27,6 +27,10 @@ LINGER_S = 2.0
 _LINGER_BYTES = 4 << 20
 _POLL_S = 0.05
 
+# The order between two pipes is lost: a full pipe and one read of earlier output can arrive after an error.
+_OVERTAKEN_BYTES_MAX = 2 * 65_536
+_ERROR_BYTES_MAX = TAIL_BYTES_MAX // 4
+
 # As in a POSIX shell.
 EXIT_CANNOT_RUN, EXIT_NOT_FOUND, EXIT_SIGNAL_BASE = 126, 127, 128
 
@@ -97,14 +101,20 @@ def _forwarding_signals() -> Generator[tuple[list["subprocess.Popen[bytes]"], li
 class _Tail:
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._data = b""
+        self._data = self._error = b""
+        self._since_error = 0
 
-    def add(self, data: bytes) -> None:
+    def add(self, data: bytes, is_error: bool) -> None:
         with self._lock:
             self._data = (self._data + data)[-TAIL_BYTES_MAX - 1 :]
+            self._since_error = 0 if is_error else self._since_error + len(data)
+            if is_error:
+                self._error = (self._error + data)[-_ERROR_BYTES_MAX:]
 
     def text(self) -> str:
         data = self._data
+        if self._error and TAIL_BYTES_MAX - len(self._error) < self._since_error <= _OVERTAKEN_BYTES_MAX:
+            data = (data + b"\n" + self._error)[-TAIL_BYTES_MAX - 1 :]
         if is_cut := len(data) > TAIL_BYTES_MAX:
             data = data[1:].lstrip(bytes(range(0x80, 0xC0)))  # the rest of a UTF-8 sequence
         try:
@@ -124,6 +134,7 @@ class _Pump(threading.Thread):
     def __init__(self, source: IO[bytes], target: IO[str], tail: _Tail) -> None:
         super().__init__(daemon=True)
         self._source, self._descriptor, self._tail = source, target.fileno(), tail
+        self._is_error = target is sys.stderr
         self.copied = 0
         self.is_writing = False
         self.error = ""
@@ -134,7 +145,7 @@ class _Pump(threading.Thread):
         with self._source:
             while data := self._source.read(65536):
                 self.is_writing = True
-                self._tail.add(data)
+                self._tail.add(data, self._is_error)
                 try:
                     self._write(data)
                 except OSError as error:

@@ -12,7 +12,7 @@ from io import BytesIO
 import pytest
 
 from node.cli.series.folding import fold
-from node.cli.series.wrapped import TAIL_BYTES_MAX
+from node.cli.series.wrapped import TAIL_BYTES_MAX, _Tail
 from node.client import BadOption, Client, NodeRefused, ReceivedRecord
 from node.client.trio_client import TrioClient
 from node.client.upload import FileSender
@@ -272,6 +272,13 @@ def test_a_node_that_is_catching_up_gives_and_retracts_what_it_holds():
         assert dayfly("get", "own", "--node", late.url).out == "its own"
         assert dayfly("retract", "own", "--node", late.url).code == 0
         assert late.ask("GET", "/v1/records/own").status == 410
+
+
+def test_output_that_was_still_in_its_pipe_does_not_push_the_error_out():
+    tail = _Tail()
+    tail.add(b"disk full", True)
+    tail.add(b"x" * 65_536, False)
+    assert tail.text().endswith("x\ndisk full")
 
 
 def started(node, name, code, **streams):
