@@ -93,8 +93,7 @@ class Keeper:
         if "planned: " not in record.label or "planned" not in record.attributes:
             return False
         name, planned = name_of(record), rank_of(record)[0]
-        newer = self.ledger.get(name)
-        if newer is not None and order.disproves(newer, planned, record.time_stamp):
+        if any(order.disproves(newer, planned, record.time_stamp) for newer in self.ledger.evidence(name)):
             return True
         member = self._values.last_member(name)
         return member is not None and planned < rank_of(member)[0] < record.time_stamp

@@ -56,6 +56,7 @@ class Ledger:
 
     def __init__(self) -> None:
         self._plans: dict[str, Plan] = {}
+        self._earlier: dict[str, Plan] = {}
         self._by_id: dict[str, Plan] = {}
         self._names: list[str] = []  # sorted
         self.size = 0
@@ -67,6 +68,10 @@ class Ledger:
 
     def get(self, name: str) -> Plan | None:
         return self._plans.get(name)
+
+    def evidence(self, name: str) -> list[Plan]:
+        """Return the newest plan, and the last one from before its `since`, of which it says nothing."""
+        return [plan for plans in (self._plans, self._earlier) if (plan := plans.get(name)) is not None]
 
     def with_message(self, id: str) -> Plan | None:
         """Return the plan whose message is still to be sent under this id."""
@@ -83,6 +88,8 @@ class Ledger:
             insort(self._names, plan.name)
         else:
             self._release(old)
+            if old.planned < plan.since:
+                self._earlier[plan.name] = Plan(old.name, old.planned, old.since, old.gap)
         self._plans[plan.name] = plan
         self.size += size_of(plan)
         self.copies.set(plan.name, copy_ms)
@@ -92,6 +99,7 @@ class Ledger:
 
     def drop(self, name: str) -> None:
         self._release(self._plans.pop(name))
+        self._earlier.pop(name, None)
         self.copies.clear(name)
         del self._names[bisect_left(self._names, name)]
 

@@ -162,6 +162,21 @@ def test_the_alarm_of_a_node_that_was_cut_off_is_withdrawn_and_rings_nowhere_els
 
 
 @heavy
+def test_a_renewal_disproves_an_alarm_although_the_other_side_has_begun_anew():
+    cluster, a, alone = settled((0, 0))
+    plan = renew(cluster, a, 1)
+    cluster.cut(alone)
+    cluster.expect(alone, "job", 200)
+    cluster.run(30)
+    assert a.holds(plan)
+    cluster.expect(a, "job", 200)
+    cluster.heal()
+    cluster.run(40)
+    assert plan.id not in alone.shown, "a false alarm spreads"
+    assert not a.holds(plan), "a false alarm stays"
+
+
+@heavy
 def test_a_true_alarm_stays_when_the_reports_return():
     cluster, a, _, alone = settled()
     renew(cluster, a, 1, within_s=200)
