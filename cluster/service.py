@@ -47,6 +47,7 @@ from cluster.protocol.replica import Replica
 from cluster.quorum import QuorumQueries
 from cluster.status import ClusterStatus, LinksView, known_addresses, peer_views
 from cluster.sync.negentropy import fingerprint
+from cluster.tokens.service import Tokens
 from eventbus import EventBus, PeerDown, PeerUp
 from eventbus.wakeup import Wakeup
 
@@ -84,6 +85,7 @@ class ClusterService:
         self.port = config.port
         self.http = ""
         self.quorum = QuorumQueries(self.engine, self.feed)
+        self.tokens = Tokens(config.name, has_key=bool(config.keys))
         self.finished = trio.Event()
         self._inbox: deque[Input] = deque()
         self._feeding = False

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from cluster.engine.engine import Engine
 from cluster.membership.roster import is_called
 from cluster.protocol.engine_io import Now
+from cluster.tokens.access import NodeAccess
 
 # Shown for a link without encryption.
 OPEN = "open"
@@ -36,6 +37,7 @@ class PeerView:
     via: str = ""  # the name of the node before it on its path, or on its last path
     left_s: float | None = None  # seconds since it was stopped or lost
     drops: int = 0  # how often its link has ended in the last ten minutes
+    access: NodeAccess | None = None  # None if unknown, as for an older release
 
     def is_called(self, key: str) -> bool:
         return is_called(key, self.id, self.name, self.address)

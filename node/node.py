@@ -130,6 +130,7 @@ class Node(StoreReplica):
         self.name = config.name or saved_name(data_dir, of_host or new_name(self.id))
         self._blob_store = BlobStore(data_dir, config.files_max)
         self.cluster = ClusterService(self._cluster_config(), self.id, self, self.bus, clock)
+        self.tokens = self.cluster.tokens
         self.cluster.on_link_up = self._saved_peers.linked.notify
         self.waiters = Waiters(self.cluster, clock)
         self.files = Files(config, self._store, self._blob_store, self.cluster, self.wall_ms)
