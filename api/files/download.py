@@ -76,8 +76,10 @@ def newest_file(node: Node, name: str) -> File:
     if node.series.last_member(name) is None:
         return visible_file(node, name)
     file = node.files.get(visible_value(node, name).id)
+    if file is None:  # a text under the same name must not hide a file
+        file = next(filter(None, (node.files.get(value.id) for value in node.series.history(name))), None)
     if file is None:
-        raise Problem("not-found", "the newest value of this name is no file; read it at /v1/series")
+        raise Problem("not-found", "no value of this name is a file; read it at /v1/series")
     return file
 
 
