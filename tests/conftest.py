@@ -21,7 +21,7 @@ from xdist.scheduler import LoadScopeScheduling
 from node.cli.running.serve import GC_THRESHOLDS
 from tests.foreign import TOOLS
 from tests.installed import Installed, install
-from tests.processes import use_temporary_state_folder
+from tests.processes import use_temporary_home, use_temporary_state_folder
 
 LONGEST_FIRST = (
     "sim",
@@ -53,6 +53,7 @@ HEAVY_IMPORTS = {
 
 os.environ["PATH"] = os.pathsep.join([str(TOOLS / "bin"), os.environ["PATH"], "/usr/sbin", "/sbin"])
 use_temporary_state_folder()
+use_temporary_home()
 
 # Property tests use the same examples in every run, and no time limit can fail them on a busy machine.
 # `scripts/test --random` selects the other profile, which uses new examples.

@@ -12,6 +12,7 @@ from typing import Any, NoReturn
 import click
 
 from cluster.address import format_address
+from node.cli.access.init import init
 from node.cli.bridge import bridge
 from node.cli.files import get, send
 from node.cli.health import check_health
@@ -208,6 +209,7 @@ def health(flags: dict[str, Sequence[str]], file: Path | None, ready: bool) -> N
 
 for _command in (
     demo,
+    init,
     up,
     service,
     post,

@@ -68,6 +68,7 @@ class Config:
     ntfy_upstream: str = ""
     ntfy_upstream_token: str = field(default="", repr=False)
     ntfy_phone_url: tuple[str, ...] = ()
+    http_plain: bool = False
     requests_max: int | None = None  # see `HttpLimits`; set by `--connections-max auto`
 
     def read_cluster_keys(self) -> tuple[ClusterKey, ...]:

@@ -5,15 +5,16 @@ The text keeps its source, so that an error can name the place to fix.
 
 import contextlib
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from node.inputs.text import sniff
 from node.settings import values
 from node.settings.folders import config_folder
 from node.settings.key_files import access_problem
 from node.settings.table import SETTINGS, Setting
-from node.system import user_id
+from node.system import shell_line, user_id
 
 FILE_NAME = "dayfly.toml"
 
@@ -153,24 +154,51 @@ def _printed_as_unset(content: str) -> set[str]:
     return {key for key, start in starts.items() if f"\n{start}" in f"\n{content}"}
 
 
-def _usual_folders() -> Iterator[Path]:
-    yield Path()
+def _standing_folders(shared: bool) -> Iterator[Path]:
     yield Path("~/.config/dayfly")  # on every system, so that one set of dotfiles fits all
     with contextlib.suppress(RuntimeError):  # no home folder
         yield config_folder()
     # On Windows this is relative to the current drive, where any user can create it.
-    if (shared := Path("/etc/dayfly")).is_absolute():
-        yield shared
+    if shared and (folder := Path("/etc/dayfly")).is_absolute():
+        yield folder
 
 
-def usual_file() -> Path | None:
-    """Return the first `dayfly.toml` that exists. The others are not read."""
-    for folder in _usual_folders():
+def _first_file(folders: Iterable[Path]) -> Path | None:
+    for folder in folders:
         # `~` is an error for a user without a home folder, for example in a container. Try the next place.
         with contextlib.suppress(ValueError, OSError):
             if (found := values.expand_home(folder / FILE_NAME)).is_file():
                 return found
     return None
+
+
+def standing_file(*, shared: bool = True) -> Path | None:
+    """Return the `dayfly.toml` that holds in every directory: the user's, or if `shared` the machine's."""
+    return _first_file(_standing_folders(shared))
+
+
+def usual_file() -> Path | None:
+    """Return the first `dayfly.toml` that exists. Raises ConfigError if it would hide a private node's."""
+    here, standing = _first_file([Path()]), standing_file()
+    if here and standing and is_private(standing) and not here.samefile(standing):
+        raise ConfigError(
+            f"{FILE_NAME} in this directory would replace the settings of your private node; choose one:\n"
+            f"  --config {shell_line([str(standing)])}\n  --config {FILE_NAME}"
+        )
+    return here or standing
+
+
+def is_private(file: Path) -> bool:
+    """Return whether a settings file closes its node, as a set-up does, even if it has a typo elsewhere."""
+    from node.settings.toml_file import CONFIG_BYTES_MAX
+
+    try:
+        with file.open("rb") as opened:
+            data = opened.read(CONFIG_BYTES_MAX)
+    except OSError:
+        return False
+    text = data.decode(sniff(data)[0] or "utf-8", "replace").replace("\ufeff", "")
+    return re.search(r"""(?im)^[ \t"']*private[ \t"']*=[ \t"']*(true|yes|on|1)\b""", text) is not None
 
 
 def _texts(setting: Setting, value: object, path: Path | None) -> list[str]:

@@ -100,9 +100,11 @@ SETTINGS = (
         "IP address or network of a reverse proxy. Limits and logs then use its X-Forwarded-For, and nothing "
         "from it counts as local. Repeat the flag for more proxies.", many=True),
     Setting("http-cert", "", values.path, "FILE",
-        "PEM file with a certificate and its chain. Clients must then use HTTPS."),
+        "PEM file with a certificate and its chain. Clients then need HTTPS, unless --http-plain is set."),
     Setting("http-key", "", values.path, "FILE",
         "PEM file with the private key. Needed only if the file of --http-cert has no key."),
+    Setting("http-plain", "false", values.flag, "",
+        "With --http-cert, also speak plain HTTP on the same port, for programs that cannot trust it."),
     Setting("auth-user", "", values.user, "NAME",
         "Only this user can post, with the password from --auth-password. "
         "Others can still read, unless --read-token is set.", alias="AUTH_USER"),

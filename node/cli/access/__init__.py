@@ -1,0 +1,1 @@
+"""Commands that decide who gets in: set-up, invitations, tokens and logins."""

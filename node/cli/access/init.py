@@ -1,0 +1,60 @@
+"""`dayfly init`."""
+
+import secrets
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import click
+
+from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
+from node.inputs.names import plain
+from node.terminal import EXIT_REFUSED, end
+
+if TYPE_CHECKING:
+    from node.settings.setup import Setup
+
+
+@click.command()
+@click.option("--cluster", metavar="NAME", help="Name of the cluster.  [default: dayfly]")
+@click.option("--name", metavar="NAME", help="Name of this node.  [default: the host's]")
+@click.option("--http", metavar="HOST:PORT", help="Address for clients.  [default: [::]:8080]")
+@click.option("--peer", metavar="HOST:PORT", help="Address for other nodes.  [default: [::]:7946]")
+@click.option("--ttl", metavar="DURATION", help="How long a record lives.  [default: 24h]")
+@click.option("--force", is_flag=True, help="Replace an earlier set-up, and so leave its cluster.")
+def init(force: bool, **given: str | None) -> None:
+    """Set up the first node of a closed cluster.
+
+    It writes a cluster key, a certificate and dayfly.toml into your folders. `dayfly up` then needs no flag:
+    the node is reachable on the local network, keeps its records on disk, and refuses clients without a
+    token. Other machines get in with `dayfly invite`.
+    """
+    from node.settings.setup import SetupError, write_setup
+
+    settings = {key: text for key, text in given.items() if text is not None}
+    try:
+        setup = write_setup([ClusterKey(secrets.token_bytes(SECRET_BYTES))], settings, force=force)
+    except SetupError as error:
+        end(str(error), EXIT_REFUSED)
+    report(setup, "This machine is set up. Only clients with a token can read and post.")
+
+
+def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
+    """Say what was written and what to type next. `more` follows the paths."""
+    config = setup.config
+    lines = [
+        headline,
+        f"Settings:    {setup.file}",
+        f"Cluster key: {config.key_file}",
+        f"Certificate: {config.http_cert}",
+        f"Data:        {config.data_dir}",
+        *more,
+    ]
+    if setup.earlier is not None:
+        lines += [f"Earlier:     {setup.earlier}", "The earlier keys and data stay where that file says."]
+    lines += [
+        "",
+        "dayfly up                 start the node",
+        "dayfly invite             then add another machine",
+        "dayfly service install    or run the node in the background, from each login on",
+    ]
+    click.echo("\n".join(map(plain, lines)))

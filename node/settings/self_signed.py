@@ -1,0 +1,88 @@
+"""The certificate that a set-up makes for its client port (docs/setup.md says why it has this form)."""
+
+import re
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
+from ipaddress import ip_address, ip_network
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+# Apple's systems refuse more than 825 days, counting both ends, even if the user trusts the certificate.
+VALIDITY: Final = timedelta(days=824)
+
+# For clients whose clock is behind.
+BACKDATED: Final = timedelta(days=2)
+
+_DNS_NAME: Final = re.compile(r"(?!-)[a-z0-9-]{1,63}(?<!-)(\.(?!-)[a-z0-9-]{1,63}(?<!-))*")
+
+
+def host_names(hostname: str) -> list[str]:
+    """Return the full, short and mDNS name, as far as a certificate can hold them."""
+    try:
+        full = hostname.encode("idna").decode().lower().removesuffix(".")
+    except UnicodeError:
+        return []
+    short = full.partition(".")[0]
+    if short == "localhost" or short.isdigit():
+        return []
+    return [name for name in dict.fromkeys((full, short, f"{short}.local")) if _DNS_NAME.fullmatch(name)]
+
+
+def new_private_key() -> bytes:
+    """Return PEM. P-256, because browsers take no Ed25519."""
+    return ec.generate_private_key(ec.SECP256R1()).private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+
+
+def self_signed(private_key: bytes, hosts: Sequence[str], now: datetime) -> bytes:
+    """Return PEM for localhost and `hosts`, which are names or IP addresses. Raises ValueError."""
+    key = serialization.load_pem_private_key(private_key, None)
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise ValueError("it is not an EC key")
+    names = list(dict.fromkeys(_general_names([*hosts, "localhost", "127.0.0.1", "::1"])))
+    key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+    # Trust stores look a certificate up by its subject, so two hosts of one name must differ in it.
+    label = f"Dayfly on {str(names[0].value)[:40]} ({key_id.digest[:4].hex()})"
+    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, label)])
+    own = [x509.IPAddress(ip_network(n.value)) if isinstance(n, x509.IPAddress) else n for n in names]
+    usage = x509.KeyUsage(
+        digital_signature=True,
+        key_cert_sign=True,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        crl_sign=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    start = now - BACKDATED
+    return (
+        x509.CertificateBuilder(
+            subject, subject, key.public_key(), x509.random_serial_number(), start, start + VALIDITY
+        )
+        .add_extension(x509.SubjectAlternativeName(names), critical=False)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        # Phones install only authorities. The constraints keep this one from vouching for other sites.
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(x509.NameConstraints(own, None), critical=False)
+        .add_extension(usage, critical=True)
+        .add_extension(key_id, critical=False)
+        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id), critical=False)
+        .sign(key, hashes.SHA256())
+        .public_bytes(serialization.Encoding.PEM)
+    )
+
+
+def _general_names(hosts: Iterable[str]) -> Iterable[x509.GeneralName]:
+    for host in hosts:
+        try:
+            yield x509.IPAddress(ip_address(host))
+        except ValueError:
+            if _DNS_NAME.fullmatch(host):
+                yield x509.DNSName(host)

@@ -1,0 +1,177 @@
+"""Write a closed node's keys, certificate and settings into the user's folders, for `init` and `join`.
+
+Each set-up has a new folder for its keys, and takes effect when `dayfly.toml`, which names them, is renamed
+into place. So a crash leaves either the earlier set-up or the new one.
+"""
+
+import json
+import os
+import socket
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from datetime import UTC, datetime
+from itertools import count
+from pathlib import Path
+from typing import NamedTuple
+
+import ifaddr
+
+from cluster.keys.cluster_key import ClusterKey
+from node.settings.config import Config, load
+from node.settings.folders import config_folder, data_folder
+from node.settings.self_signed import host_names, new_private_key, self_signed
+from node.settings.sources import FILE_NAME, ConfigError, gather, standing_file
+from storage import system
+from storage.data_dir import replace_file
+
+KEY_FILE, CERTIFICATE_FILE, PRIVATE_KEY_FILE = "cluster.key", "https.crt", "https.key"
+
+_HEADER = "# The settings of `dayfly up` for this user. `dayfly up --help` describes them.\n"
+
+Value = str | bool | Sequence[str]
+
+
+class SetupError(Exception):
+    """Nothing has changed. The message names the cause and the fix."""
+
+
+class Setup(NamedTuple):
+    """`earlier` is where the settings that `force` has replaced or overruled are now."""
+
+    file: Path
+    config: Config
+    earlier: Path | None
+
+
+def check_setup(*, force: bool = False) -> Path:
+    """Return the settings file to write. Raises SetupError. Call it before spending an invitation."""
+    earlier = standing_file()
+    if earlier is not None and not force:
+        raise SetupError(
+            f"this machine is already set up in {earlier}, and nothing was changed\n"
+            "To start its node: dayfly up\nTo replace the set-up, and leave its cluster: add --force"
+        )
+    try:
+        file = standing_file(shared=False) or config_folder() / FILE_NAME
+        if not (file.is_absolute() and data_folder().is_absolute()):
+            raise RuntimeError
+    except RuntimeError:
+        raise SetupError("this user has no home folder; set HOME") from None
+    return file
+
+
+def write_setup(
+    keys: Sequence[ClusterKey],
+    settings: Mapping[str, Value],
+    *,
+    force: bool = False,
+    files: Mapping[str, bytes] | None = None,
+) -> Setup:
+    """Raises SetupError, or ConfigError for a wrong setting.
+
+    Args:
+        settings: by their keys in `dayfly.toml`. They win over those of a set-up.
+        files: the contents of further secret files, by the key of the setting that is to name each.
+    """
+    file = check_setup(force=force)
+    with _changing(file.parent), ExitStack() as undo:
+        check_setup(force=force)  # again, under the lock
+        folder, data_dir = _unused(file.parent / "keys"), _unused(data_folder() / "node")
+        extra = {key: key.removesuffix("_file").replace("_", "-") for key in files or {}}
+        table: dict[str, Value] = {
+            "private": True,
+            "lan": True,
+            "key_file": str(folder / KEY_FILE),
+            "data_dir": str(data_dir),
+            "http_cert": str(folder / CERTIFICATE_FILE),
+            "http_key": str(folder / PRIVATE_KEY_FILE),
+            "http_plain": True,
+            "http_host": host_names(socket.gethostname()),
+            **{key: str(folder / name) for key, name in extra.items()},
+            **settings,
+        }
+        draft = file.parent / "keys.partial"
+        system.remove_folder(draft)  # of a killed run
+        draft.mkdir(0o700)
+        undo.callback(system.remove_folder, draft)
+        text = _toml(table)
+        config = _checked(draft / FILE_NAME, text)
+        private_key = new_private_key()
+        for name, content in {
+            KEY_FILE: "".join(f"{key.line}\n" for key in keys).encode(),
+            PRIVATE_KEY_FILE: private_key,
+            CERTIFICATE_FILE: self_signed(private_key, own_hosts(config), datetime.now(UTC)),
+            **{extra[key]: content for key, content in (files or {}).items()},
+        }.items():
+            replace_file(draft / name, content)
+        if "data_dir" not in settings:
+            data_dir.parent.mkdir(0o700, parents=True, exist_ok=True)
+            data_dir.mkdir(0o700)
+            undo.callback(system.remove_folder, data_dir)
+        earlier = standing_file()
+        if earlier == file:
+            earlier = _unused(file.with_name(f"{FILE_NAME}.old"))
+            replace_file(earlier, file.read_bytes())
+            undo.callback(earlier.unlink)
+        system.replace(draft, folder)
+        undo.callback(system.remove_folder, folder)
+        system.sync_directory(file.parent)
+        # From here on, even Ctrl-C must not take away keys that the settings may name.
+        undone = undo.pop_all()
+        try:
+            system.replace(folder / FILE_NAME, file)
+        except OSError:
+            undone.close()
+            raise
+        with suppress(OSError):
+            system.sync_directory(file.parent)
+    return Setup(file, config, earlier)
+
+
+def own_hosts(config: Config) -> list[str]:
+    """Return the names and addresses by which clients can reach this machine now."""
+    ips = [ip.ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]
+    # No URL can name a link-local IPv6 address, which has a scope.
+    addresses = [ip if isinstance(ip, str) else ip[0] for ip in ips if isinstance(ip, str) or not ip[2]]
+    return list(dict.fromkeys([*host_names(socket.gethostname()), *sorted(config.http_host), *addresses]))
+
+
+@contextmanager
+def _changing(folder: Path) -> Generator[None]:
+    """Lock out another set-up, and turn OSError into SetupError."""
+    try:
+        folder.mkdir(0o700, parents=True, exist_ok=True)
+        lock = system.lock_folder(folder)
+        try:
+            yield
+        finally:
+            os.close(lock)
+    except BlockingIOError:
+        raise SetupError("another command is setting this machine up; wait until it has ended") from None
+    except OSError as error:
+        where = error.filename or folder
+        raise SetupError(f"cannot write {where}: {error.strerror}; nothing was changed") from None
+
+
+def _unused(path: Path) -> Path:
+    """Earlier keys are never overwritten, and earlier records and tokens never reach the new cluster."""
+    numbered = (path.with_name(path.name + f"-{number}" * (number > 1)) for number in count(1))
+    return next(found for found in numbered if not os.path.lexists(found))
+
+
+def _toml(table: Mapping[str, Value]) -> bytes:
+    # JSON's strings, booleans and arrays are TOML's too, but for a raw DEL.
+    lines = (f"{key} = {json.dumps(value, ensure_ascii=False)}\n" for key, value in table.items())
+    try:
+        return (_HEADER + "".join(lines)).replace("\x7f", "\\u007f").encode()
+    except UnicodeEncodeError:
+        raise SetupError("a path or setting is not valid UTF-8, which dayfly.toml cannot hold") from None
+
+
+def _checked(draft: Path, text: bytes) -> Config:
+    """Write the settings, and load them as `dayfly up` will."""
+    replace_file(draft, text)
+    try:
+        return load(gather({}, {}, draft))
+    except ConfigError as error:
+        raise ConfigError(str(error).replace(f" in {draft}", "").replace(f"{draft}: ", "")) from None
