@@ -8,6 +8,8 @@ from quart import Response, has_websocket_context, request, websocket
 from quart_trio import QuartTrio
 from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
 
+from api.access.grant import current_grant, require_declared
+from api.access.named import NamedTokens
 from api.access.rules import Access
 from api.access.topics import TopicPaths
 from api.dashboard import page
@@ -56,8 +58,11 @@ def create_app(
     """
     node = feeds.node
     access = access or Access()
+    access.named = NamedTokens(node.tokens, node.wall_ms)
+    node.tokens.on_revoked(lambda _: access.ties.check())
     sockets = websocket_routes.SocketRoutes()
     app = QuartTrio("dayfly", static_folder=None)
+    app.before_request(partial(_require_declared, app))
     app.asgi_http_class = LeanHTTP
     app.config["MAX_CONTENT_LENGTH"] = None  # api/http/body.py limits the size of bodies instead
     app.config["RESPONSE_TIMEOUT"] = None
@@ -126,6 +131,12 @@ def fast_routes(node: Node) -> dict[bytes, Handler]:
 def fast_topics(app: QuartTrio) -> FastTopics:
     """Return the handler of small publishes to ntfy topics, for an application from `create_app`."""
     return cast("FastTopics", app.extensions["fast_topics"])
+
+
+async def _require_declared(app: QuartTrio) -> None:
+    rule = request.url_rule
+    if rule is not None and not (request.method == "OPTIONS" and rule.provide_automatic_options):
+        require_declared(app.view_functions[rule.endpoint], current_grant())
 
 
 async def _show_problem(problem: Problem) -> Response:

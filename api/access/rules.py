@@ -1,28 +1,34 @@
 """Decide from its head whether a request is allowed.
 
 The checks run in this order: host and origin, credentials, the right to retract, the posting rate. They
-return the `Problem` to send, or None. Header names are in lower case, methods in upper case, and `now_s` is
-monotonic.
+return the `Problem` to send, or else None or the client's `Grant`. Header names are in lower case, methods in
+upper case, and `now_s` is monotonic.
 """
 
-import binascii
-import hmac
 import math
-from collections.abc import Container, Sequence
-from dataclasses import dataclass
-from enum import IntEnum
+from collections.abc import Callable, Container, Sequence
+from dataclasses import replace
+from functools import partial
 from hashlib import sha256
 from ipaddress import IPv4Network, IPv6Network
 from typing import Final
 
 import structlog
 
+from api.access.credentials import Credentials as Credentials
+from api.access.credentials import Headers as Headers
+from api.access.credentials import Right as Right
+from api.access.credentials import secret_in
+from api.access.grant import ADMIN, ALL, Grant
+from api.access.named import NamedTokens, not_ready
 from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting_get, cors_headers
 from api.access.proxies import FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
+from api.access.ties import Ties
 from api.access.topics import credentials_in, posts_by_get
 from api.errors import Problem
 from api.statistics import ServerStatistics
+from cluster.tokens.entry import is_token
 
 # These need the administrator's token, even on an open node. Loopback is not enough: proxies run there.
 ADMIN_PATHS_PREFIX: Final = "/v1/admin/"
@@ -50,7 +56,11 @@ LOG_EVERY_S: Final = 60.0
 # The only path that takes batches.
 BATCH_ROUTE: Final = "/v1/records"
 
-Headers = Sequence[tuple[bytes, bytes]]
+# Takes the headers, method and path of a request without `Authorization`. None means that it has no session.
+SessionHook = Callable[[Headers, str, str], Grant | Problem | None]
+
+# For paths that need no credentials.
+_UNCHECKED: Final = Grant(is_anonymous=True)
 
 _NDJSON: Final = b"application/x-ndjson"
 
@@ -68,65 +78,6 @@ def is_writing(method: str, path: str) -> bool:
     return path not in READING_POSTS
 
 
-class Right(IntEnum):
-    """WRITE includes READ."""
-
-    NONE = 0
-    READ = 1
-    WRITE = 2
-
-
-# Digests have one length, so the time of a comparison does not even leak the length of a secret.
-@dataclass(frozen=True, slots=True)
-class Credentials:
-    """The accepted secrets, as SHA-256 digests; None if not set."""
-
-    user: str = ""
-    password: bytes | None = None
-    write_token: bytes | None = None
-    read_token: bytes | None = None
-    admin_token: bytes | None = None
-
-    @property
-    def protect_writing(self) -> bool:
-        return self.password is not None or self.write_token is not None
-
-    @property
-    def protect_reading(self) -> bool:
-        return self.read_token is not None
-
-    @property
-    def challenge(self) -> str:
-        """The value of WWW-Authenticate (RFC 9110 section 11.6.1)."""
-        bearer = self.write_token is not None or self.read_token is not None
-        return ", ".join(['Basic realm="dayfly", charset="UTF-8"'] + ['Bearer realm="dayfly"'] * bearer)
-
-    def right_of(self, authorization: bytes) -> Right | None:
-        """Return what an Authorization header allows, or None if its password or token is wrong."""
-        scheme, _, given = authorization.strip().partition(b" ")
-        if scheme.lower() not in (b"basic", b"bearer"):
-            return None
-        # Home Assistant sends a user and password as a token (`api/ntfy/account.py`).
-        user, password = _split_basic(given.strip())
-        token = given.strip() if scheme.lower() == b"bearer" else b""
-        # Always compare with all secrets, so that the timing leaks nothing.
-        is_user = _same(user, sha256(self.user.encode()).digest()) & _same(password, self.password)
-        # Browsers, `curl -u` and the ntfy app can send a token only as a password, with any user name.
-        may_write = is_user | _same(token, self.write_token) | _same(password, self.write_token)
-        may_read = _same(token, self.read_token) | _same(password, self.read_token)
-        if may_write or may_read:
-            return Right.WRITE if may_write else Right.READ
-        return Right.WRITE if _same(token or password, self.admin_token) else None
-
-    def is_admin(self, headers: Headers) -> bool:
-        given = [value.split() for name, value in headers if name == b"authorization"]
-        if len(given) != 1 or len(given[0]) != 2:
-            return False
-        scheme, secret = given[0][0].lower(), given[0][1]
-        token = secret if scheme == b"bearer" else _split_basic(secret)[1] if scheme == b"basic" else b""
-        return _same(token, self.admin_token)
-
-
 class Access:
     """The access rules of one server, and its rate limits by address.
 
@@ -139,6 +90,8 @@ class Access:
 
     Attributes:
         ntfy_paths: set by `create_app`, which knows all routes.
+        named: set by `create_app`, which knows the node.
+        session_grant: finds the grant of a cookie or `X-Session-Id`. Not asked on a wholly open node.
     """
 
     def __init__(
@@ -156,6 +109,9 @@ class Access:
         self.ntfy_paths: Container[str] = ()
         self._origins_allowed = origins_allowed
         self._open_retract = open_retract
+        self.named: NamedTokens | None = None
+        self.session_grant: SessionHook | None = None
+        self.ties = Ties()
         self.credentials = credentials or Credentials()
         self._hosts_allowed = hosts_allowed
         self._spares_own_machine = posts_per_s is None
@@ -164,6 +120,18 @@ class Access:
         self._guesses = AddressRates(GUESSES_PER_S, GUESSES_BURST)
         self._statistics = statistics or ServerStatistics()
         self._logged_s: dict[str, float] = {}
+
+    @property
+    def credentials(self) -> Credentials:
+        """Setting this ends the running requests of a secret that is no longer accepted."""
+        return self._credentials
+
+    @credentials.setter
+    def credentials(self, known: Credentials) -> None:
+        self._credentials = known
+        reads, posts = not known.protect_reading, not known.protect_writing
+        self._is_open = reads and posts
+        self._by_flags = Grant(ALL * reads, ALL * posts, encode=posts, is_anonymous=True)
 
     def check(
         self,
@@ -176,6 +144,22 @@ class Access:
         is_websocket: bool,
         query: bytes = b"",
     ) -> Problem | None:
+        """Like `admit`, for a caller that checks no ids. So it refuses limited grants."""
+        return _unless_whole(
+            self.admit(headers, method, path, address, now_s, is_websocket=is_websocket, query=query)
+        )
+
+    def admit(
+        self,
+        headers: Headers,
+        method: str,
+        path: str,
+        address: str,
+        now_s: float,
+        *,
+        is_websocket: bool,
+        query: bytes = b"",
+    ) -> Grant | Problem:
         """`path` is decoded and has no query. `address` is the client as `Sender.client` names it."""
         path = _as_routed(path)
         problem = check_host_and_origin(
@@ -187,23 +171,121 @@ class Access:
         # A CORS preflight has no credentials.
         may_ask = method == "OPTIONS" and self.cors_headers(headers)
         if problem is not None or path in OPEN_PATHS or may_ask:
-            return problem
+            return problem or _UNCHECKED
         if path.startswith(ADMIN_PATHS_PREFIX):
-            return self._check_admin(headers)
+            return self._check_admin(headers) or ADMIN
         writes = not is_websocket and is_writing(method, path)
-        if writes and method in SAFE_METHODS:
-            problem = check_posting_get(headers, self._origins_allowed)
+        if (
+            writes
+            and method in SAFE_METHODS
+            and (problem := check_posting_get(headers, self._origins_allowed))
+        ):
+            return problem
         if query and path in self.ntfy_paths:
             headers = [*headers, *credentials_in(headers, query)]
-        problem = problem or self.check_credentials(headers, writes, address, now_s)
-        # In ntfy, DELETE takes a notification off the screen, and the record stays.
-        # An unfinished upload has no record yet.
-        retracts = method == "DELETE" and path not in self.ntfy_paths and not path.startswith("/v1/uploads/")
-        if problem is None and retracts:
-            problem = self.check_retract(headers, address)
-        if problem is None and writes:
-            problem = self._check_rate(address, now_s)
+        grant = self._identify(headers, writes, address, now_s, method, path)
+        if isinstance(grant, Problem):
+            return grant
+        if method == "DELETE" or is_websocket:
+            grant = self._with_open_retract(grant, headers, address)
+            # In ntfy, DELETE takes a notification off the screen, and the record stays.
+            # An unfinished upload has no record yet.
+            retracts = not (is_websocket or path in self.ntfy_paths or path.startswith("/v1/uploads/"))
+            if retracts and not grant.is_limited and (problem := self.check_retract(headers, address)):
+                return problem
+        return (self._check_rate(address, now_s) if writes else None) or grant
+
+    @property
+    def anonymous(self) -> Grant:
+        """The rights of a client without credentials. Every token has them, too."""
+        return self._by_flags if self._is_open or self.named is None else self.named.public(self._by_flags)
+
+    def authenticate(self, authorization: bytes, address: str, now_s: float) -> Grant | Problem:
+        """Return the grant of an `Authorization` header. A wrong secret counts as a guess of `address`."""
+        known, secret = self._credentials, secret_in(authorization)
+        # These are too long to guess, so they pass the limit on guesses: others share their address.
+        key = sha256(secret).digest()
+        if secret and (named := self.grant_of_key(key)) is not None:
+            return named
+        if secret and key == known.admin_token:  # a digest's timing tells nothing of the secret
+            return ADMIN
+        if self._is_open:  # ntfy's clients send the tokens of other servers
+            return self._by_flags
+        if (wait_s := self._guesses.delay_s(address, now_s)) > 0:
+            self._statistics.requests_unauthorized += 1
+            return _too_many("too many wrong passwords or tokens came from your address", wait_s)
+        if (right := known.right_of(authorization)) is not None:
+            return self.grant_of_right(right, partial(self._still_has, authorization, known, right))
+        if self.named is not None and not self.named.table.is_ready and is_token(secret.decode("latin-1")):
+            return not_ready()
+        self._guesses.charge(address, 1, now_s)
+        problem = self._unauthorized("the password or token is wrong")
+        refused = self._statistics.requests_unauthorized
+        self._log_rarely(
+            "a client sent a wrong password or token", now_s, address=address, requests_unauthorized=refused
+        )
         return problem
+
+    def grant_of_key(self, key: bytes) -> Grant | Problem | None:
+        """Return the grant of an entry of the table, or None if there is no such entry."""
+        named = self.named
+        if named is None or (entry := named.table.get(key)) is None or entry.anonymous:
+            return None
+        if not (named.table.is_ready or entry.revoked):
+            return not_ready()
+        grant = named.grant(entry, self.anonymous)
+        return self._unauthorized(grant) if isinstance(grant, str) else grant
+
+    def grant_of_right(self, right: Right, is_valid: Callable[[], bool] | None = None) -> Grant:
+        """Return the grant of a secret from a flag."""
+        if right is Right.WRITE:
+            return Grant(ALL, ALL, ALL, encode=True, is_valid=is_valid)
+        public = self.anonymous
+        return replace(public, read=ALL, is_anonymous=False, is_valid=_both(is_valid, public.is_valid))
+
+    def _still_has(self, authorization: bytes, known: Credentials, right: Right) -> bool:
+        return self._credentials is known or (self._credentials.right_of(authorization) or 0) >= right
+
+    def _identify(
+        self, headers: Headers, writes: bool, address: str, now_s: float, method: str = "", path: str = ""
+    ) -> Grant | Problem:
+        given = [value for name, value in headers if name == b"authorization"]
+        if self._is_open and len(given) != 1:
+            return self._by_flags
+        grant: Grant | Problem | None = None
+        public = self.anonymous
+        is_public = bool(public.post or public.retract if writes else public.read)
+        if given and is_public:  # senders of Web Push sign with the scheme `vapid`, which is no login
+            given = [value for value in given if value.lstrip().lower().startswith((b"basic", b"bearer"))]
+        # Wrong credentials are refused even where none are needed, so that a user notices a typing error at
+        # once.
+        if given:
+            grant = self.authenticate(given[0] if len(given) == 1 else b"", address, now_s)
+        elif self.session_grant is not None and method and not self._is_open:
+            grant = self.session_grant(headers, method, path)
+        if grant is None:
+            return public if is_public else self._refuse_anonymous(writes)
+        if isinstance(grant, Problem) or not writes or grant.post or grant.retract:
+            return grant
+        if grant.name:
+            return grant.refusal("post", "post")
+        return Problem(
+            "forbidden", "this token allows reading only; posting needs a write token or a password"
+        )
+
+    def _refuse_anonymous(self, writes: bool) -> Problem:
+        table = self.named.table if self.named is not None else None
+        if table and not table.is_ready and any(e.post if writes else e.read for e in table.anonymous()):
+            return not_ready()
+        return self._unauthorized(
+            f"{'posting' if writes else 'reading'} needs a user and password, or a token"
+        )
+
+    def _with_open_retract(self, grant: Grant, headers: Headers, address: str) -> Grant:
+        """Where anybody may post, the right to retract also depends on where the client is."""
+        if self._credentials.protect_writing or self.check_retract(headers, address) is not None:
+            return grant
+        return replace(grant, retract=ALL)
 
     def cors_headers(self, headers: Headers) -> list[tuple[bytes, bytes]]:
         return cors_headers(headers, self._origins_allowed) if self._origins_allowed else []
@@ -266,43 +348,8 @@ class Access:
         return not self.credentials.protect_reading and any(name == b"authorization" for name, _ in headers)
 
     def check_credentials(self, headers: Headers, writes: bool, address: str, now_s: float) -> Problem | None:
-        known = self.credentials
-        if not (known.protect_writing or known.protect_reading):
-            return None
-        needed = Right.NONE
-        if known.protect_writing if writes else known.protect_reading:
-            needed = Right.WRITE if writes else Right.READ
-        given = [value for name, value in headers if name == b"authorization"]
-        if needed is Right.NONE:  # senders of Web Push sign with the scheme `vapid`, which is no login
-            given = [value for value in given if value.lstrip().lower().startswith((b"basic", b"bearer"))]
-        # Wrong credentials are refused even where none are needed, so that a user notices a typing error at
-        # once.
-        if not given and needed is Right.NONE:
-            return None
-        if not given:
-            what = "posting" if writes else "reading"
-            return self._unauthorized(f"{what} needs a user and password, or a token")
-        wait_s = self._guesses.delay_s(address, now_s)
-        if wait_s > 0 and not known.is_admin(headers):  # too long to guess, and others share its address
-            self._statistics.requests_unauthorized += 1
-            return _too_many("too many wrong passwords or tokens came from your address", wait_s)
-        right = known.right_of(given[0]) if len(given) == 1 else None
-        if right is None:
-            self._guesses.charge(address, 1, now_s)
-            problem = self._unauthorized("the password or token is wrong")
-            refused = self._statistics.requests_unauthorized
-            self._log_rarely(
-                "a client sent a wrong password or token",
-                now_s,
-                address=address,
-                requests_unauthorized=refused,
-            )
-            return problem
-        if right < needed:
-            return Problem(
-                "forbidden", "this token allows reading only; posting needs a write token or a password"
-            )
-        return None
+        """Like `check`, for the credentials alone."""
+        return _unless_whole(self._identify(headers, writes, address, now_s))
 
     def _check_admin(self, headers: Headers) -> Problem | None:
         if self.credentials.is_admin(headers):
@@ -339,14 +386,11 @@ def _too_many(detail: str, wait_s: float) -> Problem:
     return Problem("too-many", detail, {"retry-after": str(math.ceil(wait_s))})
 
 
-def _split_basic(given: bytes) -> tuple[bytes, bytes]:
-    """Return user and password (RFC 7617), both empty if malformed."""
-    try:
-        user, _, password = binascii.a2b_base64(given, strict_mode=True).partition(b":")
-    except binascii.Error:
-        return b"", b""
-    return user, password.strip(b" ")  # as the node does with its own secrets
+def _unless_whole(grant: Grant | Problem) -> Problem | None:
+    if isinstance(grant, Problem):
+        return grant
+    return grant.refusal("use this route") if grant.is_limited else None
 
 
-def _same(given: bytes, digest: bytes | None) -> bool:
-    return digest is not None and hmac.compare_digest(sha256(given).digest(), digest)
+def _both(first: Callable[[], bool] | None, second: Callable[[], bool] | None) -> Callable[[], bool] | None:
+    return (lambda: first() and second()) if first and second else first or second

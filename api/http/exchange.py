@@ -29,6 +29,8 @@ from wsproto.connection import ConnectionState
 from wsproto.events import CloseConnection, Message, Ping
 from wsproto.frame_protocol import CloseReason
 
+from api.access.grant import current_grant
+from api.access.ties import Ties, ended
 from api.errors import Problem
 from api.http.state import HeldMessages, ServerState
 
@@ -44,6 +46,9 @@ INBOX_BYTES_MAX: Final = 64 * 1024
 LAST_ANSWER_S: Final = 0.5
 
 _EXTENSION: Final = "dayfly"
+
+# An ASGI event of our own: the application was cancelled, because its token is no longer valid.
+_GRANT_ENDED: Final = cast("ASGISendEvent", {"type": "dayfly.grant_ended"})
 
 _log: structlog.stdlib.BoundLogger = structlog.get_logger("api.http.server")
 
@@ -145,18 +150,23 @@ class ConnectionTasks(TaskGroup):
             self._state, inbox.receive, self._is_over, self._send_continue, self._send_now
         )
         assert self._nursery is not None  # the connection enters the task group before it reads
-        self._nursery.start_soon(_run_app, app, scope, inbox.receive, send)
+        self._nursery.start_soon(_run_app, self._state.access.ties, app, scope, inbox.receive, send)
         return inbox.put
 
 
 async def _run_app(
+    ties: Ties,
     app: AppWrapper,
     scope: Scope,
     receive: ASGIReceiveCallable,
     send: Callable[[ASGISendEvent | None], Awaitable[None]],
 ) -> None:
     try:
-        await app(scope, receive, send, trio.to_thread.run_sync, trio.from_thread.run)
+        with trio.CancelScope() as granted, ties.tie(current_grant(), granted):
+            await app(scope, receive, send, trio.to_thread.run_sync, trio.from_thread.run)
+        if granted.cancelled_caught:
+            with trio.move_on_after(LAST_ANSWER_S):
+                await send(_GRANT_ENDED)
     except* Exception as failed:  # a bug in a handler ends its request, not the connection
         log_failure("request handler failed", failed)
     finally:
@@ -179,7 +189,14 @@ class GuardedHTTPStream(HTTPStream):
     app_put: Callable[[ASGIReceiveEvent], Awaitable[None]]
 
     async def app_send(self, message: ASGISendEvent | None) -> None:
-        if not self.closed:
+        if message is _GRANT_ENDED:  # a response that has begun stays incomplete
+            if not self.closed and self.state is ASGIHTTPState.REQUEST:
+                await (
+                    Exchange.of(self.scope)
+                    .state.refuse(ended(), self.scope["path"])
+                    .send_to(super().app_send)
+                )
+        elif not self.closed:
             if message is None and self.state is ASGIHTTPState.REQUEST:
                 # Otherwise hypercorn would send a 500 without a text.
                 await self._send_failure()
@@ -232,6 +249,9 @@ class GuardedWSStream(WSStream):
         return not self.closed and self.connection.state is ConnectionState.OPEN
 
     async def app_send(self, message: ASGISendEvent | None) -> None:
+        if message is _GRANT_ENDED:
+            await self._close_for_grant()
+            return
         if message is None:
             self._hold(0)
         if message is None and self._caught_up is not None:
@@ -320,6 +340,17 @@ class GuardedWSStream(WSStream):
         await self.handle(StreamClosed(stream_id=self.stream_id))  # ignore the application's answer
         if is_unanswered:
             await self._send_error_response(400)
+        await self._end()
+
+    async def _close_for_grant(self) -> None:
+        if self.closed:
+            return
+        if self.state is ASGIWebsocketState.HANDSHAKE:
+            await self._send_error_response(401)
+        elif self.is_open:
+            reason = "the token was revoked or has expired"
+            await self._send_wsproto_event(CloseConnection(CloseReason.POLICY_VIOLATION, reason))
+        self.state = ASGIWebsocketState.CLOSED
         await self._end()
 
     async def _end(self) -> None:

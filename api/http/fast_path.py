@@ -14,6 +14,7 @@ import trio
 from hypercorn.config import Config
 from hypercorn.typing import HTTPScope
 
+from api.access.grant import CURRENT_GRANT, current_grant, require_declared
 from api.access.proxies import FORWARDED
 from api.access.topics import NAME
 from api.errors import Problem, file_problem, internal
@@ -131,10 +132,12 @@ async def answer_small(
     try:
         if sender.is_trusted and (problem := slot.acquire(address)):
             raise problem
-        if problem := state.access.check(
+        grant = state.access.admit(
             post.headers, post.method, post.path, address, now_s, is_websocket=False, query=post.query
-        ):
-            raise problem
+        )
+        if isinstance(grant, Problem):
+            raise grant
+        CURRENT_GRANT.set(grant)
         state.reserve_body(len(body))
     except Problem as problem:
         reply = state.refuse(problem, post.path)
@@ -165,6 +168,7 @@ async def answer_small(
 async def _answer_topic(state: ServerState, post: TopicPost, address: str, now_s: float) -> Reply:
     assert state.fast_topics is not None
     try:
+        require_declared(state.fast_topics.answer, current_grant())
         state.access.charge_records(address, 1, now_s)
         return await state.fast_topics.answer(post)
     except Exception as error:
@@ -199,8 +203,10 @@ async def answer_whole(
     state: ServerState, path: str, content_type: bytes, body: bytes, address: str, now_s: float
 ) -> Reply:
     try:
+        handler = state.fast_routes[path.encode()]
+        require_declared(handler, current_grant())
         state.access.charge_post(address, path, content_type, body, now_s)
-        return await state.fast_routes[path.encode()](body, content_type.decode("latin-1"))
+        return await handler(body, content_type.decode("latin-1"))
     except Exception as error:
         return _failure(state, error, path)
 

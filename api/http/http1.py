@@ -22,6 +22,7 @@ from hypercorn.protocol.events import Event as StreamEvent
 from hypercorn.protocol.h11 import STREAM_ID, H11Protocol, H11WSConnection
 from hypercorn.typing import AppWrapper, ConnectionState, H11SendableEvent
 
+from api.access.grant import CURRENT_GRANT
 from api.access.rules import Headers
 from api.errors import Problem
 from api.http.exchange import ConnectionTasks, GuardedHTTPStream, GuardedWSStream
@@ -180,14 +181,15 @@ class GuardedH11(H11Protocol):
         self._cors = state.access.cors_headers(headers)
         query = request.target.partition(b"?")[2]
         self._address = self._slot.sender.client(headers)
-        problem = self._slot.acquire(self._address) or state.access.check(
+        grant = self._slot.acquire(self._address) or state.access.admit(
             headers, method, path, self._address, now_s, is_websocket=is_socket, query=query
         )
-        if problem is not None:
+        if isinstance(grant, Problem):
             self._drop_body()
-            await self._send_reply(state.refuse(problem, path), request)
+            await self._send_reply(state.refuse(grant, path), request)
             await self._maybe_recycle()
             return
+        CURRENT_GRANT.set(grant)
         if not is_upload(request.method, request.target):  # that route first checks whether the file fits
             await self.send_continue()
         await self._create_stream(request)

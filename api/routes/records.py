@@ -5,6 +5,7 @@ from functools import partial
 from quart import Blueprint, Response, request
 from werkzeug.routing import BaseConverter
 
+from api.access.grant import Need, current_grant, needs
 from api.errors import Problem
 from api.feeds.encodings import RecordView, record_view
 from api.http.params import ATTRIBUTE, TIMEOUT, TTL, WAIT_FOR_NODES, check_utf8, parse_attributes
@@ -142,6 +143,7 @@ def make_blueprint(node: Node) -> Blueprint:
         return (await post_one(node, posted_text(await body_bytes(), id), wait)).response()
 
     @routes.delete("/v1/records/<any_id:id>")
+    @needs(Need.RETRACT)
     @retract_operation(example="curl -X DELETE {node}/v1/records/alerts/door")
     async def retract_record(id: str) -> Response:
         """Take back the text with this id, on all nodes.
@@ -151,6 +153,7 @@ def make_blueprint(node: Node) -> Blueprint:
         return await answer_retract(node, id)
 
     @routes.get("/v1/records/<any_id:id>")
+    @needs(Need.READ)
     @_get
     @misses_need_ready(node)
     async def get_record(id: str) -> Response:
@@ -167,6 +170,7 @@ def record_response(node: Node, record: Record) -> Response:
 
 async def answer_retract(node: Node, id: str) -> Response:
     check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
+    current_grant().require_retract(id)
     signature = parse_attributes(request.headers).get("signature")
     return (await retract_one(node, id, signature, requested_wait())).response()
 
@@ -174,6 +178,7 @@ async def answer_retract(node: Node, id: str) -> Response:
 def visible_record(node: Node, id: str) -> Record:
     """`id` is from the path of the current request. Raises Problem if there is no live record."""
     check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
+    current_grant().require_read(id)  # before 404 and 410, which tell whether the id is in use
     record = node.get(id)
     if record is None:
         if (tombstone := node.tombstone(id)) is not None:

@@ -9,6 +9,7 @@ from quart import Blueprint, Response
 from quart_trio import QuartTrio
 from quart_trio.asgi import TrioASGIWebsocketConnection
 
+from api.access.grant import current_grant, require_declared
 from api.access.rules import Access
 from api.errors import Problem
 from api.feeds.encodings import FeedEvent
@@ -86,6 +87,7 @@ class LiveWebSocket(TrioASGIWebsocketConnection):
             return
         socket = Socket(self.scope, receive, send)
         try:
+            require_declared(serve, current_grant())
             await serve(socket)
         except* Problem as problems:  # exception groups, because the functions start tasks
             refuse = Exchange.of(self.scope).state.refuse

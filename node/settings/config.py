@@ -70,6 +70,7 @@ class Config:
     ntfy_phone_url: tuple[str, ...] = ()
     http_plain: bool = False
     requests_max: int | None = None  # see `HttpLimits`; set by `--connections-max auto`
+    private: bool = False
 
     def read_cluster_keys(self) -> tuple[ClusterKey, ...]:
         """Return the keys of `key`, or read `--key-file` anew. Raises KeyFileError."""

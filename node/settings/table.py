@@ -105,6 +105,8 @@ SETTINGS = (
         "PEM file with the private key. Needed only if the file of --http-cert has no key."),
     Setting("http-plain", "false", values.flag, "",
         "With --http-cert, also speak plain HTTP on the same port, for programs that cannot trust it."),
+    Setting("private", "false", values.flag, "",
+        "Refuse every client without a token or password, for reading and for posting."),
     Setting("auth-user", "", values.user, "NAME",
         "Only this user can post, with the password from --auth-password. "
         "Others can still read, unless --read-token is set.", alias="AUTH_USER"),

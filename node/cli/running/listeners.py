@@ -147,7 +147,7 @@ async def _run_redis(
 def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> Access:
     admin = sha256(admin_token.encode()).digest()
     credentials = Credentials(
-        config.auth_user, config.auth_password, config.write_token, config.read_token, admin
+        config.auth_user, config.auth_password, config.write_token, config.read_token, admin, config.private
     )
     # With ed25519 only the publisher can retract, so the client's address does not matter.
     open_retract = config.open_retract or config.validator == "ed25519"

@@ -35,6 +35,7 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "key_file": ("one", "/two", "/three.key", Path("/three.key")),
     "key": (ONE.line, TWO.line, f"{TWO.line}\n{ONE.line}", (TWO, ONE)),
     "open": ("false", "false", "true", True),
+    "private": ("false", "false", "true", True),
     "open_retract": ("false", "false", "true", True),
     "multicast": ("224.0.0.9:1", "224.0.0.9:2", "239.0.0.9:3", ("239.0.0.9", 3)),
     "name": ("ash", "birch", "cedar", "cedar"),
