@@ -39,6 +39,10 @@ class PeerView:
     drops: int = 0  # how often its link has ended in the last ten minutes
     access: NodeAccess | None = None  # None if unknown, as for an older release
 
+    @property
+    def is_running(self) -> bool:
+        return self.state not in ("stopped", "lost")
+
     def is_called(self, key: str) -> bool:
         return is_called(key, self.id, self.name, self.address)
 

@@ -15,10 +15,12 @@ from api.routes.listing import PAGE_RECORDS_MAX
 from api.statistics import ServerStatistics
 from cluster.config import LINK_LIMITS
 from cluster.status import LinksView, PeerView
+from cluster.tokens.access import anonymous_prefixes
 from node.files.views import FilesView, TargetView
 from node.loop_lag import LagView
 from node.media.views import MediaView
 from node.node import JournalView, Node
+from node.settings.exposure import exposed_doors
 from node.version import VERSION
 from node.waiting import AWAITED_RECORDS_MAX
 from validator import (
@@ -39,11 +41,19 @@ _NAME = Parameter(
 
 class AccessView(msgspec.Struct, frozen=True):
     """Whether clients need credentials. `writing` and `reading` are `protected` (a password or token is
-    needed) or `open`."""
+    needed) or `open`. `exposed` lists the ways in from other machines: `HTTP port`, `Redis port`, `proxy`.
+    `anonymous` has, by right, the prefixes that the token table opens to clients without credentials.
+    `open_peers` names the running nodes on which such clients can read or post, and `unknown_peers` those
+    that have not said, such as older releases."""
 
     writing: str
     reading: str
     https: bool
+    private: bool = False
+    exposed: list[str] = []
+    anonymous: dict[str, list[str]] = {}
+    open_peers: list[str] = []
+    unknown_peers: list[str] = []
 
 
 class LimitsView(msgspec.Struct, frozen=True):
@@ -239,7 +249,7 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics) -
         cluster=node.config.cluster,
         links=str(status.links),
         link_keys=status.links,
-        access=_access_view(node),
+        access=_access_view(node, status.peers),
         rules=node.rules,
         started_at=node.started.wall_ms,
         wall_ms=node.wall_ms(),
@@ -298,13 +308,17 @@ def _limits_view(feeds: Feeds, limits: HttpLimits) -> LimitsView:
     )
 
 
-def _access_view(node: Node) -> AccessView:
-    config = node.config
-    writing = config.auth_password is not None or config.write_token is not None
+def _access_view(node: Node, peers: list[PeerView]) -> AccessView:
+    config, running = node.config, [peer for peer in peers if peer.is_running]
     return AccessView(
-        "protected" if writing else "open",
-        "open" if config.read_token is None else "protected",
-        config.http_cert is not None,
+        writing="open" if config.access.anyone_posts else "protected",
+        reading="open" if config.access.anyone_reads else "protected",
+        https=config.http_cert is not None,
+        private=config.private,
+        exposed=exposed_doors(config),
+        anonymous=anonymous_prefixes(node.tokens.anonymous(), node.wall_ms()),
+        open_peers=[peer.name for peer in running if peer.access and peer.access.is_open],
+        unknown_peers=[peer.name for peer in running if peer.access is None],
     )
 
 

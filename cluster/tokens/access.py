@@ -1,6 +1,9 @@
 """Who may use a node, as it tells its peers."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
+
+from cluster.tokens.entry import Entry, format_prefix
 
 
 @dataclass(frozen=True, slots=True)
@@ -13,3 +16,23 @@ class NodeAccess:
     @property
     def is_open(self) -> bool:
         return self.anyone_reads or self.anyone_posts
+
+    @property
+    def open_rights(self) -> str:
+        """For sentences: what anyone can do."""
+        return " and ".join(["post"] * self.anyone_posts + ["read"] * self.anyone_reads)
+
+    def undercuts(self, other: "NodeAccess") -> bool:
+        """Whether this lets anyone do something for which `other` wants credentials."""
+        return self.anyone_reads > other.anyone_reads or self.anyone_posts > other.anyone_posts
+
+
+def anonymous_prefixes(entries: Iterable[Entry], wall_ms: int) -> dict[str, list[str]]:
+    """Return by right where the valid anonymous entries allow it, as users write prefixes."""
+    valid = [entry for entry in entries if entry.anonymous and entry.is_valid(wall_ms)]
+    found = {
+        "read": {prefix for entry in valid for prefix in entry.read},
+        "post": {prefix for entry in valid for prefix in entry.post},
+        "retract": {prefix for entry in valid for prefix in entry.retract},
+    }
+    return {right: sorted(map(format_prefix, prefixes)) for right, prefixes in found.items() if prefixes}

@@ -4,6 +4,7 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
+from cluster.tokens.access import NodeAccess
 from node.inputs.names import plain
 from node.reach import Reach
 from node.terminal import tell
@@ -28,6 +29,8 @@ class Peer(msgspec.Struct):
     via: str = ""
     left_s: float | None = None
     drops: int = 0
+    http: str = ""
+    access: NodeAccess | None = None
 
     @property
     def departed(self) -> bool:
@@ -46,6 +49,26 @@ class Peer(msgspec.Struct):
 
 def listed(names: Collection[str]) -> str:
     return ", ".join([*names][:NAMES_MAX]) + (", …" if len(names) > NAMES_MAX else "")
+
+
+def anonymous_rights(prefixes: Mapping[str, Collection[str]]) -> list[str]:
+    return [
+        f"clients without a token can {right} under {', '.join(under)}" for right, under in prefixes.items()
+    ]
+
+
+def open_peers(peers: Collection[Peer]) -> list[str]:
+    """Return a sentence for each kind of open node. They name all: one is enough to open a cluster."""
+    names: dict[str, list[str]] = {}
+    for peer in peers:
+        if not peer.departed and peer.access and peer.access.is_open:
+            names.setdefault(peer.access.open_rights, []).append(peer.name)
+    return [f"clients without a token can {rights} on {', '.join(on)}" for rights, on in names.items()]
+
+
+def unknown_peers(peers: Collection[Peer]) -> str:
+    names = [peer.name for peer in peers if not peer.departed and peer.access is None]
+    return f"it is not known who can read and post on {', '.join(names)}" if names else ""
 
 
 def undialable(errors: Mapping[str, str]) -> str:

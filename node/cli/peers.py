@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from node.cli.options import json_option, node_options, text_to_send, wants_json
-from node.cli.peer_words import ISOLATED, Peer, undialable
+from node.cli.peer_words import ISOLATED, Peer, open_peers, undialable, unknown_peers
 from node.cli.table import print_table, wrapped
 from node.client import Client
 from node.inputs.names import plain
@@ -53,6 +53,8 @@ def peers(client: Client, as_json: bool) -> None:
     if found.heard_in_vain:
         click.echo(wrapped(undialable(found.heard_in_vain)))
     click.echo(f"links: {plain(found.links)}")
+    for sentence in filter(None, [*open_peers(found.peers), unknown_peers(found.peers)]):
+        click.echo(wrapped(sentence))
     if found.other_clusters:
         others = ", ".join(found.other_clusters)
         click.echo(wrapped(f"other clusters here: {others} (another --key-file or --cluster)"))

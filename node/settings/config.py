@@ -8,6 +8,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from cluster.keys.cluster_key import ClusterKey
+from cluster.tokens.access import NodeAccess
 from node.settings.key_files import read_cluster_key_file
 from node.settings.sources import ConfigError, SettingText, read_setting, setting_label
 from node.settings.table import SETTINGS
@@ -71,6 +72,14 @@ class Config:
     http_plain: bool = False
     requests_max: int | None = None  # see `HttpLimits`; set by `--connections-max auto`
     private: bool = False
+
+    @property
+    def access(self) -> NodeAccess:
+        """What clients without credentials may do."""
+        protects_posts = self.private or self.auth_password is not None or self.write_token is not None
+        return NodeAccess(
+            anyone_reads=not self.private and self.read_token is None, anyone_posts=not protects_posts
+        )
 
     def read_cluster_keys(self) -> tuple[ClusterKey, ...]:
         """Return the keys of `key`, or read `--key-file` anew. Raises KeyFileError."""

@@ -14,7 +14,8 @@ from cluster.address import format_address, is_loopback, parse_address
 from cluster.discovery.beacon import Beacon, BeaconCodec
 from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery
 from cluster.links.transport import LinkError, dial, listening_socket, resolve
-from node.cli.checks.findings import Facts, Finding, Probe, Responses, exit_code, findings
+from node.cli.checks.finding import Finding
+from node.cli.checks.findings import Facts, Probe, Responses, exit_code, findings
 from node.cli.health import WILDCARDS
 from node.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable

@@ -2,17 +2,17 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any
 
 import msgspec
 
 from cluster.address import is_loopback
+from node.cli.checks.access import access_findings
+from node.cli.checks.finding import Finding, Level
 from node.cli.peer_words import ISOLATED, Peer, listed, undialable
 from node.cli.table import byte_size
 from node.system import shell_line
 from node.terminal import EXIT_UNREACHABLE
-
-Level = Literal["good", "warning", "bad"]
 
 # Clock offset to a peer. At 60 s, nodes refuse to link.
 CLOCK_WARN_MS = 5_000
@@ -43,23 +43,13 @@ FIXES = {
     "encrypted": _SAME_KEY,
 }
 
-_LOG_IN = "log in with --user or --token"
+_LOG_IN = "run doctor on the node's machine as its user, or give a --token that may read everything"
 # By the error code of the HTTP API.
 REFUSAL_FIXES = {
     "auth-required": _LOG_IN,
     "forbidden": _LOG_IN,
     "bad-host": "use an IP address or localhost, or start the node with this name in --http-host",
 }
-
-
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """One line of the report; the field names are those of `--json`. `fix` is empty if all is well."""
-
-    check: str
-    level: Level
-    found: str
-    fix: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +137,8 @@ def findings(facts: Facts) -> Iterator[Finding]:
         yield from _other_clusters(facts)
         yield from _clocks(facts)
         yield _links(facts, node)
+        known = msgspec.convert(facts.responses.peers, list[Peer])
+        yield from access_findings(node, known, facts.url, open_meant=facts.open_meant)
         yield _store(node)
         yield _journal(node)
         if "files" in node:  # nodes of release 0.1.0 know no files
@@ -347,6 +339,8 @@ def _links(facts: Facts, node: dict[str, Any]) -> Finding:
         return Finding("links", "good", "open, as --open allows")
     found = "the cluster is open: anybody who can reach the peer port can read and post"
     fix = "create a key with `dayfly keygen` and start every node with --key-file, or allow this with --open"
+    if "protected" in node.get("access", {}).values():
+        return Finding("links", "bad", f"{found}, without a token", fix)
     return Finding("links", "warning", found, fix)
 
 

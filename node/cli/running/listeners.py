@@ -23,7 +23,7 @@ from api import (
 )
 from api.http.state import ServerState
 from api.statistics import UpstreamStatistics
-from cluster.address import format_address, is_loopback
+from cluster.address import format_address
 from cluster.system import error_text
 from node.cli.running.control import Control
 from node.node import Node
@@ -123,7 +123,7 @@ async def _run_redis(
     """Serve until `stopping`. Raises StartError if the port cannot be bound."""
     from api.redis.server import serve_redis  # most nodes do not need it
 
-    bind, credentials = format_address(*address), state.access.credentials
+    bind = format_address(*address)
     async with trio.open_nursery() as nursery:
         try:
             port = await nursery.start(serve_redis, feeds, state, bind, _tls(feeds.node.config))
@@ -131,14 +131,6 @@ async def _run_redis(
             why = error_text(error)
             raise StartError(f"cannot listen on {bind}: {why}; choose another address with --redis") from None
         _log.info("clients of Redis can connect", address=format_address(address[0], port))
-        if not (
-            address[0] == "localhost"
-            or is_loopback(bind)
-            or (credentials.protect_writing and credentials.protect_reading)
-        ):
-            _log.warning(
-                "anybody who can reach the Redis port can use it; set --write-token and --read-token"
-            )
         task_status.started()
         await stopping.wait()
         nursery.cancel_scope.cancel()

@@ -14,7 +14,7 @@ import trio
 from api.http.server import FILES_RESERVED
 from node.cli.notify import notify
 from node.cli.running.control import Control
-from node.cli.running.greeting import log_start
+from node.cli.running.greeting import log_start, name_open_peers
 from node.cli.running.listeners import StartError, start_listeners
 from node.cli.running.signals import follow_parent, follow_signals
 from node.data.open_journal import close_journal, open_journal
@@ -106,7 +106,10 @@ async def _run(node: Node, stopping: trio.Event, control: Control) -> float:
     async with trio.open_nursery() as nursery:
         http_stopped = await _start(nursery, node, stopping, control)
         nursery.start_soon(notify, node, stopping)
-        await stopping.wait()
+        async with trio.open_nursery() as until_stop:
+            until_stop.start_soon(name_open_peers, node)
+            await stopping.wait()
+            until_stop.cancel_scope.cancel()
         node.waiters.close()
         nursery.cancel_scope.deadline = trio.current_time() + NODE_STOP_S
         await http_stopped.wait()

@@ -81,7 +81,8 @@ def test_health_needs_no_credentials_and_secrets_are_shown_nowhere(node: NodePro
     node.wait_ready()
     assert [node.ask("GET", path).status for path in ("/healthz", "/readyz")] == [200, 200]
     shown = node.ask("GET", "/v1/node", authorization=bearer(EYE))
-    assert shown.json()["access"] == {"writing": "protected", "reading": "protected", "https": False}
+    wanted = {"writing": "protected", "reading": "protected", "https": False}
+    assert {key: shown.json()["access"][key] for key in wanted} == wanted
     told = shown.body.decode() + node.log.read_text()
     assert PEN not in told
     assert EYE not in told

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from cluster.keys.cluster_key import ClusterKey
+from node.cli.checks.finding import Finding
 from node.cli.checks.findings import (
     CLOCK_WARN_MS,
     LAG_BAD_MS,
     LAG_WARN_MS,
     Facts,
-    Finding,
     Probe,
     Responses,
     exit_code,
@@ -68,7 +68,7 @@ def test_two_nodes_that_are_well_are_found_well() -> None:
         assert level(result) == {
             "good": {
                 *("node", "ready", "peer port", "multicast", "announced", "peers", "clock", "links"),
-                *("store", "journal", "files", "videos", "loop lag"),
+                *("access", "open peer", "store", "journal", "files", "videos", "loop lag"),
             }
         }
         without_settings = dayfly("doctor", "--node", first.url)

@@ -1,4 +1,4 @@
-"""The three lines with which `dayfly up` greets a person."""
+"""The lines with which `dayfly up` greets a person."""
 
 import re
 
@@ -40,7 +40,7 @@ def test_it_says_how_to_add_a_node(flags: list[tuple[str, str]], dashboard: str,
 
 
 def test_a_terminal_shows_it_in_place_of_a_log_line() -> None:
-    """A person sees three lines. Programs still get the log line `node up`."""
+    """A person sees a few lines. Programs still get the log line `node up`."""
     port = free_port()
     command = [*COMMAND, "up", "--http", str(port), "--no-multicast", "--name", "amber"]
     with in_terminal(command, ENVIRONMENT) as terminal:
