@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from cluster.address import WILDCARD_HOSTS, format_address, is_loopback, parse_address
 from cluster.files.data_connections import FILES_FEATURE
-from cluster.protocol.messages import Hello
+from cluster.protocol.messages import PLAIN_HTTP_FEATURE, Hello
 
 _URL = re.compile(r"(https?)://(?:([\w.-]+)|\[([0-9a-f:.]+)\])(?::([0-9]{1,5}))?", re.ASCII)
 
@@ -20,6 +20,7 @@ class LinkedPeer:
     keeps_files: bool
     is_declared: bool = False  # `http` is its --public-url
     wildcard: str = ""  # `0.0.0.0` or `::` if it listens on all addresses of its machine
+    also_plain: bool = False  # the port of `http` speaks both schemes
 
 
 def linked_peer(hello: Hello, address: str, remote: str) -> LinkedPeer:
@@ -38,11 +39,12 @@ def linked_peer(hello: Hello, address: str, remote: str) -> LinkedPeer:
     found = _URL.fullmatch(hello.http)
     if is_translated or found is None or not found[4]:
         return LinkedPeer(*who, "", keeps_files)
+    also_plain = PLAIN_HTTP_FEATURE in hello.features
     host, seen = found[2] or found[3], parse_address(remote or address)[0]
     if host not in WILDCARD_HOSTS:
         is_elsewhere = is_loopback(host) and not is_loopback(seen)
-        return LinkedPeer(*who, "" if is_elsewhere else hello.http, keeps_files)
+        return LinkedPeer(*who, "" if is_elsewhere else hello.http, keeps_files, also_plain=also_plain)
     # In older releases, `::` takes no IPv4.
     listens = host == "::" if ":" in seen else host != "::" or bool(hello.local)
     url = f"{found[1]}://{format_address(seen, int(found[4]))}" if listens else ""
-    return LinkedPeer(*who, url, keeps_files, wildcard=host)
+    return LinkedPeer(*who, url, keeps_files, wildcard=host, also_plain=also_plain)

@@ -37,6 +37,7 @@ from cluster.protocol.engine_io import Effect, Input, Now
 from cluster.protocol.messages import (
     LINKS_FEATURE,
     LOOPBACK_FEATURE,
+    PLAIN_HTTP_FEATURE,
     PROTOCOL_MAX,
     Hello,
     IHave,
@@ -84,6 +85,7 @@ class ClusterService:
         self.name = config.name
         self.port = config.port
         self.http = ""
+        self.also_plain = False
         self.quorum = QuorumQueries(self.engine, self.feed)
         self.tokens = Tokens(config.name, has_key=bool(config.keys))
         self.finished = trio.Event()
@@ -436,6 +438,7 @@ class ClusterService:
         """`host` is the peer's IP address."""
         now = self._clock()
         features = [LINKS_FEATURE] + [FILES_FEATURE] * self._config.keeps_files
+        features += [PLAIN_HTTP_FEATURE] * self.also_plain
         features += [LOOPBACK_FEATURE] * is_loopback(format_address(self._config.host, self.port))
         return Hello(
             protocol_needed(self._replica),

@@ -218,6 +218,7 @@ class Node(StoreReplica):
         """Note the URLs of the started HTTP server, and advertise the first. `ready` needs this call."""
         self.http_urls = urls
         self.cluster.http = urls[0] if urls else ""
+        self.cluster.also_plain = self.config.http_plain and self.config.http_cert is not None
 
     # --- for clients ------------------------------------------------------------------------------------
 

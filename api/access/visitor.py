@@ -74,6 +74,8 @@ class Visitor:
 
     def url_of(self, peer: LinkedPeer) -> str:
         """Return the URL at which this client reaches `peer`, or an empty text."""
+        if peer.also_plain and self.own_url.startswith("http:"):  # it may not trust the peer's certificate
+            peer = replace(peer, http=peer.http.replace("https:", "http:", 1))
         if not peer.http or (self.own_url.startswith("https:") and not peer.http.startswith("https:")):
             return ""
         host, port = _split(peer.http)

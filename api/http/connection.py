@@ -18,7 +18,7 @@ from api.http.exchange import ConnectionTasks, log_failure
 from api.http.fast_path import answer_small, parse_post
 from api.http.http1 import GuardedH11
 from api.http.state import CURRENT_SLOT, ClientSlot, ServerState
-from api.http.tls import tls_handshake
+from api.http.tls import begins_with_tls, tls_handshake
 from cluster.address import unmapped
 from cluster.links.transport import receive_some, reset_on_close, send_now
 
@@ -45,10 +45,9 @@ class ClientConnection:
         self._limits = state.limits
         self._app = app
         self._transport = transport
-        # Like most HTTPS servers, end without close_notify: HTTP says where a response ends.
+        self._tls = tls
         self._stream: trio.SocketStream | trio.SSLStream[trio.SocketStream] = transport
-        if tls is not None:
-            self._stream = trio.SSLStream(transport, tls, server_side=True, https_compatible=True)
+        self._silent_s = 0.0  # before the first byte, on a port with both schemes
         self._http: GuardedH11
         self._reading = trio.CancelScope()
         self._all_tasks = trio.CancelScope()
@@ -83,14 +82,32 @@ class ClientConnection:
 
     async def _handshake(self) -> bool:
         """Return False if the TLS handshake fails or times out."""
-        if not isinstance(self._stream, trio.SSLStream):
+        if self._tls is None:
             return True
+        if self._state.also_plain and not (is_tls := await self._begins_with_tls()):
+            return is_tls is not None
+        # Like most HTTPS servers, end without close_notify: HTTP says where a response ends.
+        self._stream = trio.SSLStream(self._transport, self._tls, server_side=True, https_compatible=True)
         with trio.move_on_after(self._limits.handshake_timeout_s):
             succeeded = await tls_handshake(self._stream)
             self._state.statistics.handshakes_failed += not succeeded
             return succeeded
         self._count_cut(True)
         return False
+
+    async def _begins_with_tls(self) -> bool | None:
+        """Return None if the client stays silent for as long as a head may take, or the server stops."""
+        is_stopping, start_s = self._state.context.terminated.is_set, trio.current_time()
+        with trio.move_on_after(0 if is_stopping() else self._limits.head_timeout_s) as waiting:
+            self._state.idle.add(waiting)
+            try:
+                is_tls = await begins_with_tls(self._transport)
+            finally:
+                self._state.idle.discard(waiting)
+            self._silent_s = 0.0 if is_tls else trio.current_time() - start_s
+            return is_tls
+        self._count_cut(not is_stopping())
+        return None
 
     async def _serve(self, client: tuple[str, int]) -> None:
         is_https, server = self._stream is not self._transport, _plain(self._transport.socket.getsockname())
@@ -133,7 +150,7 @@ class ClientConnection:
         limits, is_stopping = self._limits, self._state.context.terminated.is_set
         may_still_read = False
         self._state.idle.add(self._reading)
-        self._reading.deadline = trio.current_time() + limits.head_timeout_s
+        self._reading.deadline = trio.current_time() + limits.head_timeout_s - self._silent_s
         self._idle = False  # the deadline for the first request is already set
         if is_stopping():
             self._reading.cancel()  # the server began to stop after it had accepted this connection

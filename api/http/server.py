@@ -53,6 +53,7 @@ async def serve(
     begin: trio.Event | None = None,
     access: Access | None = None,
     tls: ssl.SSLContext | None = None,
+    also_plain: bool = False,
     statistics: ServerStatistics | None = None,
     fast_routes: Mapping[bytes, Handler] | None = None,
     fast_topics: FastTopics | None = None,
@@ -64,6 +65,7 @@ async def serve(
         bind: `host:port`, with an IPv6 address in brackets. Port 0 picks a free one.
         begin: if given, accepted connections wait for it.
         access: by default, every request is allowed.
+        also_plain: with `tls`, also serve plain HTTP on the same port.
         fast_routes: the handlers of the fast path, by path.
         fast_topics: its handler for ntfy topics.
         task_status: receives the server's URL once it listens.
@@ -73,7 +75,9 @@ async def serve(
         ValueError: `bind` is not `host:port`.
     """
     state, wrapped = (
-        ServerState(fit_to_files(limits), statistics, access, fast_routes, fast_topics),
+        ServerState(
+            fit_to_files(limits), statistics, access, fast_routes, fast_topics, also_plain=also_plain
+        ),
         ASGIWrapper(app),
     )
 

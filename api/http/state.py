@@ -34,6 +34,7 @@ class ServerState:
     Attributes:
         fast_routes: the handlers of the fast path, by path.
         fast_lines: maps `POST PATH HTTP/1.1` to PATH, for each of them.
+        also_plain: whether a port with a certificate also takes clients without TLS.
         idle: the connections between two requests, which a shutdown closes.
         config, context: what hypercorn's classes need.
     """
@@ -45,7 +46,10 @@ class ServerState:
         access: Access | None = None,
         fast_routes: Mapping[bytes, Handler] | None = None,
         fast_topics: FastTopics | None = None,
+        *,
+        also_plain: bool = False,
     ) -> None:
+        self.also_plain = also_plain
         self.limits = limits
         self.statistics = statistics or ServerStatistics()
         self.access = access or Access()

@@ -1,5 +1,6 @@
 """HTTPS: load the certificate and key, and do the handshake."""
 
+import socket
 import ssl
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +16,8 @@ from node.settings.key_files import everybody_can_read
 # For TLS 1.2 (RFC 9325 section 4.2).
 CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"
 
+# RFC 8446 section 5.1. No HTTP request or Redis command begins with this byte.
+_HANDSHAKE_RECORD: Final = b"\x16"
 
 # OpenSSL's reasons for a key that does not belong to the certificate.
 _MISMATCHES: Final = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
@@ -72,6 +75,14 @@ def _read(file: Path, what: str, mark: str, setting: str) -> None:
 
 def _refuse_password() -> str:
     raise ssl.SSLError("the key is encrypted")  # without this, OpenSSL asks for the password on the terminal
+
+
+async def begins_with_tls(stream: trio.SocketStream) -> bool:
+    """Wait for the client's first byte, and leave it unread. False also if the client has gone."""
+    try:
+        return await stream.socket.recv(1, socket.MSG_PEEK) == _HANDSHAKE_RECORD
+    except OSError:
+        return False
 
 
 async def tls_handshake(stream: trio.SSLStream[trio.SocketStream]) -> bool:

@@ -15,6 +15,7 @@ from api.http.connection import RECEIVE_BYTES_MAX, WRITE_BYTES
 from api.http.exchange import log_failure
 from api.http.server import accept_clients, listen_for_clients
 from api.http.state import CURRENT_SLOT, ClientSlot, ServerState
+from api.http.tls import begins_with_tls
 from api.publish import SLICE_LINES
 from api.redis.channels import SubscriberCounts
 from api.redis.resp import COMMAND_BYTES_MAX, CommandReader, RespError, Words, error
@@ -40,9 +41,9 @@ async def serve_redis(
             slot = ClientSlot(state, address, may_be_proxy=False)
             if await slot.open():
                 CURRENT_SLOT.set(slot)
-                secure = tls and trio.SSLStream(stream, tls, server_side=True, https_compatible=True)
                 session = RedisSession(feeds, state.access, subscribers, address)
                 try:
+                    secure = await _secured(stream, tls, state, may_idle=session.has_access)
                     await _Connection(secure or stream, session, state).run()
                 finally:
                     slot.close()
@@ -60,6 +61,18 @@ async def serve_redis(
         task_status.started(listener.getsockname()[1])
         async with trio.open_nursery() as connections:
             await accept_clients(listener, accept, connections)
+
+
+async def _secured(
+    stream: trio.SocketStream, tls: ssl.SSLContext | None, state: ServerState, *, may_idle: bool
+) -> trio.SSLStream[trio.SocketStream] | None:
+    """Return None for a client without TLS."""
+    if tls is None:
+        return None
+    with trio.fail_after(math.inf if may_idle else LOGIN_S):
+        if state.also_plain and not await begins_with_tls(stream):
+            return None
+    return trio.SSLStream(stream, tls, server_side=True, https_compatible=True)
 
 
 class _Connection:

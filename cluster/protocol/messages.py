@@ -17,6 +17,8 @@ LABELS_PROTOCOL = 2
 
 # In `Hello.features`: the sender understands `Links`.
 LINKS_FEATURE = "links"
+# In `Hello.features`: the sender's HTTPS port also speaks plain HTTP.
+PLAIN_HTTP_FEATURE = "plain-http"
 # In `Hello.features`: the sender listens only on loopback, so no other machine can dial it.
 LOOPBACK_FEATURE = "loopback"
 

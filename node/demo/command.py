@@ -10,7 +10,7 @@ import click
 from node.demo.story import NAMES, Plan
 from node.settings.config import load
 from node.settings.key_files import KeyFileError
-from node.settings.sources import ConfigError, gather
+from node.settings.sources import ConfigError, file_beside_setup, gather
 from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
 
 
@@ -87,7 +87,8 @@ def demo(
         "data_dir": data_dir,
         "key_file": key_file,
     }
-    gathered = gather({key: [text] for key, text in given.items() if text is not None}, os.environ, None)
+    file = file_beside_setup()
+    gathered = gather({key: [text] for key, text in given.items() if text is not None}, os.environ, file)
     config = load(gathered)
     try:
         keys = config.read_cluster_keys()
@@ -99,6 +100,7 @@ def demo(
                 f"the demo works only without a token and without HTTPS; remove the setting {name}"
             )
     shared = {key: text for key in given if key != "data_dir" and (text := gathered[key][-1].text)}
+    shared |= {"config": str(file)} if file else {}
     logs = Path(tempfile.mkdtemp(prefix="dayfly-demo-"))
     links = f"encrypted, key {keys[0].fingerprint}" if keys else "open"
     plan = Plan(

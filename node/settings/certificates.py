@@ -9,6 +9,9 @@ from node.inputs.text import sniff
 # Mozilla's whole bundle has about 220 kB.
 PEM_BYTES_MAX = 4 * 1024 * 1024
 
+# The certificate that a set-up makes.
+CERTIFICATE_FILE = "https.crt"
+
 
 def trusting(path: Path | str | None) -> ssl.SSLContext:
     """Return a context that trusts the PEM file `path`, or the system's certificates. Raises ValueError."""

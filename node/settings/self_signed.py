@@ -17,6 +17,8 @@ VALIDITY: Final = timedelta(days=824)
 # For clients whose clock is behind.
 BACKDATED: Final = timedelta(days=2)
 
+_LABEL: Final = "Dayfly on"
+
 _DNS_NAME: Final = re.compile(r"(?!-)[a-z0-9-]{1,63}(?<!-)(\.(?!-)[a-z0-9-]{1,63}(?<!-))*")
 
 
@@ -47,7 +49,7 @@ def self_signed(private_key: bytes, hosts: Sequence[str], now: datetime) -> byte
     names = list(dict.fromkeys(_general_names([*hosts, "localhost", "127.0.0.1", "::1"])))
     key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     # Trust stores look a certificate up by its subject, so two hosts of one name must differ in it.
-    label = f"Dayfly on {str(names[0].value)[:40]} ({key_id.digest[:4].hex()})"
+    label = f"{_LABEL} {str(names[0].value)[:40]} ({key_id.digest[:4].hex()})"
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, label)])
     own = [x509.IPAddress(ip_network(n.value)) if isinstance(n, x509.IPAddress) else n for n in names]
     usage = x509.KeyUsage(
@@ -77,6 +79,16 @@ def self_signed(private_key: bytes, hosts: Sequence[str], now: datetime) -> byte
         .sign(key, hashes.SHA256())
         .public_bytes(serialization.Encoding.PEM)
     )
+
+
+def days_left(certificate: bytes, now: datetime) -> int | None:
+    """Return None for a certificate that `self_signed` has not made. Negative once it has expired."""
+    try:
+        found = x509.load_pem_x509_certificate(certificate)
+    except ValueError:
+        return None
+    is_ours = found.issuer.rfc4514_string().startswith(f"CN={_LABEL}")
+    return (found.not_valid_after_utc - now).days if is_ours else None
 
 
 def _general_names(hosts: Iterable[str]) -> Iterable[x509.GeneralName]:

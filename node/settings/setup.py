@@ -17,14 +17,16 @@ from typing import NamedTuple
 import ifaddr
 
 from cluster.keys.cluster_key import ClusterKey
+from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
 from node.settings.config import Config, load
 from node.settings.folders import config_folder, data_folder
+from node.settings.key_files import KeyFileError, open_secret
 from node.settings.self_signed import host_names, new_private_key, self_signed
 from node.settings.sources import FILE_NAME, ConfigError, gather, standing_file
 from storage import system
 from storage.data_dir import replace_file
 
-KEY_FILE, CERTIFICATE_FILE, PRIVATE_KEY_FILE = "cluster.key", "https.crt", "https.key"
+KEY_FILE, PRIVATE_KEY_FILE = "cluster.key", "https.key"
 
 _HEADER = "# The settings of `dayfly up` for this user. `dayfly up --help` describes them.\n"
 
@@ -128,12 +130,30 @@ def write_setup(
     return Setup(file, config, earlier)
 
 
+def renew_certificate(file: Path) -> Path:
+    """Replace a set-up's certificate with one for today's names, and keep its key. Raises SetupError."""
+    config = load(gather({}, {}, file))
+    certificate, key = config.http_cert, config.http_key
+    if not (certificate and key and key.name == PRIVATE_KEY_FILE and certificate.name == CERTIFICATE_FILE):
+        raise SetupError(f"{file} names no certificate of `dayfly init`; renew yours where you got it")
+    with _changing(file.parent):
+        try:
+            with open_secret(key) as opened:
+                renewed = self_signed(opened.read(PEM_BYTES_MAX), own_hosts(config), datetime.now(UTC))
+        except KeyFileError as error:
+            raise SetupError(str(error)) from None
+        except (ValueError, TypeError):
+            raise SetupError(f"{key} is not the key that `dayfly init` wrote; nothing was changed") from None
+        replace_file(certificate, renewed)
+    return certificate
+
+
 def own_hosts(config: Config) -> list[str]:
     """Return the names and addresses by which clients can reach this machine now."""
     ips = [ip.ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]
     # No URL can name a link-local IPv6 address, which has a scope.
     addresses = [ip if isinstance(ip, str) else ip[0] for ip in ips if isinstance(ip, str) or not ip[2]]
-    return list(dict.fromkeys([*host_names(socket.gethostname()), *sorted(config.http_host), *addresses]))
+    return [*host_names(socket.gethostname()), *sorted(config.http_host), *addresses]
 
 
 @contextmanager

@@ -4,6 +4,7 @@ The text keeps its source, so that an error can name the place to fix.
 """
 
 import contextlib
+import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -122,7 +123,7 @@ def setting_label(key: str, source: str) -> str:
 
 def _read_file(file: Path | None) -> tuple[dict[str, Any], Path | None]:
     path = usual_file() if file is None else file
-    if path is None:
+    if path is None or path == Path(os.devnull):
         return {}, None
     from node.settings.toml_file import read_toml  # takes 10 ms, and most nodes have no settings file
 
@@ -186,6 +187,15 @@ def usual_file() -> Path | None:
             f"  --config {shell_line([str(standing)])}\n  --config {FILE_NAME}"
         )
     return here or standing
+
+
+def file_beside_setup() -> Path | None:
+    """Return the file for nodes that must not take a private node's key and data; None for the usual one."""
+    standing = standing_file()
+    if standing is None or not is_private(standing):
+        return None
+    here = _first_file([Path()])
+    return here.absolute() if here and not here.samefile(standing) else Path(os.devnull)
 
 
 def is_private(file: Path) -> bool:

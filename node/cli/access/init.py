@@ -8,7 +8,8 @@ import click
 
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
 from node.inputs.names import plain
-from node.terminal import EXIT_REFUSED, end
+from node.settings.sources import standing_file
+from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
 
 if TYPE_CHECKING:
     from node.settings.setup import Setup
@@ -21,7 +22,10 @@ if TYPE_CHECKING:
 @click.option("--peer", metavar="HOST:PORT", help="Address for other nodes.  [default: [::]:7946]")
 @click.option("--ttl", metavar="DURATION", help="How long a record lives.  [default: 24h]")
 @click.option("--force", is_flag=True, help="Replace an earlier set-up, and so leave its cluster.")
-def init(force: bool, **given: str | None) -> None:
+@click.option(
+    "--certificate", is_flag=True, help="Only renew the certificate, for this machine's present addresses."
+)
+def init(force: bool, certificate: bool, **given: str | None) -> None:
     """Set up the first node of a closed cluster.
 
     It writes a cluster key, a certificate and dayfly.toml into your folders. `dayfly up` then needs no flag:
@@ -31,11 +35,25 @@ def init(force: bool, **given: str | None) -> None:
     from node.settings.setup import SetupError, write_setup
 
     settings = {key: text for key, text in given.items() if text is not None}
+    if certificate and (force or settings):
+        end("--certificate changes nothing else; give it alone", EXIT_USAGE)
     try:
+        if certificate:
+            _renew()
+            return
         setup = write_setup([ClusterKey(secrets.token_bytes(SECRET_BYTES))], settings, force=force)
     except SetupError as error:
         end(str(error), EXIT_REFUSED)
     report(setup, "This machine is set up. Only clients with a token can read and post.")
+
+
+def _renew() -> None:
+    from node.settings.setup import renew_certificate
+
+    if (file := standing_file()) is None:
+        end("this machine is not set up; type: dayfly init", EXIT_REFUSED)
+    click.echo(plain(f"Renewed: {renew_certificate(file)}"))
+    click.echo("Restart the node. Then each client must trust it anew, as with `dayfly login`.")
 
 
 def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
@@ -51,6 +69,7 @@ def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
     ]
     if setup.earlier is not None:
         lines += [f"Earlier:     {setup.earlier}", "The earlier keys and data stay where that file says."]
+        lines += ["A node that runs keeps its earlier settings until you restart it."]
     lines += [
         "",
         "dayfly up                 start the node",

@@ -1,6 +1,7 @@
 """Start the servers for a node's clients: HTTP, and Redis if it is configured."""
 
 import ssl
+from datetime import UTC, datetime
 from functools import partial
 from hashlib import sha256
 
@@ -26,10 +27,14 @@ from api.statistics import UpstreamStatistics
 from cluster.address import format_address
 from cluster.system import error_text
 from node.cli.running.control import Control
+from node.inputs.duration import DAY_S
 from node.node import Node
+from node.settings.certificates import CERTIFICATE_FILE
 from node.settings.config import Config
 
 _log = structlog.get_logger("dayfly.node")
+
+EXPIRY_WARNING_DAYS = 60
 
 
 class StartError(Exception):
@@ -64,6 +69,7 @@ async def start_listeners(
         begin=started,
         access=access,
         tls=_tls(config),
+        also_plain=config.http_plain,
         statistics=statistics,
         fast_routes=fast_routes(node),
         fast_topics=fast_topics(app),
@@ -84,11 +90,12 @@ async def start_listeners(
             f"cannot listen for clients on {bind}: {why}; choose another port with --http"
         ) from None
     control.register()
+    if config.http_cert is not None and config.http_cert.name == CERTIFICATE_FILE:
+        nursery.start_soon(_watch_expiry, config.http_cert.read_bytes(), stopping)
     statistics.upstream = _start_upstream(nursery, node, access, http_stopped)
     if config.redis is not None:
-        await nursery.start(
-            _run_redis, feeds, ServerState(limits, statistics, access), config.redis, stopping
-        )
+        state = ServerState(limits, statistics, access, also_plain=config.http_plain)
+        await nursery.start(_run_redis, feeds, state, config.redis, stopping)
     return http_stopped
 
 
@@ -152,6 +159,17 @@ def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> A
         origins_allowed=config.http_origin,
         trusted_proxies=config.trusted_proxy,
     )
+
+
+async def _watch_expiry(certificate: bytes, stopping: trio.Event) -> None:
+    from node.settings.self_signed import days_left  # most nodes do not need it
+
+    while not stopping.is_set() and (days := days_left(certificate, datetime.now(UTC))) is not None:
+        if days < EXPIRY_WARNING_DAYS:
+            state = "has expired" if days < 0 else f"expires in {days} days"
+            _log.warning(f"the certificate {state}; renew it with `dayfly init --certificate`")
+        with trio.move_on_after(DAY_S):
+            await stopping.wait()
 
 
 def _tls(config: Config) -> ssl.SSLContext | None:
