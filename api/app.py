@@ -8,7 +8,7 @@ from quart import Response, has_websocket_context, request, websocket
 from quart_trio import QuartTrio
 from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
 
-from api.access.grant import current_grant, require_declared
+from api.access.grant import Need, current_grant, needs, require_declared
 from api.access.named import NamedTokens
 from api.access.rules import Access
 from api.access.topics import TopicPaths
@@ -123,8 +123,8 @@ def _add_ntfy(
 def fast_routes(node: Node) -> dict[bytes, Handler]:
     """Return the handlers of the most frequent POSTs, by path. The server calls them without Quart."""
     return {
-        b"/postNewData": partial(gossip.answer_post, node),
-        b"/v1/records": partial(posting.answer_post, node),
+        b"/postNewData": needs(Need.POST)(partial(gossip.answer_post, node)),
+        b"/v1/records": needs(Need.POST)(partial(posting.answer_post, node)),
     }
 
 

@@ -5,6 +5,7 @@ A protocol parses its input, calls this module and formats the outcome. The rule
 - Success is reported only when the record is in the journal, if there is one, and a large one is with a peer.
 - A single post never waits for slow peers. A batch does, between its slices (docs/decisions/0008).
 - A batch gets one receipt for each item, in order, so the client learns exactly which were stored.
+- Each id is checked against the grant of the current request. Without a request, the caller is trusted.
 
 The HTTP server charges the rate for each writing request before it is routed (`Access.charge_post`), so its
 routes call the functions. A connection that carries many posts has a `Publisher`, which charges for them.
@@ -17,14 +18,18 @@ from typing import NamedTuple, TypeVar
 import msgspec
 import trio
 
+from api.access.grant import CURRENT_GRANT, Grant
 from api.access.rules import Access
 from api.errors import Problem
 from node.admission import PostedRecord, PostResult, Submission
+from node.new_id import new_id
 from node.node import Node
 from node.reach import Reach
 from node.series.plan import Plan
 from node.waiting import TooManyWaiters, Waiter
 from validator import ID_BYTES_MAX, Record
+from validator.manifest import FILE_TYPE
+from validator.series import name_in
 
 # A slice blocks the event loop for about 2 ms. With 100 records, each would take 10 % more CPU (measured).
 SLICE_LINES = 200
@@ -74,9 +79,49 @@ class Wait(NamedTuple):
     timeout_s: float
 
 
+def permitted(node: Node, posted: PostedRecord, grant: Grant | None = None) -> PostedRecord:
+    """Return `posted`, with an id under the grant's prefix if it needs one. Raises Problem."""
+    grant = grant or CURRENT_GRANT.get(None)
+    if grant is None or _posts_freely(grant):
+        return posted
+    if posted.id is None:
+        posted = msgspec.structs.replace(posted, id=grant.default_prefix + new_id(node.wall_ms()))
+    id = posted.id or ""
+    grant.require_post(id)
+    if attributes := posted.attributes:
+        # Under a prefix such as `up*`, the attribute can name any series, and replace its value and plan.
+        grant.require_post(name_in(id, attributes.get("series", "")))
+        # A manifest yields the bytes of any file with its hash.
+        if attributes.get("type") == FILE_TYPE and not grant.reads_everything:
+            raise grant.refusal("post a file's manifest, only upload its bytes")
+    return posted
+
+
+def _posts_freely(grant: Grant) -> bool:
+    return bool(grant.post) and not grant.is_limited
+
+
+def _checked(node: Node, posts: Sequence[Post], grant: Grant | None) -> Sequence[Post]:
+    grant = grant or CURRENT_GRANT.get(None)
+    if grant is None or _posts_freely(grant):
+        return posts
+    checked: list[Post] = []
+    for posted in posts:
+        try:
+            checked.append(posted if isinstance(posted, Problem) else permitted(node, posted, grant))
+        except Problem as problem:
+            checked.append(problem.with_traceback(None))
+    return checked
+
+
+def _require_retract(id: str, grant: Grant | None = None) -> None:
+    if (grant := grant or CURRENT_GRANT.get(None)) is not None:
+        grant.require_retract(id)
+
+
 async def publish(node: Node, posted: PostedRecord) -> tuple[Record, bool]:
     """Store one record, and return it and whether it is new when it may be acknowledged. Raises Problem."""
-    published = accepted(node, node.submit_many((posted,))[0])
+    published = accepted(node, node.submit_many((permitted(node, posted),))[0])
     if error := await node.wait_until_safe(published[:1]):
         raise _not_saved(error)
     return published
@@ -84,6 +129,7 @@ async def publish(node: Node, posted: PostedRecord) -> tuple[Record, bool]:
 
 async def publish_with_receipt(node: Node, posted: PostedRecord, wait: Wait | None = None) -> ReceiptView:
     if wait is not None:
+        posted = permitted(node, posted)
         return await _settle(node, lambda: node.submit_many((posted,))[0], wait)
     record, is_new = await publish(node, posted)
     return _receipt_views(node, (record,), stored=is_new)[0]
@@ -91,6 +137,7 @@ async def publish_with_receipt(node: Node, posted: PostedRecord, wait: Wait | No
 
 async def retract(node: Node, id: str, signature: str | None, wait: Wait | None = None) -> ReceiptView:
     """Like `publish_with_receipt`, for a tombstone."""
+    _require_retract(id)
     return await _settle(node, lambda: node.retract(id, signature), wait)
 
 
@@ -104,6 +151,10 @@ async def schedule(
     failure: str = "",
 ) -> tuple[Plan, Reach]:
     """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
+    if (grant := CURRENT_GRANT.get(None)) is not None:
+        grant.require_post(name)
+    if posted.id is not None:  # else the planner makes one for the name
+        permitted(node, posted)
     brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
     with begin_wait(node, 1, wait or brief) as waiter:
         assert waiter is not None
@@ -125,6 +176,7 @@ async def publish_batch(
     records_max: int,
     finish: Callable[[list[Receipt]], _Piece],
     wait: Wait | None = None,
+    grant: Grant | None = None,
 ) -> list[_Piece]:
     """Store a batch, and return `finish(receipts)` for each slice when all may be acknowledged.
 
@@ -139,7 +191,7 @@ async def publish_batch(
         for posts in slices:
             if finished or pending:
                 await node.wait_for_peers()
-            receipts = _store(node, posts)
+            receipts = _store(node, posts, grant)
             records = [record for _, record in receipts if record is not None]
             stored += records
             if pending or waiter is not None or node.commit_number(records):
@@ -161,6 +213,9 @@ class Publisher:
 
     Args:
         throttle: delay a client that exceeds its rate instead of refusing it, because it would not retry.
+
+    Attributes:
+        grant: if set, it is used instead of the current request's.
     """
 
     def __init__(self, node: Node, access: Access, address: str, *, throttle: bool = False) -> None:
@@ -168,6 +223,7 @@ class Publisher:
         self._access = access
         self._address = address
         self._throttle = throttle
+        self.grant: Grant | None = None
 
     async def post(self, posts: Sequence[Post]) -> list[ReceiptView]:
         """Store the posts that have arrived together. They share one write to the disk."""
@@ -179,7 +235,7 @@ class Publisher:
             except Problem as problem:
                 views += [refusal("" if isinstance(p, Problem) else p.id or "", problem) for p in some]
             else:
-                views += (await publish_batch(self._node, (some,), len(some), _views))[0]
+                views += (await publish_batch(self._node, (some,), len(some), _views, grant=self.grant))[0]
         return views
 
     async def retract(self, targets: Sequence[tuple[str | None, str | None]]) -> list[ReceiptView]:
@@ -189,18 +245,23 @@ class Publisher:
             await self._admit(len(targets), is_batch=len(targets) > 1)
         except Problem as problem:
             return [refusal(id or "", problem) for id, _ in targets]
-        receipts = [
-            (refusal("", Problem("bad-request", "retract needs the id of a record")), None)
-            if id is None
-            else _receipt_or_refusal(node, node.retract(id, signature), id)
-            for id, signature in targets
-        ]
+        receipts = [self._retract(id, signature) for id, signature in targets]
         error = await node.wait_until_safe([record for _, record in receipts if record is not None])
         return _views(_refuse_unsaved(node, receipts, error) if error else receipts)
+
+    def _retract(self, id: str | None, signature: str | None) -> Receipt:
+        if id is None:
+            return refusal("", Problem("bad-request", "retract needs the id of a record")), None
+        try:
+            _require_retract(id, self.grant)
+        except Problem as problem:
+            return refusal(id, problem), None
+        return _receipt_or_refusal(self._node, self._node.retract(id, signature), id)
 
     async def post_without_receipt(self, posted: PostedRecord) -> None:
         """Store and hand off a record, but do not wait for the disk. Raises Problem."""
         await self._admit(1, is_batch=False)
+        posted = permitted(self._node, posted, self.grant)
         record, _ = accepted(self._node, self._node.submit_many((posted,))[0])
         await self._node.waiters.hand_off((record,))
 
@@ -284,7 +345,8 @@ def _not_saved(error: str) -> Problem:
     )
 
 
-def _store(node: Node, posts: Sequence[Post]) -> list[Receipt]:
+def _store(node: Node, sent: Sequence[Post], grant: Grant | None) -> list[Receipt]:
+    posts = _checked(node, sent, grant)
     submissions = node.submit_many([p for p in posts if isinstance(p, PostedRecord)])
     stored = PostResult.STORED
     new = [s.record for s in submissions if s.result is stored and s.record is not None]
@@ -292,9 +354,11 @@ def _store(node: Node, posts: Sequence[Post]) -> list[Receipt]:
         return list(zip(_receipt_views(node, new, stored=True), new, strict=True))
     receipts: list[Receipt] = []
     following = iter(submissions)
-    for posted in posts:
+    for original, posted in zip(sent, posts, strict=True):
         if isinstance(posted, Problem):
-            receipts.append((refusal("", posted), None))
+            receipts.append(
+                (refusal("" if isinstance(original, Problem) else original.id or "", posted), None)
+            )
             continue
         receipts.append(_receipt_or_refusal(node, next(following), posted.id or ""))
     return receipts

@@ -80,6 +80,8 @@ class FeedPosition(Struct, frozen=True, gc=False):
     # See `Position.picks`. Once the client has read that far, they are empty and 0.
     picks: tuple[int, ...] = ()
     picks_until: int = 0
+    # Here because the position is part of the key of a shared chunk.
+    hides_peers: bool = False
 
 
 class Chunk(Struct, frozen=True, gc=False):
@@ -233,20 +235,30 @@ class ChunkCache:
             cursor = f"{node.boot}.{seq}.{time}"
             if lost:
                 events.append(SkippedEvent(lost, cursor))
-            events += [replace(n, cursor=cursor) for n in notices if _is_wanted(n, prefix)]
+            events += [replace(n, cursor=cursor) for n in notices if _is_wanted(n, prefix, position)]
         if 0 < floor_until <= seq:
             floor_ms = floor_until = 0
         quiet_until = quiet_until if seq < quiet_until else 0
         if start_ms and not backlog.reaches_past(seq):
             start_ms = 0
         end = FeedPosition(seq, floor_ms, notice, quiet_until, floor_until, position.start, start_ms)
+        if position.hides_peers:
+            end = replace(end, hides_peers=True)
         if seq < position.picks_until:
             end = replace(end, picks=position.picks, picks_until=position.picks_until)
         return Chunk(encoding.encode(events), end, records, valid_until_ms)
 
 
 class Feed:
-    def __init__(self, chunks: ChunkCache, start: Position, prefix: Prefix, encoding: Encoding) -> None:
+    def __init__(
+        self,
+        chunks: ChunkCache,
+        start: Position,
+        prefix: Prefix,
+        encoding: Encoding,
+        *,
+        hides_peers: bool = False,
+    ) -> None:
         self._chunks = chunks
         self.prefix = prefix
         self.watch: Watch | None = None  # set by `Reader.attach`
@@ -263,6 +275,7 @@ class Feed:
             start.start_ms if chunks.backlog.reaches_past(start.after_seq) else 0,
             start.picks,
             start.picks_until,
+            hides_peers,
         )
         self._start_ms = start.start_ms
         self._fill = blank.encode(), digits.encode()
@@ -323,5 +336,5 @@ def _notice(event: Event) -> Notice | None:
     return None
 
 
-def _is_wanted(notice: Notice, prefix: Prefix) -> bool:
-    return isinstance(notice, PeerEvent) or notice.id.startswith(prefix)
+def _is_wanted(notice: Notice, prefix: Prefix, position: FeedPosition) -> bool:
+    return not position.hides_peers if isinstance(notice, PeerEvent) else notice.id.startswith(prefix)

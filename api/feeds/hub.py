@@ -19,6 +19,7 @@ import structlog
 import trio
 
 from api.access.counter import AddressCounter
+from api.access.grant import CURRENT_GRANT
 from api.errors import Problem
 from api.feeds.cursor import START_DIGITS, Position, parse_before, parse_since
 from api.feeds.encodings import Encoding
@@ -314,7 +315,12 @@ class Feeds:
         return self._chunks.source(seq)
 
     def follow(self, start: Position, prefix: Prefix, encoding: Encoding) -> Feed:
-        return Feed(self._chunks, start, prefix, encoding)
+        """Follow the part of `prefix` that the current request, if there is one, may read."""
+        grant = CURRENT_GRANT.get(None)
+        if grant is None or grant.reads_everything:
+            return Feed(self._chunks, start, prefix, encoding)
+        allowed = grant.narrow([prefix] if isinstance(prefix, str) else prefix)
+        return Feed(self._chunks, start, allowed, encoding, hides_peers=True)
 
     def remove(self, reader: Reader, cut_at: str | None) -> None:
         """Idempotent."""

@@ -1,12 +1,14 @@
 """Buffered responses, for Quart, the fast path and refusals alike, and conditional requests."""
 
 from collections.abc import Awaitable, Callable, Container, Mapping
+from hashlib import sha256
 from typing import Final, NamedTuple
 
 import msgspec
 from hypercorn.typing import ASGISendCallable, HTTPScope
 from quart import Response, request
 
+from api.access.grant import current_grant
 from api.errors import PROBLEM_JSON, Problem, problem_json, render_ntfy
 from api.legacy.errors import render_legacy
 
@@ -89,6 +91,8 @@ LISTED: Final = {"ETag": "Identifies the listed records. Changes when a record a
 def listing_headers(tag: str) -> dict[str, str]:
     # The tag is weak (W/), because records that arrive while the response is sent are part of it. So two
     # responses with the same tag may differ.
+    if not (grant := current_grant()).reads_everything:  # a cached list of another token is not this one
+        tag += "-" + sha256("\n".join(grant.read).encode()).hexdigest()[:16]
     return {"etag": f'W/"{tag}"', "cache-control": "no-cache"}
 
 

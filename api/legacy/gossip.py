@@ -8,6 +8,7 @@ import msgspec
 import trio
 from quart import Blueprint, Response, request
 
+from api.access.grant import ALL, Need, Prefixes, current_grant, needs
 from api.errors import Problem
 from api.http.params import parse_json
 from api.http.reply import LISTED, Reply, listing_headers, not_modified
@@ -72,19 +73,21 @@ def make_blueprint(node: Node) -> Blueprint:
     lock = trio.Lock()
 
     @routes.post("/postNewData")
+    @needs(Need.POST)
     @_post
     async def post_new_data() -> Response:
         """Store a record. This route is for clients of Dayfly's predecessor."""
         return (await answer_post(node, await body_bytes(), request.content_type or "")).response()
 
     @routes.route("/listAllRecentData", methods=["GET", "POST"])
+    @needs(Need.READ)
     @_list
     async def list_all_recent_data() -> Response:
         """List all records, oldest first. This route is for clients of Dayfly's predecessor."""
         headers = {**listing_headers(node.living_tag()), "content-type": LEGACY_JSON}
         if unchanged := not_modified(headers):
             return unchanged
-        response = Response(_listing(node, lock), 200, headers)
+        response = Response(_listing(node, lock, current_grant().read), 200, headers)
         response.timeout = None
         return response
 
@@ -103,21 +106,21 @@ async def answer_post(node: Node, body: bytes, content_type: str) -> Reply:
     return _OK if is_new else _EXISTS
 
 
-async def _listing(node: Node, lock: trio.Lock) -> AsyncIterator[bytes]:
+async def _listing(node: Node, lock: trio.Lock, allowed: Prefixes) -> AsyncIterator[bytes]:
     yield b'{"data_list":['
     before, after, separator = None, b"", b""
     while after != before:
         before = after
         # One client after the other, so that other tasks can run in between.
         async with lock:  # released before the piece is sent, as a slow client may take long
-            piece, after = encode_piece(node, before)
+            piece, after = encode_piece(node, before, allowed)
         if piece:
             yield separator + piece
             separator = b","
     yield b"]}"
 
 
-def encode_piece(node: Node, after: bytes) -> tuple[bytes, bytes]:
+def encode_piece(node: Node, after: bytes, allowed: Prefixes = ALL) -> tuple[bytes, bytes]:
     """Encode the next records after the sort key `after` (empty at the start).
 
     Also return the key to continue from, which equals `after` at the end.
@@ -126,7 +129,7 @@ def encode_piece(node: Node, after: bytes) -> tuple[bytes, bytes]:
     size = 0
     for key, record in node.listing(after, LISTING_PIECE_RECORDS):
         after = key
-        if record is None:
+        if record is None or not record.id.startswith(allowed):
             continue
         records.append(encode_as_go(record))
         size += len(records[-1])

@@ -11,6 +11,7 @@ import trio
 from quart import Blueprint, Response, request
 from quart_trio import QuartTrio
 
+from api.access.grant import Need, needs
 from api.access.rules import Credentials
 from api.dashboard.page import TYPES, StaticFile, answer_file
 from api.openapi.declare import JSON, NOT_MODIFIED, TEXT, ResponseDoc, operation, operation_of
@@ -60,12 +61,14 @@ def _make_blueprint(files: Callable[[], dict[str, StaticFile]]) -> Blueprint:
     lock = trio.CapacityLimiter(1)  # so that only the first request makes the files
 
     @routes.get(REFERENCE_PATHS[0])
+    @needs(Need.ANY)
     @operation(ResponseDoc(200, "The document.", {JSON: {"type": "object"}}, _TAG), NOT_MODIFIED)
     async def openapi_json() -> Response:
         """Get the description of all routes, for programs, as an OpenAPI 3.1 document."""
         return answer_file((await trio.to_thread.run_sync(files, limiter=lock))["document"], _SECURITY_POLICY)
 
     @routes.get(REFERENCE_PATHS[1])
+    @needs(Need.ANY)
     @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}, _TAG), NOT_MODIFIED)
     async def docs() -> Response:
         """Read the description of all routes in a browser."""

@@ -12,6 +12,7 @@ import msgspec
 import trio
 from quart import Blueprint, Response, request
 
+from api.access.grant import Need, current_grant, needs
 from api.errors import Problem
 from api.feeds.cursor import BEFORE_PARAMETER, PREFIX_PARAMETER, SINCE_PARAMETER, Position, make_cursor
 from api.feeds.encodings import RecordView, record_view
@@ -111,6 +112,7 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
     lock = trio.Lock()
 
     @routes.get("/v1/records")
+    @needs(Need.READ)
     @_list
     async def list_records() -> Response:
         """List records in the order in which they arrived at this node, or find some of them.
@@ -155,7 +157,13 @@ def _selection(feeds: Feeds, query: Query, *, tombstones: bool) -> Selection:
     if (newest := query.get("newest", "0")) not in ("0", "1"):
         raise Problem("bad-request", f"newest must be 0 or 1, not {newest[:40]!r}")
     return Selection(
-        position, prefix, search.casefold(), tombstones, backlog=feeds.backlog, only_newest=newest == "1"
+        position,
+        prefix,
+        search.casefold(),
+        tombstones,
+        backlog=feeds.backlog,
+        only_newest=newest == "1",
+        allowed=current_grant().require_narrowed([prefix]),
     )
 
 
@@ -223,7 +231,7 @@ class Listing:
         if await self._skip():
             return
         reader = self._feeds.open("poll", client_address(request.scope))
-        reader.watch(self.selection.prefix)
+        reader.watch(self.selection.prefixes)
         reader.notify()  # a record may have come while `_skip` let other tasks run
         with closing(reader), trio.move_on_after(wait_s):
             async with watching(request.scope, end):

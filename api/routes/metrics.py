@@ -14,6 +14,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 from quart import Blueprint, Response
 
+from api.access.grant import Need, needs
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
 from api.openapi.declare import PLAIN, TEXT, ResponseDoc, operation
 from api.statistics import ServerStatistics, UpstreamStatistics
@@ -37,6 +38,7 @@ def make_blueprint(feeds: Feeds, statistics: ServerStatistics) -> Blueprint:
     routes = Blueprint("metrics", __name__)
 
     @routes.get("/metrics")
+    @needs(Need.READ_EVERYTHING)
     @operation(ResponseDoc(200, "The metrics, in the text format of Prometheus.", {PLAIN: TEXT}))
     async def show_metrics() -> Response:
         """Get counters and other numbers about the node, in the format of Prometheus."""

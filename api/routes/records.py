@@ -112,6 +112,7 @@ def make_blueprint(node: Node) -> Blueprint:
     routes = Blueprint("records", __name__)
 
     @routes.post("/v1/records")
+    @needs(Need.POST)
     @_post
     async def post_records() -> Response:
         """Store a record, or a batch with one record on each line.
@@ -133,6 +134,7 @@ def make_blueprint(node: Node) -> Blueprint:
         return (await answer_post(node, body, content_type, wait)).response()
 
     @routes.put("/v1/records/<any_id:id>")
+    @needs(Need.POST)
     @_put
     async def put_record(id: str) -> Response:
         """Store the request body as the text of the record with this id.
@@ -170,7 +172,6 @@ def record_response(node: Node, record: Record) -> Response:
 
 async def answer_retract(node: Node, id: str) -> Response:
     check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
-    current_grant().require_retract(id)
     signature = parse_attributes(request.headers).get("signature")
     return (await retract_one(node, id, signature, requested_wait())).response()
 
@@ -191,6 +192,7 @@ def visible_record(node: Node, id: str) -> Record:
 def visible_value(node: Node, name: str) -> Record:
     """Like `visible_record`, for the newest value of a name."""
     check_utf8(request.scope["raw_path"], "bad-id", "name in the path")
+    current_grant().require_read(name)
     if (newest := node.series.newest(name)) is not None:
         return newest
     if node.series.last_value(name) is not None:

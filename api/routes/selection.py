@@ -9,6 +9,7 @@ from typing import Literal
 
 import trio
 
+from api.access.grant import ALL, Prefixes, minimal
 from api.feeds.backlog import Backlog
 from api.feeds.cursor import Position
 from node.node import Node
@@ -37,6 +38,7 @@ class Selection:
         only_files: only manifests.
         only_newest: leave out the values that are not current. `prefix` then also matches names.
         backlog: needed to apply `position.start_ms`.
+        allowed: the part of `prefix` that the client may read. Unlike an empty `prefix`, `()` is nothing.
     """
 
     position: Position
@@ -46,6 +48,11 @@ class Selection:
     only_files: bool = False
     backlog: Backlog | None = None
     only_newest: bool = False
+    allowed: Prefixes = ALL
+
+    @property
+    def prefixes(self) -> Prefixes:
+        return (self.prefix,) if self.allowed == ALL else self.allowed
 
     async def records(self, node: Node, lock: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
         """Yield matches with their sequence numbers, and `(last seq examined, None)` after each piece.
@@ -64,7 +71,7 @@ class Selection:
 
     async def _next_piece(self, node: Node, seq: int) -> tuple[list[tuple[int, Record]], int | None]:
         """Return the matches of one piece, and the `seq` to continue from (None at the end)."""
-        position, prefix, search = self.position, self.prefix, _folded(self.search, self.search)
+        position, prefixes, search = self.position, self.prefixes, _folded(self.search, self.search)
         found: list[tuple[int, Record]] = []
         floor_ms, backwards = position.floor_ms, position.before_seq is not None
         last_seq, chars = None, 0
@@ -75,7 +82,7 @@ class Selection:
                 return found, None
             if record is None:
                 continue
-            if prefix and not (record.id.startswith(prefix) or self._name_matches(record)):
+            if not (record.id.startswith(prefixes) or self._name_matches(record, prefixes)):
                 continue
             if floor_ms and record.time_stamp < floor_ms:
                 continue
@@ -103,8 +110,8 @@ class Selection:
                 break
         return found, last_seq
 
-    def _name_matches(self, record: Record) -> bool:
-        return self.only_newest and name_of(record).startswith(self.prefix)
+    def _name_matches(self, record: Record, prefixes: Prefixes) -> bool:
+        return self.only_newest and name_of(record).startswith(prefixes)
 
     def _candidates(self, node: Node, seq: int, backwards: bool) -> list[tuple[int, Record | None]]:
         """Return the next piece. Going forward, the last piece ends at the newest sequence number."""
@@ -115,13 +122,15 @@ class Selection:
                 end = self.position.quiet_until
             else:
                 kinds += ("tombstone",)
+        prefixes = self.prefixes
+        if self.only_newest:  # a value's id has only the part up to the last slash in common with its name
+            prefixes = minimal(prefix[: prefix.rfind("/") + 1] for prefix in prefixes)
         arrived = node.arrivals(
             seq,
             PIECE_RECORDS,
             backwards=backwards,
             tombstones=self.tombstones,
-            # A value's id has only the part up to the last slash in common with its name.
-            prefix=self.prefix[: self.prefix.rfind("/") + 1] if self.only_newest else self.prefix,
+            prefix=prefixes,
             kinds=kinds,
             floor_ms=self.position.floor_ms,
         )

@@ -3,6 +3,7 @@
 import msgspec
 from quart import Blueprint, Response, request
 
+from api.access.grant import Need, current_grant, needs
 from api.access.rates import BATCH_LINES_MAX
 from api.access.visitor import Visitor
 from api.errors import Problem
@@ -132,6 +133,30 @@ class NodeView(msgspec.Struct, frozen=True):
     isolated: bool = False
 
 
+class ReducedAccessView(msgspec.Struct, frozen=True):
+    """The part of `AccessView` that names no node and no token."""
+
+    writing: str
+    reading: str
+    https: bool
+    private: bool
+
+
+class ReducedNodeView(msgspec.Struct, frozen=True):
+    """What a client learns of a node if it may not read everything. `reduced` is always true."""
+
+    id: str
+    name: str
+    version: str
+    cluster: str
+    access: ReducedAccessView
+    rules: str
+    wall_ms: int
+    ready: bool
+    limits: LimitsView
+    reduced: bool
+
+
 class PeersView(msgspec.Struct, frozen=True):
     """The other nodes of the cluster that this node knows, and how its connections to them are protected.
 
@@ -157,6 +182,7 @@ def make_blueprint(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistic
     routes = Blueprint("status", __name__)
 
     @routes.get("/healthz")
+    @needs(Need.PUBLIC)
     @operation(ResponseDoc(200, "`ok`, and a second line if posts are refused.", {PLAIN: TEXT}))
     async def healthz() -> Response:
         """Check that the node is running.
@@ -166,6 +192,7 @@ def make_blueprint(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistic
         return _text("ok\n" + _refusal_line(node))
 
     @routes.get("/readyz")
+    @needs(Need.PUBLIC)
     @operation(
         ResponseDoc(
             200, "`ready`; more lines if records may be missing or posts are refused.", {PLAIN: TEXT}
@@ -182,15 +209,24 @@ def make_blueprint(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistic
         return _text("ready\n" + (gaps if node.cluster.status().gaps else "") + _refusal_line(node))
 
     @routes.get("/status")
+    @needs(Need.PUBLIC)
     @operation(ResponseDoc(200, "An empty text.", {PLAIN: TEXT}))
     async def status() -> Response:
         """Answer 200 without content, for clients of Dayfly's predecessor."""
         return _text("")
 
     @routes.get("/v1/node")
-    @operation(ResponseDoc(200, "The state of the node.", {JSON: NodeView}), example="curl {node}/v1/node")
+    @needs(Need.ANY)
+    @operation(
+        ResponseDoc(200, "The state of the node.", {JSON: (NodeView, ReducedNodeView)}),
+        example="curl {node}/v1/node",
+    )
     async def show_node() -> Response:
-        """Show the state of this node, its counters and its limits."""
+        """Show the state of this node, its counters and its limits.
+
+        A client that may not read everything gets a reduced answer."""
+        if not current_grant().reads_everything:
+            return json_response(_reduced_view(feeds, limits), _HEADERS)
         return json_response(_node_view(feeds, limits, statistics), _HEADERS)
 
     _add_peer_routes(routes, node)
@@ -199,6 +235,7 @@ def make_blueprint(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistic
 
 def _add_peer_routes(routes: Blueprint, node: Node) -> None:
     @routes.get("/v1/peers")
+    @needs(Need.READ_EVERYTHING)
     @operation(ResponseDoc(200, "The peers.", {JSON: PeersView}), example="curl {node}/v1/peers")
     async def show_peers() -> Response:
         """Show the other nodes of the cluster, and whether this node is connected to them.
@@ -212,6 +249,7 @@ def _add_peer_routes(routes: Blueprint, node: Node) -> None:
         return json_response(shown, _HEADERS)
 
     @routes.delete("/v1/peers/<any_id:name>")
+    @needs(Need.READ_EVERYTHING)
     @operation(
         ResponseDoc(200, "The node is forgotten.", {JSON: ForgottenView}),
         problems=("not-found", "cannot-forget", "local-only"),
@@ -221,6 +259,8 @@ def _add_peer_routes(routes: Blueprint, node: Node) -> None:
         """Forget a stopped or lost node, on all nodes.
 
         This needs the right to take records back. It bans nobody: a node that returns is a member again."""
+        if not (grant := current_grant()).may_retract(""):
+            raise grant.refusal("forget a node; that needs the right to retract everything")
         return json_response(ForgottenView(_forget(node, name)), _HEADERS)
 
 
@@ -278,6 +318,27 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics) -
         feeds=feeds.statistics,
         limits=_limits_view(feeds, limits),
         isolated=status.isolated,
+    )
+
+
+def _reduced_view(feeds: Feeds, limits: HttpLimits) -> ReducedNodeView:
+    node, anyone = feeds.node, feeds.node.config.access
+    return ReducedNodeView(
+        id=node.id.hex(),
+        name=node.name,
+        version=VERSION,
+        cluster=node.config.cluster,
+        access=ReducedAccessView(
+            "open" if anyone.anyone_posts else "protected",
+            "open" if anyone.anyone_reads else "protected",
+            node.config.http_cert is not None,
+            node.config.private,
+        ),
+        rules=node.rules,
+        wall_ms=node.wall_ms(),
+        ready=node.ready,
+        limits=_limits_view(feeds, limits),
+        reduced=True,
     )
 
 

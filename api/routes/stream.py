@@ -5,6 +5,7 @@ from contextlib import aclosing
 
 from quart import Blueprint, Response, request
 
+from api.access.grant import Need, current_grant, needs
 from api.feeds.cursor import PREFIX_PARAMETER, SINCE_PARAMETER
 from api.feeds.encodings import FeedEvent, KeepAliveEvent, NdjsonEncoding, SseEncoding
 from api.feeds.feed import Feed
@@ -33,6 +34,7 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
     routes = Blueprint("stream", __name__)
 
     @routes.get("/v1/stream")
+    @needs(Need.READ)
     @_stream
     async def stream() -> Response:
         """Receive an event whenever a record arrives, expires or is replaced.
@@ -45,6 +47,7 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
             position = feeds.position(last_seen)
         wants_ndjson = request.accept_mimetypes.best_match([SSE, NDJSON]) == NDJSON
         address, prefix = client_address(request.scope), query.get("prefix", "")
+        current_grant().require_narrowed([prefix])
 
         def begin() -> Live:
             reader = feeds.open("ndjson" if wants_ndjson else "sse", address)

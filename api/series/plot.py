@@ -7,6 +7,7 @@ import msgspec
 import trio
 from quart import Blueprint, Response
 
+from api.access.grant import Need, current_grant, needs
 from api.http.reply import json_response
 from api.openapi.declare import JSON, ResponseDoc, operation
 from api.routes.records import ID
@@ -46,6 +47,7 @@ def make_blueprint(node: Node) -> Blueprint:
     lock = trio.Lock()  # many open pages delay other tasks no more than one
 
     @routes.get("/v1/plots/<any_id:name>")
+    @needs(Need.READ)
     @operation(
         ResponseDoc(200, "The points; none if the name has no numbers.", {JSON: PlotView}),
         problems=("bad-id",),
@@ -56,6 +58,7 @@ def make_blueprint(node: Node) -> Blueprint:
 
         It reads the newest 100,000 values."""
         check_name(name)
+        current_grant().require_read(name)
         async with lock:
             return json_response(PlotView(await _points(node, name)), FRESH)
 

@@ -2,6 +2,7 @@
 
 from quart import Blueprint, Response, request
 
+from api.access.grant import Need, current_grant, needs
 from api.feeds.encodings import RecordView, record_view
 from api.http.params import ATTRIBUTE, TIMEOUT, TTL, WAIT_FOR_NODES, Query
 from api.http.reply import json_response
@@ -117,6 +118,7 @@ def make_blueprint(node: Node) -> Blueprint:
     routes.after_app_request(warn_of_ignored_delay)
 
     @routes.put("/v1/series/<any_id:name>")
+    @needs(Need.POST)
     @_put
     async def put_value(name: str) -> Response:
         """Store the request body as the newest value of this name.
@@ -124,6 +126,7 @@ def make_blueprint(node: Node) -> Blueprint:
         Each value is a record with an id of its own, and the attribute `series`. With `in` or `at`, the node
         stores a plan instead, and any node sends the value when it is due."""
         check_name(name)
+        current_grant().require_post(name)
         if wants_later():
             return await answer_later(node, name, await body_bytes())
         wait = requested_wait()
@@ -131,6 +134,7 @@ def make_blueprint(node: Node) -> Blueprint:
         return (await post_one(node, as_value(name, posted, node.wall_ms()), wait)).response()
 
     @routes.get("/v1/series/<any_id:name>")
+    @needs(Need.READ)
     @_get
     @misses_need_ready(node)
     async def get_value(name: str) -> Response:
@@ -140,6 +144,7 @@ def make_blueprint(node: Node) -> Blueprint:
         return await answer_value(node, name)
 
     @routes.get("/v1/series", strict_slashes=False)
+    @needs(Need.READ)
     @_list
     async def list_series() -> Response:
         """List the names that have values or a plan, each with its newest value."""
@@ -147,6 +152,7 @@ def make_blueprint(node: Node) -> Blueprint:
         return json_response(_page(node, Query(request.query_string)), FRESH)
 
     @routes.delete("/v1/series/<any_id:name>")
+    @needs(Need.RETRACT)
     @_delete
     async def delete_series(name: str) -> Response:
         """Take back all values of this name, and cancel its plan.
@@ -163,9 +169,9 @@ def make_blueprint(node: Node) -> Blueprint:
 
 def _page(node: Node, query: Query) -> SeriesPageView:
     prefix, after, limit = query.get("prefix", ""), query.get("after", ""), page_limit(query)
-    names = node.plans.names(prefix, after, limit + 1)
-    if not is_on(query, "waiting"):
-        names = sorted({*names, *node.series.names(prefix, after, limit + 1)})
+    sources = [node.plans.names] if is_on(query, "waiting") else [node.plans.names, node.series.names]
+    allowed = current_grant().require_narrowed([prefix])
+    names = sorted({name for under in sources for each in allowed for name in under(each, after, limit + 1)})
     return SeriesPageView(*page_of((_row(node, name) for name in names), limit))
 
 

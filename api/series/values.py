@@ -10,6 +10,7 @@ import trio
 from msgspec.structs import replace
 from quart import Response, request
 
+from api.access.grant import CURRENT_GRANT, current_grant
 from api.errors import Problem
 from api.feeds.encodings import record_view
 from api.http.params import Query, check_utf8, parse_limit
@@ -54,6 +55,8 @@ def as_value(name: str, posted: PostedRecord, wall_ms: int) -> PostedRecord:
     """Make `posted` a member of the series. A client that signs, or may repeat itself, chooses the id."""
     attributes = posted.attributes or {}
     id, series = new_member(name, wall_ms)
+    if (grant := CURRENT_GRANT.get(None)) is not None and not grant.may_post(id):
+        id = f"{name}~{id.rpartition('/')[2]}"  # ntfy's form, `home/ID`, is not under `home/temp*`
     if posted.id is None and posted.signature is not None:
         fix = f"sign an id such as {id!r} with the attribute series, and send it as Dayfly-Id"
         raise Problem("bad-request", f"a signature covers the id: {fix}, or use `dayfly set --sign`")
@@ -67,6 +70,7 @@ def as_value(name: str, posted: PostedRecord, wall_ms: int) -> PostedRecord:
 async def answer_value(node: Node, name: str) -> Response:
     """The newest value, or the history. Use it inside `misses_need_ready`."""
     check_name(name)
+    current_grant().require_read(name)
     await require_ready_if_preferred(node)  # what the node holds may not be the newest
     query = Query(request.query_string)
     limit, before = page_limit(query), _parse_rank(query.get("before"))
@@ -101,6 +105,7 @@ def page_of(views: Iterable[_View], limit: int) -> tuple[list[_View], bool]:
 async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int, RetractedSeriesView]:
     """Return the HTTP status and the result. The oldest goes first, so no old value becomes the newest."""
     check_name(name)
+    current_grant().require_retract(name)
     await require_ready(node)  # or values that have not arrived yet would stay
     values, stored = node.series.history(name)[::-1], list[Record]()
     has_plan = node.plans.get(name) is not None
