@@ -29,7 +29,7 @@ from api.ntfy import account, links, reading
 from api.ntfy import routes as ntfy_routes
 from api.ntfy.attachments import Attachments
 from api.ntfy.publishing import Publishing
-from api.routes import admin, listing, metrics, posting, records, status, stream
+from api.routes import admin, listing, metrics, posting, records, status, stream, tokens
 from api.routes.docs import REFERENCE_PATHS, add_reference
 from api.series import plot
 from api.series import routes as series_routes
@@ -83,6 +83,7 @@ def create_app(
     app.register_blueprint(player.make_blueprint(node))
     app.register_blueprint(status.make_blueprint(feeds, limits, statistics))
     app.register_blueprint(admin.make_blueprint(process))
+    app.register_blueprint(tokens.make_blueprint(node))
     app.register_blueprint(metrics.make_blueprint(feeds, statistics))
     app.register_blueprint(websocket_routes.make_blueprint(feeds, access, sockets))
     app.register_blueprint(broadcaster.make_blueprint(feeds, access, sockets))

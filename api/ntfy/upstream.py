@@ -64,8 +64,7 @@ class Upstream:
         self._url = urlsplit(config.ntfy_upstream)
         self._phone_urls = tuple(dict.fromkeys(filter(None, config.ntfy_phone_url))) or (config.public_url,)
         self._headers = {"user-agent": f"dayfly/{VERSION}"}
-        if config.ntfy_upstream_token:
-            self._headers["authorization"] = f"Bearer {config.ntfy_upstream_token}"
+        self.use_token(config.ntfy_upstream_token)
         self._is_ntfy_path = is_ntfy_path
         self._waiting: dict[str, deque[str]] = {}  # message ids, by the topic's URL
         self._wakeup = Wakeup()
@@ -75,6 +74,10 @@ class Upstream:
         self._threads = trio.CapacityLimiter(4)  # an abandoned thread counts until it ends
         self._logged_s: dict[str, float] = {}
         node.bus.listen(self._on_events)
+
+    def use_token(self, token: str) -> None:
+        if token:
+            self._headers["authorization"] = f"Bearer {token}"
 
     async def run(self, stopped: trio.Event) -> None:
         async with trio.open_nursery() as nursery:

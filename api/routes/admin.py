@@ -15,7 +15,7 @@ _CHALLENGE = Parameter("challenge", "query", "A random text.", TEXT)
 
 
 class ReloadError(Exception):
-    """Nothing was reloaded. The message says why."""
+    """Something was not reloaded. The message says what and why."""
 
 
 class Process(Protocol):
@@ -68,9 +68,9 @@ def make_blueprint(process: Process | None) -> Blueprint:
     @blueprint.post(f"{ADMIN_PATHS_PREFIX}reload")
     @operation(ResponseDoc(200, "Reloaded.", {JSON: DoneView}), problems=("cannot-reload", "not-found"))
     async def reload() -> Response:
-        """Read the key file again, as on SIGHUP. Needs the administrator's token.
+        """Read the files with keys and tokens again, as on SIGHUP. Needs the administrator's token.
 
-        After an error, the old keys stay in use. `dayfly reload` calls this route.
+        After an error in a file, its old content stays. `dayfly reload` calls this route.
         """
         try:
             return json_response(DoneView(own().reload()), _HEADERS)

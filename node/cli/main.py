@@ -13,6 +13,8 @@ import click
 
 from cluster.address import format_address
 from node.cli.access.init import init
+from node.cli.access.login import login, logout
+from node.cli.access.token import token
 from node.cli.bridge import bridge
 from node.cli.files import get, send
 from node.cli.health import check_health
@@ -226,6 +228,9 @@ for _command in (
     forget,
     doctor,
     health,
+    token,
+    login,
+    logout,
     keygen,
     reload,
 ):

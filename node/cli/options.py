@@ -7,9 +7,12 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from node.client import Client
-from node.client.request import NODE_DEFAULT
+from node.client.known import KnownAddress
+from node.client.request import NODE_DEFAULT, node_url
+from node.client.usual import usual_node
 from node.settings.table import SETTINGS
 from node.settings.values import path
 
@@ -39,8 +42,9 @@ def _node_option(name: str, metavar: str, help: str, **more: Any) -> Callable[[C
 def node_options(command: Command) -> Command:
     """Add `--node`, `--user`, `--token` and `--ca`; the command receives them as `client`."""
     several = "URL, host or port of the node. If you give several (URL,URL), the first that answers is used."
+    several += " Default: this machine's node, or that of `dayfly login`."
 
-    @_node_option("node", "URL", several, default=NODE_DEFAULT, show_default=True)
+    @_node_option("node", "URL", several, default=NODE_DEFAULT)
     @_node_option(
         "user", "NAME:PASSWORD", "Log in with this password. NAME:file:PATH reads it from a file.", default=""
     )
@@ -50,8 +54,13 @@ def node_options(command: Command) -> Command:
     )
     @wraps(command)
     def with_client(node: str, user: str, token: str, ca: Path | None, **options: Any) -> None:
-        nodes = [each.strip() for each in node.split(",") if each.strip()] or [node]
-        command(client=Client(*nodes, user=user, token=token, ca=ca), **options)
+        named = click.get_current_context().get_parameter_source("node") is not ParameterSource.DEFAULT
+        given = [each.strip() for each in node.split(",") if each.strip()] or [node]
+        # A command that takes the node's settings, as `doctor` does, is about that node.
+        nodes = given if named else [usual_node(or_demo="flags" not in options)]
+        client = Client(*nodes)
+        client.addresses = [KnownAddress(node_url(each), user, token, ca, named) for each in nodes]
+        command(client=client, **options)
 
     return with_client
 

@@ -1,15 +1,12 @@
 """`dayfly reload`."""
 
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import click
 
+from node.client.local import LocalNode, is_elsewhere, reload_node, running_nodes
 from node.client.request import BadOption, NodeUnreachable, node_url
 from node.inputs.names import plain
-
-if TYPE_CHECKING:
-    from node.client.local import LocalNode
 
 _OTHERS = (
     "A node of another user, in a container or with a read-only home is not listed:\n"
@@ -17,32 +14,33 @@ _OTHERS = (
 )
 
 
-@click.command()
-@click.option(
+own_node_option = click.option(
     "--node",
     "wanted",
     envvar="DAYFLY_NODE",
     default="",
     metavar="NODE",
     help="Name, port, URL or pid of the node, if you run several.  [DAYFLY_NODE]",
+    callback=lambda _context, _option, text: text.strip(),
 )
+
+
+@click.command()
+@own_node_option
 def reload(wanted: str) -> None:
-    """Make your running node read its key file again.
+    """Make your running node read its keys and tokens again.
 
-    Run it on the node's machine, as the user who started the node. It does what SIGHUP does, and tells the
-    result. The exit code is 0 if the keys were reloaded, 1 if the old ones stay, 2 if several nodes match,
-    and 3 if none is found.
+    It reads --key-file, --tokens-file and secrets given as file:PATH, and ends the connections of secrets
+    that are gone. Run it on the node's machine, as the user who started the node. It does what SIGHUP does,
+    and tells the result. The exit code is 0 if all was reloaded, 1 if something old stays, 2 if several nodes
+    match, and 3 if none is found.
     """
-    from node.client.local import reload_node  # imports `storage`, which other commands do not need
-
-    node = choose(wanted.strip())
+    node = choose(wanted)
     click.echo(plain(f"{node.name}: {reload_node(node)}"))
 
 
-def choose(wanted: str) -> "LocalNode":
+def choose(wanted: str) -> LocalNode:
     """Return the one node of this user that `--node` means. Raises BadOption or NodeUnreachable."""
-    from node.client.local import is_elsewhere, running_nodes
-
     nodes = running_nodes()
     if not nodes:
         raise NodeUnreachable(f"no node of this user is running; start one with: dayfly up\n{_OTHERS}")
@@ -56,7 +54,7 @@ def choose(wanted: str) -> "LocalNode":
     return matching[0]
 
 
-def _matches(node: "LocalNode", wanted: str) -> bool:
+def _matches(node: LocalNode, wanted: str) -> bool:
     if wanted in (node.name, str(node.pid)):
         return True
     try:
@@ -66,5 +64,5 @@ def _matches(node: "LocalNode", wanted: str) -> bool:
         return False
 
 
-def _lines(nodes: "list[LocalNode]") -> str:
+def _lines(nodes: list[LocalNode]) -> str:
     return "\n".join(f"  {node}" for node in nodes)

@@ -19,6 +19,13 @@ def http_connection(
     return http.client.HTTPConnection(host, url.port or 80, timeout=timeout_s)
 
 
+def unverified_context() -> ssl.SSLContext:
+    """For a caller that pins the certificate, which then needs neither the host's name nor a known issuer."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
 def basic_auth(user_and_password: bytes) -> dict[str, str]:
     return {"authorization": f"Basic {b64encode(user_and_password).decode()}"}
 

@@ -12,18 +12,18 @@ import socket
 import ssl
 import time
 from base64 import b64decode
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
+from typing import TypeVar
 from urllib.parse import urlsplit
 
 import msgspec
 
-from node.client.connection import http_connection
-from node.client.request import NodeAddress, NodeResponse, NodeUnreachable, send
+from node.client.connection import http_connection, unverified_context
+from node.client.request import JSON, NodeAddress, NodeResponse, NodeUnreachable, send
 from node.settings.folders import state_folder
 from node.settings.key_files import KeyFileError, open_secret
-from storage import system
 
 VERSION = 1
 
@@ -34,13 +34,18 @@ STOP_S_MAX = 10.0
 
 FILE_BYTES_MAX = 64 * 1024
 
+_T = TypeVar("_T")
+
 
 class NotThatNode(NodeUnreachable):
     """Nothing or something else listens at the node's address, as when it is in another network namespace."""
 
 
 class LocalNode(msgspec.Struct, frozen=True):
-    """The content of a node's file. `certificate` is the HTTPS port's own, as DER in base64, or empty."""
+    """The content of a node's file. `certificate` is the HTTPS port's own, as DER in base64, or empty.
+
+    `guarded` is whether a client may need credentials or the certificate; `private` is that setting.
+    """
 
     version: int
     id: str
@@ -49,6 +54,8 @@ class LocalNode(msgspec.Struct, frozen=True):
     url: str
     token: str
     certificate: str = ""
+    guarded: bool = True
+    private: bool = False
 
     def __repr__(self) -> str:
         return f"{self.name} (pid {self.pid}, {self.url})"
@@ -56,6 +63,14 @@ class LocalNode(msgspec.Struct, frozen=True):
     @property
     def path(self) -> Path:
         return nodes_folder() / f"{self.id}.json"
+
+    def is_at(self, url: str) -> bool:
+        try:
+            given, own = urlsplit(url), urlsplit(self.url)
+            hosts = (own.hostname, "localhost") if own.hostname in ("127.0.0.1", "::1") else (own.hostname,)
+            return given.port == own.port and given.hostname in hosts
+        except ValueError:
+            return False
 
 
 def nodes_folder() -> Path:
@@ -88,6 +103,8 @@ def registered(node: LocalNode) -> Generator[None]:
 
 
 def _create_locked(path: Path) -> int:
+    from storage import system  # a slow import, which client commands do not need
+
     # Until it is locked, another process may take the new file for a killed node's, and remove it.
     for _ in range(20):
         with ExitStack() as undo, suppress(BlockingIOError):
@@ -103,19 +120,34 @@ def _create_locked(path: Path) -> int:
 
 def running_nodes() -> list[LocalNode]:
     """Return this user's nodes, by name. Remove the files of killed ones."""
+    return _nodes(_read_if_running)
+
+
+def listed_nodes() -> list[LocalNode]:
+    """Like `running_nodes`, but quicker, and with killed ones. Those cannot give the proof."""
+    return _nodes(_read)
+
+
+def _nodes(read: Callable[[Path], bytes]) -> list[LocalNode]:
     nodes = []
     with suppress(OSError, RuntimeError):
         for path in list(nodes_folder().glob("*.json")):
             with suppress(KeyFileError, OSError, msgspec.DecodeError):
-                node = msgspec.json.decode(_read_if_running(path), type=LocalNode)
+                node = msgspec.json.decode(read(path), type=LocalNode)
                 if node.version == VERSION:
                     nodes.append(node)
     return sorted(nodes, key=lambda node: (node.name, node.pid))
 
 
-def _read_if_running(path: Path) -> bytes:
+def _read(path: Path) -> bytes:
     with open_secret(path) as file:
-        data = file.read(FILE_BYTES_MAX)
+        return file.read(FILE_BYTES_MAX)
+
+
+def _read_if_running(path: Path) -> bytes:
+    from storage import system
+
+    data = _read(path)
     fd = system.open_file(path, os.O_RDWR)  # NFS locks only what is open for writing
     try:
         system.lock(fd)
@@ -130,7 +162,7 @@ def _read_if_running(path: Path) -> bytes:
 def is_elsewhere(node: LocalNode) -> bool:
     """Return whether it is certain that its URL does not lead to it from here. A hung node is not."""
     try:
-        _connect(node).close()
+        proved_connection(node).close()
     except NodeUnreachable as error:
         return isinstance(error, NotThatNode)
     return False
@@ -138,7 +170,7 @@ def is_elsewhere(node: LocalNode) -> bool:
 
 def answers(node: LocalNode) -> bool:
     try:
-        _connect(node).close()
+        proved_connection(node).close()
     except NodeUnreachable:
         return False
     return True
@@ -164,24 +196,28 @@ def stop_node(node: LocalNode) -> None:
 
 
 def _post(node: LocalNode, path: str) -> str:
+    return ask_as_admin(node, "POST", path, dict[str, str])["detail"]
+
+
+def ask_as_admin(node: LocalNode, method: str, path: str, type: type[_T], body: object = None) -> _T:
+    """Send `body` as JSON, and decode the response. Raises NodeRefused or NodeUnreachable."""
+    data, headers = (None, {}) if body is None else (msgspec.json.encode(body), {"content-type": JSON})
     address = NodeAddress(node.url, token=node.token)
-    with closing(_connect(node)) as connection:
-        response = NodeResponse(address, send(address, connection, "POST", path, None, {}))
-        return response.decode(dict[str, str])["detail"]
+    with closing(proved_connection(node)) as connection:
+        response = NodeResponse(address, send(address, connection, method, path, data, headers))
+        return response.decode(type)
 
 
-def _connect(node: LocalNode) -> http.client.HTTPConnection:
+def proved_connection(node: LocalNode, timeout_s: float = RESPONSE_S_MAX) -> http.client.HTTPConnection:
     """Return a connection whose other end has proved that it knows the token."""
-    context = None
-    if node.certificate:
-        # The certificate is pinned below. It need not name the local address, nor have a known issuer.
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    connection = http_connection(urlsplit(node.url), RESPONSE_S_MAX, context)
+    context = unverified_context() if node.certificate else None
+    connection = http_connection(urlsplit(node.url), timeout_s, context)
     connection.auto_open = 0  # a second connection would be unproved
     try:
         connection.connect()
         if _has_certificate(connection.sock, node) and _knows_token(connection, node):
+            if connection.sock is None:
+                raise OSError("it is stopping")
             return connection
     except (ConnectionRefusedError, ssl.SSLError, http.client.HTTPException, msgspec.DecodeError):
         pass

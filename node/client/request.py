@@ -81,6 +81,10 @@ class NodeUnreachable(Exception):
     """
 
 
+class CertificateChanged(NodeUnreachable):
+    """The certificate is not the pinned one."""
+
+
 @dataclass(frozen=True, slots=True, repr=False)
 class NodeAddress:
     """The address of a node, and how to log in to it.
@@ -255,7 +259,7 @@ def reconnect_as_local(connection: http.client.HTTPConnection) -> bool:
     connection.source_address = (LOCAL_SOURCE, 0)  # type: ignore[attr-defined]
     try:
         connection.connect()
-    except OSError:  # macOS has only 127.0.0.1
+    except (OSError, NodeUnreachable):  # macOS has only 127.0.0.1
         return False
     return True
 

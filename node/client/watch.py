@@ -20,6 +20,7 @@ from node.client.request import (
     NDJSON,
     RESPONSE_TIMEOUT_S,
     BadOption,
+    CertificateChanged,
     NodeAddress,
     NodeRefused,
     NodeUnreachable,
@@ -132,6 +133,8 @@ class Watch(Iterator[ReceivedRecord]):
             except BadOption:  # it is a ValueError, but another node would not help
                 raise
             except (NodeUnreachable, OSError, http.client.HTTPException, ValueError) as error:
+                if isinstance(error, CertificateChanged) and len(self._addresses) == 1:
+                    raise
                 reason = str(error)
             pause_s = self._position.failed()
             if self._position.given_up and not self._closed.is_set():

@@ -1,5 +1,6 @@
 """Parse and cross-check the gathered settings into a `Config`."""
 
+import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Network
@@ -16,6 +17,8 @@ from node.settings.targets import TARGETS_MAX, Target, named_apart
 
 # For `--connections-max auto`. Three quarters of the connections are 10,500 subscribers.
 AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX = 14_000, 512
+
+RELOADED_SECRETS = ("auth_password", "write_token", "read_token", "ntfy_upstream_token")
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +75,8 @@ class Config:
     http_plain: bool = False
     requests_max: int | None = None  # see `HttpLimits`; set by `--connections-max auto`
     private: bool = False
+    tokens_file: Path | None = None
+    secret_files: tuple[tuple[str, str], ...] = ()  # a setting's key and its `file:PATH`, to read again
 
     @property
     def access(self) -> NodeAccess:
@@ -104,7 +109,15 @@ def load(gathered: Mapping[str, Sequence[SettingText]]) -> Config:
     found["target"] = named_apart(found["target"])
     if found["connections_max"] is None:
         found["connections_max"], found["requests_max"] = AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX
-    return Config(**found)
+    secrets = [(s.key, gathered[s.key][-1].text) for s in SETTINGS if s.key in RELOADED_SECRETS]
+    files = tuple((key, text) for key, text in secrets if text.startswith("file:") and not is_stream(text))
+    return Config(**found, secret_files=files)
+
+
+def is_stream(secret: str) -> bool:
+    """Whether `file:PATH` names a pipe or a device, which can be read only once."""
+    path = os.path.expanduser(secret.removeprefix("file:"))
+    return os.path.exists(path) and not os.path.isfile(path)
 
 
 def _check_together(found: Mapping[str, Any], labels: Mapping[str, str]) -> None:
@@ -120,6 +133,8 @@ def _check_together(found: Mapping[str, Any], labels: Mapping[str, str]) -> None
     ):
         if found[key] and not found[needed]:
             raise ConfigError(f"{labels[key]}: also set --{needed.replace('_', '-')}")
+    if found["tokens_file"] and not any(found[key] for key in ("private", *RELOADED_SECRETS[:3])):
+        raise ConfigError(f"{labels['tokens_file']}: the node would stay open to all; also set --private")
     if upstream := found["ntfy_upstream"]:
         label, own_urls = labels["ntfy_upstream"], {found["public_url"], *found["ntfy_phone_url"]} - {""}
         if not own_urls:

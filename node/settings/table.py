@@ -119,6 +119,8 @@ SETTINGS = (
     Setting("read-token", "", values.secret, "SECRET",
         "Clients need this token to read. Clients that may post can also read. "
         "To take the token from a file, write file:PATH.", secret=True),
+    Setting("tokens-file", "", values.path, "FILE",
+        "Also accept the tokens in this file, on this node. `dayfly token hash` prints a line for it."),
     Setting("open-retract", "false", values.flag, "",
         "Let clients on other machines take records back, even if posting needs no password."),
     Setting("post-rate", "auto", values.post_rate, "COUNT",

@@ -4,7 +4,7 @@ import json
 import secrets
 import sys
 from collections.abc import Collection
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from urllib.parse import urlsplit
 
 import click
@@ -19,6 +19,7 @@ from node.cli.checks.findings import Facts, Probe, Responses, exit_code, finding
 from node.cli.health import WILDCARDS
 from node.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable
+from node.client.known import KnownAddress
 from node.client.request import NODE_DEFAULT
 from node.logs import logging_to_stderr
 from node.settings.config import Config
@@ -41,8 +42,11 @@ def run_checks(
     `given` names the settings that are not defaults. An empty `url` is derived from `config`.
     """
     address = client.addresses[0]
-    node = (url or _url(config)) if address.node == NODE_DEFAULT else address.node
-    client = Client(node, user=address.user, token=address.token, ca=address.ca, timeout_s=HTTP_TIMEOUT_S)
+    guessed = isinstance(address, KnownAddress) and not address.named
+    by_settings = address.node == NODE_DEFAULT or (guessed and (url or "http" in given))
+    node = (url or _url(config)) if by_settings else address.node
+    client = Client(node, timeout_s=HTTP_TIMEOUT_S)
+    client.addresses = [replace(address, node=node)]
     with logging_to_stderr("text", "error"):  # no warnings: the findings report them
         facts = trio.run(_gather_facts, config, given, client, node)
     found = list(findings(facts))

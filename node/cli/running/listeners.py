@@ -1,6 +1,7 @@
 """Start the servers for a node's clients: HTTP, and Redis if it is configured."""
 
 import ssl
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from hashlib import sha256
@@ -52,7 +53,8 @@ async def start_listeners(
     limits = fit_to_files(_limits(config))
     feeds, statistics = Feeds(node, FeedLimits.within(limits)), ServerStatistics()
     nursery.start_soon(feeds.run)
-    access = _access(config, statistics, control.token)
+    access = _access(control.config, statistics, control.token)
+    control.on_secrets.append(partial(_use_secrets, access))
 
     async def shutdown() -> None:
         await stopping.wait()
@@ -92,7 +94,7 @@ async def start_listeners(
     control.register()
     if config.http_cert is not None and config.http_cert.name == CERTIFICATE_FILE:
         nursery.start_soon(_watch_expiry, config.http_cert.read_bytes(), stopping)
-    statistics.upstream = _start_upstream(nursery, node, access, http_stopped)
+    statistics.upstream = _start_upstream(nursery, node, access, http_stopped, control)
     if config.redis is not None:
         state = ServerState(limits, statistics, access, also_plain=config.http_plain)
         await nursery.start(_run_redis, feeds, state, config.redis, stopping)
@@ -109,13 +111,14 @@ def _limits(config: Config) -> HttpLimits:
 
 
 def _start_upstream(
-    nursery: trio.Nursery, node: Node, access: Access, stopped: trio.Event
+    nursery: trio.Nursery, node: Node, access: Access, stopped: trio.Event, control: Control
 ) -> UpstreamStatistics | None:
     if not node.config.ntfy_upstream:
         return None
     from api.ntfy.upstream import Upstream  # most nodes do not need it
 
     upstream = Upstream(node, lambda path: path in access.ntfy_paths)
+    control.on_secrets.append(lambda config: upstream.use_token(config.ntfy_upstream_token))
     nursery.start_soon(upstream.run, stopped)
     return upstream.statistics
 
@@ -170,6 +173,16 @@ async def _watch_expiry(certificate: bytes, stopping: trio.Event) -> None:
             _log.warning(f"the certificate {state}; renew it with `dayfly init --certificate`")
         with trio.move_on_after(DAY_S):
             await stopping.wait()
+
+
+def _use_secrets(access: Access, config: Config) -> None:
+    access.credentials = replace(
+        access.credentials,
+        password=config.auth_password,
+        write_token=config.write_token,
+        read_token=config.read_token,
+    )
+    access.ties.check()
 
 
 def _tls(config: Config) -> ssl.SSLContext | None:

@@ -61,20 +61,20 @@ async def _serve(config: Config, parent_pipe: int | None, last: ExitStack) -> No
     if parent_pipe is not None:
         die_with_parent()  # a process under SIGSTOP cannot notice that the pipe closes
     stopping = trio.Event()
-    nodes: list[Node] = []
+    controls: list[Control] = []
     async with trio.open_nursery() as watchers:
-        await watchers.start(follow_signals, stopping, nodes)
+        await watchers.start(follow_signals, stopping, controls)
         if parent_pipe is not None:
             watchers.start_soon(follow_parent, parent_pipe, stopping)
         store = None if config.data_dir is None else await _open_journal(config, config.data_dir, stopping)
         if config.data_dir is None or store is not None:
             stop_by_s: float | None = None
             try:
-                nodes.append(Node(config, store=store))
+                node = Node(config, store=store)
                 # The demo kills its nodes, which would leave their files in the user's home.
-                control = Control(nodes[0], stopping, listed=parent_pipe is None)
+                controls.append(control := Control(node, stopping, listed=parent_pipe is None))
                 last.callback(control.close)  # after the journal: `stop_node` waits for this
-                stop_by_s = await _run(nodes[0], stopping, control)
+                stop_by_s = await _run(node, stopping, control)
             finally:
                 if store is not None:
                     await close_journal(

@@ -9,8 +9,7 @@ import trio
 
 from api.routes.admin import ReloadError
 from node import system
-from node.cli.running.control import reload
-from node.node import Node
+from node.cli.running.control import Control
 
 _log = structlog.get_logger("dayfly.node")
 
@@ -20,10 +19,10 @@ HANGUP_S = 0.1
 
 async def follow_signals(
     stopping: trio.Event,
-    nodes: Sequence[Node],
+    controls: Sequence[Control],
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Set `stopping` on a signal. SIGHUP reloads the keys instead, unless the terminal was closed."""
+    """Set `stopping` on a signal. SIGHUP reloads keys and tokens instead, unless the terminal was closed."""
     had_terminal, outlives = system.has_terminal(), system.ignores_hangup()
     numbers = (*system.STOP_SIGNALS, *system.QUIT_SIGNALS, *system.HANGUP_SIGNALS)
     with trio.open_signal_receiver(*numbers) as signals:
@@ -34,9 +33,9 @@ async def follow_signals(
                     await trio.sleep(HANGUP_S)
                 # Under `nohup`, or sent on purpose, as by `systemctl reload`.
                 if outlives or not had_terminal or system.has_terminal():
-                    for node in nodes:
+                    for control in controls:
                         with suppress(ReloadError):  # it is in the log
-                            reload(node)
+                            control.reload()
                     continue
             if not stopping.is_set():
                 _log.info("stopping", signal=signal.Signals(number).name)

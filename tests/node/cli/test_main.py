@@ -24,7 +24,19 @@ def test_help_names_every_command() -> None:
     commands = re.findall(r"^  (\w+) +[A-Z]", shown.out, re.MULTILINE)
     assert commands == [
         *("demo", "up", "service", "post", "set", "expect", "send", "retract", "get", "list", "watch"),
-        *("bridge", "jobs", "peers", "forget", "doctor", "health", "keygen", "reload"),
+        *(
+            "bridge",
+            "jobs",
+            "peers",
+            "forget",
+            "doctor",
+            "health",
+            "token",
+            "login",
+            "logout",
+            "keygen",
+            "reload",
+        ),
     ]
     assert dayfly("-h").out == shown.out
 

@@ -1,0 +1,193 @@
+"""`/v1/admin/tokens`: add, list and revoke named tokens. `api/access` admits only the administrator."""
+
+import secrets
+from collections.abc import Awaitable
+from typing import Self
+
+import msgspec
+from quart import Blueprint, Response
+
+from api.access.grant import Need, needs
+from api.access.rules import ADMIN_PATHS_PREFIX
+from api.errors import Problem
+from api.http.params import parse_json
+from api.http.reply import json_response
+from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
+from api.routes.posting import body_bytes
+from cluster.tokens.entry import Entry, format_prefix, key_of, new_token
+from cluster.tokens.service import Confirmation, TableError
+from node.node import Node
+from node.settings.tokens_file import expiry_ms, make_entry
+
+_PATH = f"{ADMIN_PATHS_PREFIX}tokens"
+_HEADERS = {"content-type": JSON, "cache-control": "no-store"}
+_NAME = Parameter("name", "path", "The name of the token.", TEXT)
+
+
+class NewToken(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A prefix ends with `/` or `*`. `encode` lets ffmpeg read its uploads. `expires_in` is seconds, or a
+    duration such as `90d`. With `anonymous`, the rights belong to clients without a token."""
+
+    name: str
+    read: list[str] = []
+    post: list[str] = []
+    retract: list[str] = []
+    encode: bool = False
+    expires_in: str | int | None = None
+    anonymous: bool = False
+
+
+class TokenView(msgspec.Struct, frozen=True):
+    """`kind` is `token`, `account` or `anonymous`, and `state` is `valid`, `expired` or `revoked`. `local`
+    entries come from this node's `--tokens-file`. Times are Unix milliseconds."""
+
+    name: str
+    kind: str
+    state: str
+    read: list[str]
+    post: list[str]
+    retract: list[str]
+    encode: bool
+    expires_at: int | None
+    created_at: int
+    added_on: str
+    local: bool
+
+    @classmethod
+    def of(cls, entry: Entry, node: Node) -> Self:
+        return cls(
+            entry.name,
+            "anonymous" if entry.anonymous else "account" if entry.password_hash else "token",
+            "revoked" if entry.revoked else "expired" if entry.is_expired(node.wall_ms()) else "valid",
+            [format_prefix(prefix) for prefix in entry.read],
+            [format_prefix(prefix) for prefix in entry.post],
+            [format_prefix(prefix) for prefix in entry.retract],
+            entry.encode,
+            entry.expires_ms,
+            entry.created_ms,
+            entry.added_on,
+            node.tokens.is_local(entry.key),
+        )
+
+
+class ConfirmationView(msgspec.Struct, frozen=True):
+    """Names of nodes. The `unable` ones run a release without named tokens, and the `open` ones let clients
+    in without credentials. `saved` is whether a disk has the change."""
+
+    confirmed: list[str]
+    unconfirmed: list[str]
+    unable: list[str]
+    open: list[str]
+    saved: bool
+
+    @classmethod
+    def of(cls, c: Confirmation) -> Self:
+        return cls(list(c.confirmed), list(c.unconfirmed), list(c.unable), list(c.open), c.saved)
+
+
+class AddedTokenView(msgspec.Struct, frozen=True):
+    """`token` is shown only here, and is null for an anonymous entry. `namesakes` counts the other entries
+    of this name that are not revoked."""
+
+    token: str | None
+    entry: TokenView
+    confirmation: ConfirmationView
+    namesakes: int
+
+
+class TokensView(msgspec.Struct, frozen=True):
+    """While `ready` is false, the node may still lack changes."""
+
+    tokens: list[TokenView]
+    ready: bool
+
+
+class RevokedView(msgspec.Struct, frozen=True):
+    """`revoked` counts the entries that this request ended; 0 if it is a repetition."""
+
+    revoked: int
+    confirmation: ConfirmationView
+
+
+_DECODER = msgspec.json.Decoder(NewToken)
+
+
+def make_blueprint(node: Node) -> Blueprint:
+    blueprint = Blueprint("tokens", __name__)
+
+    @blueprint.post(_PATH)
+    @needs(Need.ADMIN)
+    @operation(
+        ResponseDoc(200, "The new token.", {JSON: AddedTokenView}),
+        problems=("bad-json", "bad-request", "cannot-change-tokens"),
+        body={JSON: NewToken},
+    )
+    async def add_token() -> Response:
+        """Make a token that is valid on every node. Needs the administrator's token."""
+        return json_response(await _add(node, parse_json(await body_bytes(), _DECODER)), _HEADERS)
+
+    @blueprint.get(_PATH)
+    @needs(Need.ADMIN)
+    @operation(ResponseDoc(200, "The entries, by name.", {JSON: TokensView}))
+    async def list_tokens() -> Response:
+        """List the named tokens, also expired and revoked ones. Needs the administrator's token."""
+        views = [TokenView.of(entry, node) for entry in node.tokens.entries()]
+        return json_response(TokensView(views, node.tokens.is_ready), _HEADERS)
+
+    @blueprint.delete(f"{_PATH}/<any_id:name>")
+    @needs(Need.ADMIN)
+    @operation(
+        ResponseDoc(200, "Revoked on the nodes that have confirmed.", {JSON: RevokedView}),
+        problems=("not-found", "cannot-change-tokens"),
+        parameters=(_NAME,),
+    )
+    async def revoke_token(name: str) -> Response:
+        """Revoke all tokens of this name, and end their connections. Needs the administrator's token.
+
+        Repeating the request asks the nodes for their confirmation again.
+        """
+        return json_response(await _revoke(node, name), _HEADERS)
+
+    return blueprint
+
+
+async def _add(node: Node, new: NewToken) -> AddedTokenView:
+    token, now_ms = new_token(secrets.SystemRandom()), node.wall_ms()
+    try:
+        entry = make_entry(
+            key_of(token),
+            new.name,
+            {"read": new.read, "post": new.post, "retract": new.retract},
+            encode=new.encode,
+            anonymous=new.anonymous,
+            expires_ms=None if new.expires_in is None else expiry_ms(str(new.expires_in), now_ms),
+            created_ms=now_ms,
+            added_on=node.name,
+        )
+    except ValueError as error:
+        raise Problem("bad-request", str(error)) from None
+    namesakes = len(node.tokens.named(entry.name))
+    confirmation = ConfirmationView.of(await _changed(node.tokens.add(entry)))
+    return AddedTokenView(
+        None if new.anonymous else token, TokenView.of(entry, node), confirmation, namesakes
+    )
+
+
+async def _revoke(node: Node, name: str) -> RevokedView:
+    tokens, shown = node.tokens, repr(name[:80])
+    is_known = any(entry.name == name for entry in tokens.entries())
+    if is_known and not tokens.has_table:
+        detail = f"{shown} comes from --tokens-file; delete its line there, and type: dayfly reload"
+        raise Problem("cannot-change-tokens", detail)
+    if tokens.has_table and not is_known:
+        fix = "`dayfly token list` shows the names" if tokens.is_ready else "it is starting, so try again"
+        raise Problem("not-found", f"this node knows no token {shown}; {fix}")
+    confirmation = await _changed(tokens.revoke(name))
+    return RevokedView(confirmation.count, ConfirmationView.of(confirmation))
+
+
+async def _changed(change: Awaitable[Confirmation]) -> Confirmation:
+    try:
+        return await change
+    except TableError as error:
+        raise Problem("cannot-change-tokens", str(error)) from None

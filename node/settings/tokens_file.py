@@ -1,0 +1,103 @@
+"""Token entries as users write them: in a request, on the command line, or as a line of `--tokens-file`.
+
+A line is `v1 NAME sha256:HEX WORD...`, quoted as in a shell. For an anonymous entry, `anonymous` replaces the
+hash. The words are `read=PREFIX`, `post=PREFIX`, `retract=PREFIX`, `encode` and `expires=TIME`.
+"""
+
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from cluster.tokens.entry import Entry, format_prefix, key_of, parse_prefix
+from node.inputs.duration import DAY_S, duration_s
+from node.settings.key_files import KeyFileError, read_key_text
+
+VERSION = "v1"
+
+FILE_BYTES_MAX = 1024 * 1024
+
+LIFE_S_MAX = 36_500 * DAY_S
+
+RIGHTS = ("read", "post", "retract")
+
+
+def make_entry(key: bytes, name: str, rights: Mapping[str, Sequence[str]], **more: Any) -> Entry:
+    """`rights` has the prefixes as written, and `more` other fields of `Entry`. Raises ValueError."""
+    read, post, retract = (tuple(dict.fromkeys(map(parse_prefix, rights[right]))) for right in RIGHTS)
+    if not (read or post or retract):
+        raise ValueError("the token has no right; give --read, --post or --retract, as in --post backups/")
+    if more.get("encode") and not post:
+        raise ValueError("--encode is about the token's uploads; also give --post")
+    return Entry(key, name, read, post, retract, **more)
+
+
+def expiry_ms(duration: str, now_ms: int) -> int:
+    """Raises ValueError."""
+    life_s = duration_s(duration, LIFE_S_MAX)
+    if life_s < 1:
+        raise ValueError(f"{duration!r} is too short; for a token that never expires, give no expiry")
+    return now_ms + round(life_s * 1000)
+
+
+def format_line(entry: Entry) -> str:
+    words = [VERSION, entry.name, "anonymous" if entry.anonymous else f"sha256:{entry.key.hex()}"]
+    words += [f"{right}={format_prefix(prefix)}" for right in RIGHTS for prefix in getattr(entry, right)]
+    words += ["encode"] * entry.encode
+    if entry.expires_ms is not None:
+        words.append(f"expires={datetime.fromtimestamp(entry.expires_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}")
+    return shlex.join(words)
+
+
+def read_tokens_file(path: Path) -> list[Entry]:
+    """Raises KeyFileError. Others may read the file: it has only hashes of random tokens."""
+    make = f"dayfly token hash NAME --post PREFIX >> {path}"
+    entries: dict[bytes, Entry] = {}
+    for number, line in enumerate(read_key_text(path, FILE_BYTES_MAX, make, public=True).splitlines(), 1):
+        if not line.strip() or line.lstrip().startswith("#"):
+            continue
+        try:
+            entry = _parse_line(line)
+            if entries.setdefault(entry.key, entry) != entry:
+                raise ValueError("an earlier line has the same token; join the two")
+        except ValueError as error:
+            raise KeyFileError(f"{path}, line {number}: {error}") from None
+    return list(entries.values())
+
+
+def _parse_line(line: str) -> Entry:
+    """The errors quote no unknown word: it may be a token."""
+    version, name, secret, *words = [*(given := shlex.split(line)), *[""] * (3 - len(given))]
+    if version != VERSION:
+        raise ValueError(
+            f"this release reads lines that begin with {VERSION}; `dayfly token hash` prints one"
+        )
+    if not re.fullmatch("anonymous|sha256:[0-9a-fA-F]{64}", secret):
+        raise ValueError("the third word must be sha256:HEX or anonymous; `dayfly token hash` prints a line")
+    rights: dict[str, list[str]] = {right: [] for right in RIGHTS}
+    more: dict[str, Any] = {"anonymous": secret == "anonymous"}  # noqa: S105
+    for number, word in enumerate(words, 4):
+        key, _, value = word.partition("=")
+        if word.startswith("#"):
+            break
+        if key in rights:
+            rights[key].append(value)
+        elif word == "encode":
+            more["encode"] = True
+        elif key == "expires" and "expires_ms" not in more:
+            more["expires_ms"] = _time_ms(value)
+        else:
+            raise ValueError(f"word {number} is not read=, post=, retract=, encode, or the one expires=")
+    # `Access` never accepts the key of an anonymous entry as a token.
+    hashed = key_of(f"anonymous {name}") if more["anonymous"] else bytes.fromhex(secret.partition(":")[2])
+    return make_entry(hashed, name, rights, **more)
+
+
+def _time_ms(text: str) -> int:
+    try:
+        time = datetime.fromisoformat(text)
+    except ValueError:
+        raise ValueError(f"{text[:40]!r} is not a time; write for example expires=2030-01-31") from None
+    return int(time.replace(tzinfo=time.tzinfo or UTC).timestamp() * 1000)

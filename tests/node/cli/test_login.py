@@ -1,0 +1,129 @@
+"""Commands without flags: the administrator's token of the own node, and `dayfly login`."""
+
+import json
+import subprocess
+
+import pytest
+from click.testing import CliRunner
+
+from node.cli.main import cli
+from node.client import usual
+from node.client.local import LocalNode, registered, running_nodes
+from node.client.logins import logins_path
+from tests.api.nodes import lone_node
+from tests.node.cli.test_reload import impostor
+from tests.node.commands import COMMAND, ENVIRONMENT
+from tests.processes import ROOT, free_port, wait_until
+
+pytestmark = pytest.mark.heavy
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path, monkeypatch):
+    """An empty home, and a default address that is no other program's."""
+    for name in ("HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME"):
+        monkeypatch.setenv(name, str(tmp_path / name))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(usual, "NODE_DEFAULT", f"http://127.0.0.1:{free_port()}")
+
+
+def run(*arguments, stdin=None):
+    return CliRunner().invoke(cli, arguments, input=stdin, catch_exceptions=False)
+
+
+def set_up(tmp_path, url):
+    (tmp_path / "dayfly.toml").write_text(f'http = "{url.rpartition("/")[2]}"\nprivate = true\n')
+
+
+def certificate(tmp_path):
+    file = tmp_path / "site.pem"
+    new = ["req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=elsewhere"]
+    subprocess.run(["openssl", *new, "-keyout", file, "-out", file], check=True, capture_output=True)
+    file.chmod(0o600)
+    return str(file)
+
+
+def test_commands_reach_the_closed_node_and_flags_win(tmp_path, monkeypatch):
+    with lone_node("--private", "--http-cert", certificate(tmp_path), tls=True) as node:
+        set_up(tmp_path, node.url)
+        (tmp_path / "a.txt").write_text("a")
+        monkeypatch.setenv("https_proxy", f"http://127.0.0.1:{free_port()}")
+        for line in (
+            *("post hello --id a/1", "get a/1", "set home/temp 21", "send a.txt", "get a.txt -o b.txt"),
+            *("list", "jobs", "peers", "retract a/1", "expect jobs/x --within 1h"),
+        ):
+            done = run(*line.split())
+            assert done.exit_code == 0, (line, done.output)
+        assert "is wrong" in run("list", "--token", "wrong").stderr
+
+        port = usual.NODE_DEFAULT.rpartition(":")[2]
+        with impostor(lambda _: b'{"cluster": "demo-1"}') as (url, seen):
+            monkeypatch.setattr(usual, "NODE_DEFAULT", url)
+            assert "using the demo" in run("list").stderr
+            assert "authorization" not in "".join(seen).lower()
+        assert run("list", "--node", f"{port},{node.port}").exit_code == 0
+
+
+def test_another_program_on_the_port_gets_no_token(tmp_path):
+    with (
+        impostor(lambda _: b'{"proof": "x"}') as (url, seen),
+        registered(LocalNode(1, "a", "a", 1, url, "the-secret", private=True)),
+    ):
+        set_up(tmp_path, url)
+        assert run("post", "hello").exit_code == 3
+    assert any("/v1/admin/proof" in request for request in seen)
+    assert "the-secret" not in "".join(seen)
+
+
+def test_a_watch_survives_a_restart_with_a_new_token(tmp_path):
+    with lone_node("--private") as node, (out := tmp_path / "out").open("w") as file:
+        command = [*COMMAND, "watch", "--since", "all", "--node", node.url]
+        environment = ENVIRONMENT | {"XDG_STATE_HOME": str(tmp_path / "XDG_STATE_HOME")}
+        with subprocess.Popen(command, cwd=ROOT, env=environment, stdout=file) as watch:
+            try:
+                (before,) = running_nodes()
+                assert run("post", "first", "--node", node.url).exit_code == 0
+                wait_until(lambda: "first" in out.read_text(), "the watch runs")
+                node.kill()
+                node.start().wait_ready()
+                assert running_nodes()[0].token != before.token
+                assert run("post", "second", "--node", node.url).exit_code == 0
+                wait_until(lambda: "second" in out.read_text(), "the watch continues", 20)
+            finally:
+                watch.kill()
+
+
+def test_login_checks_remembers_and_pins(tmp_path, monkeypatch):
+    flags = ("--private", "--write-token", "right", "--http-cert", certificate(tmp_path))
+    with lone_node(*flags, tls=True) as node, lone_node() as open_node:
+        monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "laptop"))
+        address = f"127.0.0.1:{node.port}"
+        assert run("login", address, stdin="wrong\n").exit_code == 1
+        assert run("login", address, "--fingerprint", "00", stdin="right\n").exit_code == 1
+        assert "checks no tokens" in run("login", open_node.url, "--token", "any").stderr
+        assert not logins_path().exists()
+
+        done = run("login", address, stdin="right\r\n")
+        saved = json.loads(logins_path().read_text())
+        assert (done.exit_code, saved["version"], logins_path().stat().st_mode & 0o777) == (0, 1, 0o600)
+        assert saved["logins"][0]["fingerprint"] in done.stderr
+        assert run("post", "hello").exit_code == 0
+        assert "hello" in run("list", "--node", address).stdout
+        assert "is wrong" in run("list", "--token", "wrong").stderr
+
+        node.kill()
+        certificate(tmp_path)
+        with monkeypatch.context() as elsewhere:
+            elsewhere.setenv("XDG_STATE_HOME", str(tmp_path / "server"))
+            node.start()
+        wait_until(lambda: node.log.read_text().count('"node up"') == 2, "the node is back")
+        for arguments in (["post", "x"], ["login", address, "--token", "right"]):
+            done = run(*arguments)
+            assert (done.exit_code, f"dayfly logout https://{address}" in done.stderr) == (3, True)
+        assert (run("logout").exit_code, logins_path().exists(), run("logout").exit_code) == (0, False, 1)
+        assert run("login", address, "--token", "right").exit_code == 0
+
+        for content, said in (('{"version": 2}', "later release"), ("junk", "damaged")):
+            logins_path().write_text(content)
+            assert said in run("list").stderr
+        assert run("logout", "--all").exit_code == 0
