@@ -81,7 +81,7 @@ def create_app(
     app.register_blueprint(videos.make_blueprint(feeds, downloads))
     app.register_blueprint(jobs.make_blueprint(node))
     app.register_blueprint(player.make_blueprint(node))
-    app.register_blueprint(status.make_blueprint(feeds, limits, statistics))
+    app.register_blueprint(status.make_blueprint(feeds, limits, statistics, access))
     app.register_blueprint(admin.make_blueprint(process))
     app.register_blueprint(tokens.make_blueprint(node))
     app.register_blueprint(metrics.make_blueprint(feeds, statistics))

@@ -8,6 +8,7 @@ files/                                   blobs and uploads (storage/files)
 peers.json                               addresses of peers
 callers                                  exists while the node has peers that it cannot dial
 name.txt                                 the name that the node chose
+unencrypted.json                         hashes of the tokens that have come unencrypted
 signature.txt                            the validator that the records have passed
 """
 

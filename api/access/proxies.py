@@ -31,9 +31,10 @@ class Sender:
     Attributes:
         is_trusted: whether `--trusted-proxy` names it.
         plain_client: the client of a request without a header in `FORWARDED`.
+        is_unencrypted: whether such a request has come unencrypted from another machine.
     """
 
-    __slots__ = ("_address", "_trusted", "is_trusted", "plain_client")
+    __slots__ = ("_address", "_is_wire_plain", "_trusted", "is_trusted", "is_unencrypted", "plain_client")
 
     def __init__(self, address: str, trusted: Sequence[IPv4Network | IPv6Network] = ()) -> None:
         self._address = address
@@ -41,6 +42,23 @@ class Sender:
         self.is_trusted = bool(trusted) and self._trusts(_parse(address))
         # nginx adds no header by itself, so nothing from a proxy's address can count as local.
         self.plain_client = self._as_proxy() if self.is_trusted else address
+        self._is_wire_plain = self.is_unencrypted = False
+
+    def connected(self, server: str, *, is_tls: bool) -> None:
+        """`server` is the address at which the connection arrived."""
+        is_here = self._address == server or is_own_machine(self._address)
+        # The way from a trusted proxy is the operator's to protect. Its client's way counts.
+        self._is_wire_plain = not (is_tls or is_here or self.is_trusted)
+        self.is_unencrypted = self._is_wire_plain or (self.is_trusted and not is_tls)
+
+    def came_unencrypted(self, headers: Iterable[tuple[bytes, bytes]]) -> bool:
+        """Any proxy is believed about its scheme: a client that lies gives away only its own secret."""
+        forwarding = {name: value.lower() for name, value in headers if name in FORWARDED}
+        if not forwarding:
+            return self.is_unencrypted
+        scheme = forwarding.get(b"x-forwarded-proto", b"")
+        is_tls = scheme.startswith((b"https", b"wss")) or b"proto=https" in forwarding.get(b"forwarded", b"")
+        return self._is_wire_plain or not is_tls
 
     def client(self, headers: Iterable[tuple[bytes, bytes]]) -> str:
         """Return whom to count a request against. Header names are in lower case."""

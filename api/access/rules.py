@@ -26,6 +26,7 @@ from api.access.proxies import FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
 from api.access.ties import Ties
 from api.access.topics import credentials_in, posts_by_get
+from api.access.unencrypted import Unencrypted
 from api.errors import Problem
 from api.statistics import ServerStatistics
 from cluster.tokens.entry import is_token
@@ -61,6 +62,8 @@ SessionHook = Callable[[Headers, str, str], Grant | Problem | None]
 
 # For paths that need no credentials.
 _UNCHECKED: Final = Grant(is_anonymous=True)
+
+_ADMIN_LABEL: Final = "the administrator's"
 
 _NDJSON: Final = b"application/x-ndjson"
 
@@ -112,6 +115,7 @@ class Access:
         self.named: NamedTokens | None = None
         self.session_grant: SessionHook | None = None
         self.ties = Ties()
+        self.unencrypted = Unencrypted()
         self.credentials = credentials or Credentials()
         self._hosts_allowed = hosts_allowed
         self._spares_own_machine = posts_per_s is None
@@ -173,7 +177,7 @@ class Access:
         if problem is not None or path in OPEN_PATHS or may_ask:
             return problem or _UNCHECKED
         if path.startswith(ADMIN_PATHS_PREFIX):
-            return self._check_admin(headers) or ADMIN
+            return self._check_admin(headers) or self.unencrypted.check(ADMIN, _ADMIN_LABEL)
         writes = not is_websocket and is_writing(method, path)
         if (
             writes
@@ -206,16 +210,18 @@ class Access:
         # These are too long to guess, so they pass the limit on guesses: others share their address.
         key = sha256(secret).digest()
         if secret and (named := self.grant_of_key(key)) is not None:
-            return named
+            return self.unencrypted.check(named, "")
         if secret and key == known.admin_token:  # a digest's timing tells nothing of the secret
-            return ADMIN
+            return self.unencrypted.check(ADMIN, _ADMIN_LABEL)
         if self._is_open:  # ntfy's clients send the tokens of other servers
             return self._by_flags
         if (wait_s := self._guesses.delay_s(address, now_s)) > 0:
             self._statistics.requests_unauthorized += 1
             return _too_many("too many wrong passwords or tokens came from your address", wait_s)
         if (right := known.right_of(authorization)) is not None:
-            return self.grant_of_right(right, partial(self._still_has, authorization, known, right))
+            grant = self.grant_of_right(right, partial(self._still_has, authorization, known, right))
+            flag = "--write-token" if key == known.write_token else "--auth-password"
+            return self.unencrypted.check(grant, flag if right is Right.WRITE else "--read-token")
         if self.named is not None and not self.named.table.is_ready and is_token(secret.decode("latin-1")):
             return not_ready()
         self._guesses.charge(address, 1, now_s)
@@ -263,6 +269,7 @@ class Access:
             grant = self.authenticate(given[0] if len(given) == 1 else b"", address, now_s)
         elif self.session_grant is not None and method and not self._is_open:
             grant = self.session_grant(headers, method, path)
+            grant = grant and self.unencrypted.check(grant, "a login")
         if grant is None:
             return public if is_public else self._refuse_anonymous(writes)
         if isinstance(grant, Problem) or not writes or grant.post or grant.retract:

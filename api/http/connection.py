@@ -111,6 +111,7 @@ class ClientConnection:
 
     async def _serve(self, client: tuple[str, int]) -> None:
         is_https, server = self._stream is not self._transport, _plain(self._transport.socket.getsockname())
+        self._slot.sender.connected(server[0], is_tls=is_https)
         tasks = ConnectionTasks(
             self._state,
             lambda: self._http.finished,

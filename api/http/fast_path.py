@@ -17,6 +17,7 @@ from hypercorn.typing import HTTPScope
 from api.access.grant import CURRENT_GRANT, current_grant, require_declared
 from api.access.proxies import FORWARDED
 from api.access.topics import NAME
+from api.access.unencrypted import CAME_PLAIN
 from api.errors import Problem, file_problem, internal
 from api.http.exchange import log_failure
 from api.http.http1 import GuardedH11
@@ -129,6 +130,7 @@ async def answer_small(
     """Check access, store, and return the serialised response."""
     now_s, sender = trio.current_time(), slot.sender
     address = sender.client(post.headers) if post.is_forwarded else sender.plain_client
+    CAME_PLAIN.set(sender.came_unencrypted(post.headers) if post.is_forwarded else sender.is_unencrypted)
     try:
         if sender.is_trusted and (problem := slot.acquire(address)):
             raise problem

@@ -24,6 +24,7 @@ from hypercorn.typing import AppWrapper, ConnectionState, H11SendableEvent
 
 from api.access.grant import CURRENT_GRANT
 from api.access.rules import Headers
+from api.access.unencrypted import CAME_PLAIN
 from api.errors import Problem
 from api.http.exchange import ConnectionTasks, GuardedHTTPStream, GuardedWSStream
 from api.http.heads import check_head, head_too_large, is_upload, is_websocket
@@ -181,6 +182,7 @@ class GuardedH11(H11Protocol):
         self._cors = state.access.cors_headers(headers)
         query = request.target.partition(b"?")[2]
         self._address = self._slot.sender.client(headers)
+        CAME_PLAIN.set(self._slot.sender.came_unencrypted(headers))
         grant = self._slot.acquire(self._address) or state.access.admit(
             headers, method, path, self._address, now_s, is_websocket=is_socket, query=query
         )

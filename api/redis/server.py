@@ -8,6 +8,8 @@ from typing import Final
 
 import trio
 
+from api.access.rates import is_own_machine
+from api.access.unencrypted import CAME_PLAIN
 from api.errors import Problem
 from api.feeds.hub import Feeds, Reader
 from api.feeds.outgoing import SMALL_BYTES_MAX
@@ -44,6 +46,8 @@ async def serve_redis(
                 session = RedisSession(feeds, state.access, subscribers, address)
                 try:
                     secure = await _secured(stream, tls, state, may_idle=session.has_access)
+                    is_here = is_own_machine(address) or address == unmapped(stream.socket.getsockname()[0])
+                    CAME_PLAIN.set(not (secure or is_here))
                     await _Connection(secure or stream, session, state).run()
                 finally:
                     slot.close()

@@ -5,6 +5,7 @@ from quart import Blueprint, Response, request
 
 from api.access.grant import Need, current_grant, needs
 from api.access.rates import BATCH_LINES_MAX
+from api.access.rules import Access
 from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.hub import FeedLimits, Feeds, FeedStatistics
@@ -45,7 +46,8 @@ class AccessView(msgspec.Struct, frozen=True):
     needed) or `open`. `exposed` lists the ways in from other machines: `HTTP port`, `Redis port`, `proxy`.
     `anonymous` has, by right, the prefixes that the token table opens to clients without credentials.
     `open_peers` names the running nodes on which such clients can read or post, and `unknown_peers` those
-    that have not said, such as older releases."""
+    that have not said, such as older releases. `unencrypted` names the valid tokens that have come to this
+    node unencrypted from another machine."""
 
     writing: str
     reading: str
@@ -55,6 +57,7 @@ class AccessView(msgspec.Struct, frozen=True):
     anonymous: dict[str, list[str]] = {}
     open_peers: list[str] = []
     unknown_peers: list[str] = []
+    unencrypted: list[str] = []
 
 
 class LimitsView(msgspec.Struct, frozen=True):
@@ -177,7 +180,9 @@ class ForgottenView(msgspec.Struct, frozen=True):
     forgotten: list[PeerView]
 
 
-def make_blueprint(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics) -> Blueprint:
+def make_blueprint(
+    feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, access: Access
+) -> Blueprint:
     node = feeds.node
     routes = Blueprint("status", __name__)
 
@@ -227,7 +232,7 @@ def make_blueprint(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistic
         A client that may not read everything gets a reduced answer."""
         if not current_grant().reads_everything:
             return json_response(_reduced_view(feeds, limits), _HEADERS)
-        return json_response(_node_view(feeds, limits, statistics), _HEADERS)
+        return json_response(_node_view(feeds, limits, statistics, access), _HEADERS)
 
     _add_peer_routes(routes, node)
     return routes
@@ -279,7 +284,7 @@ def _forget(node: Node, key: str) -> list[PeerView]:
     return departed
 
 
-def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics) -> NodeView:
+def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, access: Access) -> NodeView:
     node = feeds.node
     store, status = node.store_statistics(), node.cluster.status()
     return NodeView(
@@ -289,7 +294,7 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics) -
         cluster=node.config.cluster,
         links=str(status.links),
         link_keys=status.links,
-        access=_access_view(node, status.peers),
+        access=_access_view(node, status.peers, access),
         rules=node.rules,
         started_at=node.started.wall_ms,
         wall_ms=node.wall_ms(),
@@ -369,7 +374,7 @@ def _limits_view(feeds: Feeds, limits: HttpLimits) -> LimitsView:
     )
 
 
-def _access_view(node: Node, peers: list[PeerView]) -> AccessView:
+def _access_view(node: Node, peers: list[PeerView], access: Access) -> AccessView:
     config, running = node.config, [peer for peer in peers if peer.is_running]
     return AccessView(
         writing="open" if config.access.anyone_posts else "protected",
@@ -380,6 +385,7 @@ def _access_view(node: Node, peers: list[PeerView]) -> AccessView:
         anonymous=anonymous_prefixes(node.tokens.anonymous(), node.wall_ms()),
         open_peers=[peer.name for peer in running if peer.access and peer.access.is_open],
         unknown_peers=[peer.name for peer in running if peer.access is None],
+        unencrypted=access.unencrypted.names(node.tokens.get, node.wall_ms()),
     )
 
 

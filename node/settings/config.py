@@ -73,6 +73,7 @@ class Config:
     ntfy_upstream_token: str = field(default="", repr=False)
     ntfy_phone_url: tuple[str, ...] = ()
     http_plain: bool = False
+    refuse_plain_tokens: bool = False
     requests_max: int | None = None  # see `HttpLimits`; set by `--connections-max auto`
     private: bool = False
     tokens_file: Path | None = None

@@ -107,6 +107,8 @@ SETTINGS = (
         "With --http-cert, also speak plain HTTP on the same port, for programs that cannot trust it."),
     Setting("private", "false", values.flag, "",
         "Refuse every client without a token or password, for reading and for posting."),
+    Setting("refuse-plain-tokens", "false", values.flag, "",
+        "Refuse tokens, passwords and logins that come unencrypted from another machine."),
     Setting("auth-user", "", values.user, "NAME",
         "Only this user can post, with the password from --auth-password. "
         "Others can still read, unless --read-token is set.", alias="AUTH_USER"),

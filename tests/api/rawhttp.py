@@ -201,6 +201,7 @@ async def running(
     tls: ssl.SSLContext | None = None,
     fast_routes: Mapping[bytes, Handler] | None = None,
     fast_topics: FastTopics | None = None,
+    also_plain: bool = False,
 ) -> AsyncGenerator[Running]:
     """Run a server until the block ends."""
     statistics, ended, stop = ServerStatistics(), trio.Event(), trio.Event()
@@ -213,6 +214,7 @@ async def running(
             shutdown=stop.wait,
             access=access,
             tls=tls,
+            also_plain=also_plain,
             statistics=statistics,
             fast_routes=fast_routes,
             fast_topics=fast_topics,

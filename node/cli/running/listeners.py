@@ -5,6 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from hashlib import sha256
+from pathlib import Path
 
 import structlog
 import trio
@@ -28,6 +29,7 @@ from api.statistics import UpstreamStatistics
 from cluster.address import format_address
 from cluster.system import error_text
 from node.cli.running.control import Control
+from node.data.saved_unencrypted import keep_unencrypted, read_unencrypted
 from node.inputs.duration import DAY_S
 from node.node import Node
 from node.settings.certificates import CERTIFICATE_FILE
@@ -55,6 +57,7 @@ async def start_listeners(
     nursery.start_soon(feeds.run)
     access = _access(control.config, statistics, control.token)
     control.on_secrets.append(partial(_use_secrets, access))
+    _note_unencrypted(nursery, config, access, http_stopped)
 
     async def shutdown() -> None:
         await stopping.wait()
@@ -162,6 +165,21 @@ def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> A
         origins_allowed=config.http_origin,
         trusted_proxies=config.trusted_proxy,
     )
+
+
+def _note_unencrypted(nursery: trio.Nursery, config: Config, access: Access, stopped: trio.Event) -> None:
+    noted = access.unencrypted
+    noted.refuses = config.refuse_plain_tokens
+
+    async def keep(data_dir: Path) -> None:
+        async with trio.open_nursery() as saving:
+            saving.start_soon(keep_unencrypted, data_dir, noted.keys, noted.changed)
+            await stopped.wait()
+            saving.cancel_scope.cancel()
+
+    if config.data_dir is not None:
+        noted.keys |= read_unencrypted(config.data_dir)
+        nursery.start_soon(keep, config.data_dir)
 
 
 async def _watch_expiry(certificate: bytes, stopping: trio.Event) -> None:

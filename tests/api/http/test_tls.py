@@ -79,6 +79,28 @@ class TlsClient:
         return taken + mark
 
 
+async def test_one_port_speaks_both_schemes_and_cuts_the_silent(files):
+    limits = HttpLimits(head_timeout_s=0.3, handshake_timeout_s=0.3)
+    async with running(PlainApp(), limits, tls=server_context(*files), also_plain=True) as server:
+        async with TlsClient(server, files) as client:
+            assert (await client.ask(GET)).status == 200
+        assert await server.answers()
+        for start in (b"", b"G", b"\x16"):
+            await (await server.client()).stream.send_all(start)
+        await eventually(lambda: server.statistics.connections_cut == 3)
+        await server.all_closed()
+        assert server.statistics.connections_failed == 0
+
+
+async def test_a_client_that_has_not_chosen_a_scheme_does_not_delay_a_stop(files):
+    limits = HttpLimits(head_timeout_s=600, graceful_timeout_s=600)
+    async with running(PlainApp(), limits, tls=server_context(*files), also_plain=True) as server:
+        await server.client()
+        await eventually(lambda: server.statistics.connections_open == 1)
+        await server.stop()
+        assert (server.statistics.connections_open, server.statistics.connections_cut) == (0, 0)
+
+
 async def test_requests_and_websockets_work_over_tls(files: tuple[Path, Path]) -> None:
     """One connection serves several requests.
 
