@@ -13,7 +13,7 @@ from node.client.failover import ask_any
 from node.client.local import answers, listed_nodes
 from node.client.logins import read_logins
 from node.client.request import NODE_DEFAULT, NodeAddress, NodeRefused, NodeUnreachable
-from node.settings.sources import ConfigError, gather, read_setting
+from node.settings.sources import ConfigError, gather, private_file, read_setting
 from node.terminal import tell
 
 PROBE_S = 1.0
@@ -40,7 +40,7 @@ def usual_node(*, or_demo: bool = True) -> str:
 def configured_node() -> tuple[str, bool]:
     """Return the URL of the node that `dayfly up` would start, and whether it is private."""
     try:
-        gathered = gather({}, os.environ, None)
+        gathered = gather({}, os.environ, private_file())
         host, port = read_setting(gathered, "http")
         private = read_setting(gathered, "private")
     except ConfigError:  # such as another user's file in /etc; `up` and `doctor` report it

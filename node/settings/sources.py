@@ -189,10 +189,15 @@ def usual_file() -> Path | None:
     return here or standing
 
 
+def private_file() -> Path | None:
+    """Return the `standing_file`, if it closes its node."""
+    standing = standing_file()
+    return standing if standing and is_private(standing) else None
+
+
 def file_beside_setup() -> Path | None:
     """Return the file for nodes that must not take a private node's key and data; None for the usual one."""
-    standing = standing_file()
-    if standing is None or not is_private(standing):
+    if (standing := private_file()) is None:
         return None
     here = _first_file([Path()])
     return here.absolute() if here and not here.samefile(standing) else Path(os.devnull)

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import socket
 import subprocess
@@ -10,9 +11,10 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests.certificates import make_certificate
 from tests.foreign import need
 from tests.node.commands import ENVIRONMENT
-from tests.processes import wait_until
+from tests.processes import cluster, wait_until
 
 pytestmark = pytest.mark.heavy
 
@@ -73,7 +75,7 @@ def machine(tmp_path):
         if not held.stdout.readline():
             pytest.skip("this user cannot make a network namespace")
         made = Machine(held.pid, tmp_path)
-        made.run(f"{DAYFLY} init")
+        made.fingerprint = re.search(r"(\w\w:){31}\w\w", made.run(f"{DAYFLY} init"))[0]
         yield made
 
 
@@ -117,7 +119,10 @@ def test_a_new_address_locks_nobody_out_and_plain_tokens_can_be_refused(machine)
     run, new = machine.run, "10.9.0.3"
     run(f"ip addr del {NODE} dev lo && ip addr add {new} dev lo")
     with machine.running(f"up --write-token {TOKEN} --refuse-plain-tokens"):
-        run(f"{DAYFLY} post kept && {DAYFLY} health && {DAYFLY} reload")
+        run(f"{DAYFLY} post kept && {DAYFLY} health")
+        elsewhere = f"HOME=~/other XDG_STATE_HOME=~/other {DAYFLY}"
+        run(f"{elsewhere} login {new} --token {TOKEN} --fingerprint {machine.fingerprint}")
+        assert "kept" in run(f"{elsewhere} list")
         afar = f"{CURL} --interface {OTHER} -u :{TOKEN} -d hi"
         assert [run(f"{afar} -k {scheme}://{new}:8080/alerts") for scheme in ("http", "https")] == [
             "403",
@@ -126,7 +131,6 @@ def test_a_new_address_locks_nobody_out_and_plain_tokens_can_be_refused(machine)
     run(f"{DAYFLY} init --certificate")
     with machine.running(f"up --write-token {TOKEN}"):
         assert run(f"{afar} https://{new}:8080/alerts") == "200"
-        assert "kept" in run(f"{DAYFLY} list")
 
 
 def test_the_demo_leaves_the_set_up_alone(machine):
@@ -134,3 +138,10 @@ def test_the_demo_leaves_the_set_up_alone(machine):
         assert machine.run(f"{CURL} -d hi http://localhost:8080/alerts") == "200"
         machine.run(f"{DAYFLY} post hello")
     assert list((machine.home / ".local/share/dayfly/node").iterdir()) == []
+
+
+def test_a_plain_client_is_told_the_plain_address_of_a_peer(tmp_path):
+    certificate, key = make_certificate(tmp_path)
+    with cluster("--http-cert", str(certificate), "--http-key", str(key), "--http-plain") as nodes:
+        first, second = nodes.start(2)
+        assert [peer["http"] for peer in first.peers] == [second.url]

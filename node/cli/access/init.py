@@ -1,12 +1,15 @@
 """`dayfly init`."""
 
 import secrets
+import ssl
 from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
+from node.client.logins import fingerprint_of
 from node.inputs.names import plain
 from node.settings.sources import standing_file
 from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
@@ -52,8 +55,16 @@ def _renew() -> None:
 
     if (file := standing_file()) is None:
         end("this machine is not set up; type: dayfly init", EXIT_REFUSED)
-    click.echo(plain(f"Renewed: {renew_certificate(file)}"))
+    renewed = renew_certificate(file)
+    click.echo("\n".join([plain(f"Renewed: {renewed}"), *_fingerprint(renewed)]))
     click.echo("Restart the node. Then each client must trust it anew, as with `dayfly login`.")
+
+
+def _fingerprint(certificate: Path | None) -> list[str]:
+    if certificate is None:
+        return []
+    der = ssl.PEM_cert_to_DER_cert(certificate.read_text(encoding="ascii"))
+    return ["`dayfly login` and browsers will show this SHA-256 fingerprint:", fingerprint_of(der)]
 
 
 def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
@@ -66,6 +77,7 @@ def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
         f"Certificate: {config.http_cert}",
         f"Data:        {config.data_dir}",
         *more,
+        *_fingerprint(config.http_cert),
     ]
     if setup.earlier is not None:
         lines += [f"Earlier:     {setup.earlier}", "The earlier keys and data stay where that file says."]

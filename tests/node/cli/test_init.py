@@ -17,6 +17,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from node.cli.main import cli
+from node.client.usual import configured_node
 from node.settings import self_signed, setup
 from node.settings.folders import config_folder, data_folder
 from node.settings.sources import file_beside_setup
@@ -133,7 +134,8 @@ def test_a_kill_at_any_step_leaves_the_earlier_set_up_whole(home):
 def test_a_file_in_the_current_directory_does_not_open_the_node(home, monkeypatch):
     Path("dayfly.toml").write_text('ttl = "1h"\n')
     assert (run("up", "--print-config")[0], file_beside_setup()) == (0, None)
-    run("init")
+    run("init", "--http", "8099")
+    assert configured_node() == ("http://127.0.0.1:8099", True)
     for command in (["up", "--print-config"], ["service", "install", "--print"], ["doctor"], ["health"]):
         code, output = run(*command)
         assert (code, "--config dayfly.toml" in output) == (2, True), command
