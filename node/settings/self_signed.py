@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable, Sequence
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address, ip_network
 from typing import Final
 
@@ -41,7 +41,7 @@ def new_private_key() -> bytes:
     )
 
 
-def self_signed(private_key: bytes, hosts: Sequence[str], now: datetime) -> bytes:
+def self_signed(private_key: bytes, hosts: Sequence[str], wall_ms: int) -> bytes:
     """Return PEM for localhost and `hosts`, which are names or IP addresses. Raises ValueError."""
     key = serialization.load_pem_private_key(private_key, None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
@@ -63,7 +63,7 @@ def self_signed(private_key: bytes, hosts: Sequence[str], now: datetime) -> byte
         encipher_only=False,
         decipher_only=False,
     )
-    start = now - BACKDATED
+    start = datetime.fromtimestamp(wall_ms / 1000, UTC) - BACKDATED
     return (
         x509.CertificateBuilder(
             subject, subject, key.public_key(), x509.random_serial_number(), start, start + VALIDITY
@@ -81,14 +81,14 @@ def self_signed(private_key: bytes, hosts: Sequence[str], now: datetime) -> byte
     )
 
 
-def days_left(certificate: bytes, now: datetime) -> int | None:
+def days_left(certificate: bytes, wall_ms: int) -> int | None:
     """Return None for a certificate that `self_signed` has not made. Negative once it has expired."""
     try:
         found = x509.load_pem_x509_certificate(certificate)
     except ValueError:
         return None
     is_ours = found.issuer.rfc4514_string().startswith(f"CN={_LABEL}")
-    return (found.not_valid_after_utc - now).days if is_ours else None
+    return (found.not_valid_after_utc - datetime.fromtimestamp(wall_ms / 1000, UTC)).days if is_ours else None
 
 
 def _general_names(hosts: Iterable[str]) -> Iterable[x509.GeneralName]:

@@ -9,7 +9,6 @@ import os
 import socket
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
 from typing import NamedTuple
@@ -17,6 +16,7 @@ from typing import NamedTuple
 import ifaddr
 
 from cluster.keys.cluster_key import ClusterKey
+from node.node import system_clock
 from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
 from node.settings.config import Config, load
 from node.settings.folders import config_folder, data_folder
@@ -80,29 +80,18 @@ def write_setup(
         check_setup(force=force)  # again, under the lock
         folder, data_dir = _unused(file.parent / "keys"), _unused(data_folder() / "node")
         extra = {key: key.removesuffix("_file").replace("_", "-") for key in files or {}}
-        table: dict[str, Value] = {
-            "private": True,
-            "lan": True,
-            "key_file": str(folder / KEY_FILE),
-            "data_dir": str(data_dir),
-            "http_cert": str(folder / CERTIFICATE_FILE),
-            "http_key": str(folder / PRIVATE_KEY_FILE),
-            "http_plain": True,
-            "http_host": host_names(socket.gethostname()),
-            **{key: str(folder / name) for key, name in extra.items()},
-            **settings,
-        }
+        table = {**_closed(folder, data_dir), **{key: str(folder / name) for key, name in extra.items()}}
         draft = file.parent / "keys.partial"
         system.remove_folder(draft)  # of a killed run
         draft.mkdir(0o700)
         undo.callback(system.remove_folder, draft)
-        text = _toml(table)
+        text = _toml({**table, **settings})
         config = _checked(draft / FILE_NAME, text)
         private_key = new_private_key()
         for name, content in {
             KEY_FILE: "".join(f"{key.line}\n" for key in keys).encode(),
             PRIVATE_KEY_FILE: private_key,
-            CERTIFICATE_FILE: self_signed(private_key, own_hosts(config), datetime.now(UTC)),
+            CERTIFICATE_FILE: self_signed(private_key, own_hosts(config), system_clock().wall_ms),
             **{extra[key]: content for key, content in (files or {}).items()},
         }.items():
             replace_file(draft / name, content)
@@ -130,6 +119,19 @@ def write_setup(
     return Setup(file, config, earlier)
 
 
+def _closed(folder: Path, data_dir: Path) -> dict[str, Value]:
+    return {
+        "private": True,
+        "lan": True,
+        "key_file": str(folder / KEY_FILE),
+        "data_dir": str(data_dir),
+        "http_cert": str(folder / CERTIFICATE_FILE),
+        "http_key": str(folder / PRIVATE_KEY_FILE),
+        "http_plain": True,
+        "http_host": host_names(socket.gethostname()),
+    }
+
+
 def renew_certificate(file: Path) -> Path:
     """Replace a set-up's certificate with one for today's names, and keep its key. Raises SetupError."""
     config = load(gather({}, {}, file))
@@ -139,7 +141,7 @@ def renew_certificate(file: Path) -> Path:
     with _changing(file.parent):
         try:
             with open_secret(key) as opened:
-                renewed = self_signed(opened.read(PEM_BYTES_MAX), own_hosts(config), datetime.now(UTC))
+                renewed = self_signed(opened.read(PEM_BYTES_MAX), own_hosts(config), system_clock().wall_ms)
         except KeyFileError as error:
             raise SetupError(str(error)) from None
         except (ValueError, TypeError):

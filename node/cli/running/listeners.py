@@ -2,7 +2,6 @@
 
 import ssl
 from dataclasses import replace
-from datetime import UTC, datetime
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -96,7 +95,7 @@ async def start_listeners(
         ) from None
     control.register()
     if config.http_cert is not None and config.http_cert.name == CERTIFICATE_FILE:
-        nursery.start_soon(_watch_expiry, config.http_cert.read_bytes(), stopping)
+        nursery.start_soon(_watch_expiry, node, config.http_cert.read_bytes(), stopping)
     statistics.upstream = _start_upstream(nursery, node, access, http_stopped, control)
     if config.redis is not None:
         state = ServerState(limits, statistics, access, also_plain=config.http_plain)
@@ -182,10 +181,10 @@ def _note_unencrypted(nursery: trio.Nursery, config: Config, access: Access, sto
         nursery.start_soon(keep, config.data_dir)
 
 
-async def _watch_expiry(certificate: bytes, stopping: trio.Event) -> None:
+async def _watch_expiry(node: Node, certificate: bytes, stopping: trio.Event) -> None:
     from node.settings.self_signed import days_left  # most nodes do not need it
 
-    while not stopping.is_set() and (days := days_left(certificate, datetime.now(UTC))) is not None:
+    while not stopping.is_set() and (days := days_left(certificate, node.wall_ms())) is not None:
         if days < EXPIRY_WARNING_DAYS:
             state = "has expired" if days < 0 else f"expires in {days} days"
             _log.warning(f"the certificate {state}; renew it with `dayfly init --certificate`")

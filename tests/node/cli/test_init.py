@@ -8,7 +8,7 @@ import ssl
 import subprocess
 import sys
 import tomllib
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -159,7 +159,7 @@ def test_the_certificate_suits_phones_and_is_renewed_for_new_names(home, monkeyp
     assert timedelta(days=800) < first.not_valid_after_utc - first.not_valid_before_utc < timedelta(days=825)
     usages = first.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     assert list(usages) == [ExtendedKeyUsageOID.SERVER_AUTH]
-    later = datetime.now(UTC) + timedelta(days=830)
+    later = int(first.not_valid_after_utc.timestamp() + 1) * 1000
     assert self_signed.days_left(Path(settings()["http_cert"]).read_bytes(), later) < 0
     monkeypatch.setattr(setup, "own_hosts", lambda config: ["192.0.2.7"])
     assert run("init", "--certificate")[0] == 0
@@ -177,4 +177,4 @@ def test_the_certificate_suits_phones_and_is_renewed_for_new_names(home, monkeyp
 )
 def test_any_host_name_gives_a_certificate(hostname, names):
     assert self_signed.host_names(hostname) == names
-    assert self_signed.self_signed(self_signed.new_private_key(), names, datetime.now(UTC))
+    assert self_signed.self_signed(self_signed.new_private_key(), names, 1_800_000_000_000)
