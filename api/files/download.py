@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 from quart import Response, request
 
+from api.access.grant import current_grant
 from api.access.visitor import Visitor
 from api.errors import Problem
 from api.files.ranges import requested_range
@@ -62,6 +63,7 @@ RANGE: Final = Parameter("Range", "header", "One range of bytes, such as `bytes=
 
 def visible_file(node: Node, id: str) -> File:
     """Return the file with this id, or raise Problem."""
+    current_grant().require_read(id)
     visible_record(node, id)
     file = node.files.get(id)
     if file is None:
@@ -73,6 +75,7 @@ def visible_file(node: Node, id: str) -> File:
 
 def newest_file(node: Node, name: str) -> File:
     """Return the newest version of a name, or raise Problem. Without versions, the name is an id."""
+    current_grant().require_read(name)
     if node.series.last_member(name) is None:
         return visible_file(node, name)
     file = node.files.get(visible_value(node, name).id)
@@ -80,6 +83,7 @@ def newest_file(node: Node, name: str) -> File:
         file = next(filter(None, (node.files.get(value.id) for value in node.series.history(name))), None)
     if file is None:
         raise Problem("not-found", "no value of this name is a file; read it at /v1/series")
+    current_grant().require_read(file.record.id)  # a version's id need not begin with its name
     return file
 
 

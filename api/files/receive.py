@@ -4,6 +4,8 @@ Where possible, checks run before the body is read, so that a client does not se
 """
 
 import re
+import time
+from functools import partial
 from base64 import b64decode
 from collections.abc import AsyncGenerator, Generator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
@@ -14,6 +16,7 @@ import trio
 from msgspec.structs import replace
 from quart import request
 
+from api.access.grant import current_grant
 from api.errors import Problem
 from api.files.bodies import Form, Read, StreamedBody
 from api.files.slots import Slots
@@ -35,6 +38,9 @@ from node.inputs.names import base_name
 from node.inputs.text import charset_of
 from node.media.job_index import is_video
 from node.media.views import video_path
+from node.admission import PostedRecord, PostResult, Submission
+from node.new_id import new_id
+from validator.series import member, name_in
 from node.node import Node
 from node.reach import Reach
 from validator.label import CONTROL
@@ -75,6 +81,8 @@ class Receiver:
         Raises:
             Problem, FileError: a file was refused. Files before it in the same form stay, and are named.
         """
+        if id is not None:
+            current_grant().require_post(id)
         async with self.body() as read:
             if request.mimetype == FORM:
                 return await self._receive_form(id, read)
@@ -132,6 +140,7 @@ class Receiver:
 
     async def begin(self, posted: PostedFile, length: int | None) -> Upload:
         """Raises Problem or FileError if the upload is already bound to fail."""
+        _require_rights(posted)
         if posted.version:
             await require_ready(self.node)  # the id depends on the versions so far
         if refusal := self.node.uploads.check(posted, length):
@@ -143,19 +152,28 @@ class Receiver:
 
         Without `to_targets`, the current Quart request decides whether the file goes to the targets.
         """
+        _require_rights(upload.posted)
         if upload.posted.version:
             await require_ready(self.node)  # a resumable upload outlasts a restart
-        record, is_new = accepted(self.node, await upload.publish())
+        record, is_new = accepted(self.node, await upload.publish(partial(self._submit, upload.posted)))
         # Do this before the wait, in which the request can be cancelled.
         if (to_targets or _goes_to_targets()) and (file := self.node.files.get(record.id)):
             self.node.targets.add(file)
-        if is_new and not upload.posted.encode:
-            self.node.videos.forbid(record)
         await wait_until_saved(self.node, record)
         file = self.node.files.get(record.id)
         if file is None or file.record.raw != record.raw:
             raise Problem("id-conflict", "another record has just taken this id; use another id")
         return ReceivedFile(file, is_new)
+
+    def _submit(self, posted: PostedFile, manifest: PostedRecord) -> Submission:
+        """Store the manifest and cancel its job in one step, so that no interruption leaves the job open."""
+        node, may_encode = self.node, current_grant().encode or not current_grant().is_limited
+        submission = node.submit_many((manifest,))[0]
+        record = submission.record if submission.result is PostResult.STORED else None
+        if record is None or (posted.encode and may_encode) or node.videos.forbid(record) or may_encode:
+            return submission
+        node.retract(record.id)
+        raise FileError("store-full", "the node has no room to note that this video must not be encoded")
 
     async def wait_for_nodes(self, file: File, wait: Wait) -> tuple[Reach, bool]:
         """Wait until other nodes have the whole file. Return how many do, and whether that meets `wait`."""
@@ -169,6 +187,23 @@ class Receiver:
             reach = waiter.reaches(timed=False)[content]
         of = min(reach.of, able)
         return replace(reach, of=of), reach.ok >= (wait.nodes or of)
+
+
+def _require_rights(posted: PostedFile) -> None:
+    """Check the id, and the name whose newest value the file becomes."""
+    grant, id = current_grant(), posted.id or ""
+    grant.require_post(id)
+    if posted.version:
+        grant.require_post(member(id, "")[0])
+    elif series := (posted.attributes or {}).get("series"):
+        grant.require_post(name_in(id, series))
+
+
+def require_encode() -> None:
+    """ffmpeg parses the file with the node's privileges, and so could read the cluster key."""
+    grant = current_grant()
+    if grant.is_limited and not grant.encode:
+        raise grant.refusal("have videos encoded", "encode")
 
 
 async def copy(read: Read, upload: Upload) -> None:
@@ -219,8 +254,13 @@ def posted_file(id: str | None, name: str, type: str, fields: Mapping[str, str] 
     name = name if name.strip(".") else "file"
     if encode not in ("yes", "no"):
         raise Problem("bad-request", f"encode={encode[:40]!r} is not valid; write `yes` or `no`")
+    if "yes" in (request.args.get("encode"), fields.get("encode")) and encode == "yes":
+        require_encode()
+    is_version = is_set("version") and request.path.startswith("/v1/")
+    if id is None and (prefix := current_grant().default_prefix):
+        id = prefix + (name if is_version else new_id(time.time_ns() // 1_000_000))
     posted = PostedFile(name, type, id, signature, attributes, ttl, encode=encode == "yes", charset=charset)
-    return _as_version(posted) if is_set("version") and request.path.startswith("/v1/") else posted
+    return _as_version(posted) if is_version else posted
 
 
 def is_set(parameter: str) -> bool:

@@ -7,6 +7,7 @@ import trio
 from msgspec.structs import replace
 from quart import Blueprint, Response, request
 
+from api.access.grant import Need, current_grant, needs
 from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.hub import Feeds
@@ -141,12 +142,14 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
     node, routes, turn = feeds.node, Blueprint("files", __name__), trio.Lock()
 
     @routes.post("/v1/files", strict_slashes=False)
+    @needs(Need.POST)
     @_post
     async def post_file() -> Response:
         """Upload a file of any size, or all files in a form."""
         return await _answer_upload(receiver, request.args.get("id"))
 
     @routes.put("/v1/files/<any_id:id>")
+    @needs(Need.POST)
     @_put
     async def put_file(id: str) -> Response:
         """Upload a file under this id.
@@ -155,6 +158,7 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
         return await _answer_upload(receiver, id)
 
     @routes.get("/v1/files/<any_id:id>")
+    @needs(Need.READ)
     @_get
     @misses_need_ready(node)
     async def get_file(id: str) -> Response:
@@ -168,25 +172,31 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
         return await downloads.answer(file, f"{file_path(file.record.id)}?exact=1" if has_versions else "")
 
     @routes.get("/v1/files", strict_slashes=False)
+    @needs(Need.READ)
     @_list
     async def list_files() -> Response:
         """List files in the order in which they arrived at this node."""
         return await answer_list(feeds, turn, ListKind(_listed, FilePageView, only_files=True))
 
     @routes.delete("/v1/files/<any_id:id>")
+    @needs(Need.RETRACT)
     @_delete
     async def retract_file(id: str) -> Response:
         """Take back a file, with all its versions. All nodes delete it, and downloads of it end.
 
         Clients that have downloaded the file still have it."""
+        current_grant().require_retract(id)
         return await (answer_retract(node, id) if is_set("exact") else _retract_name(node, id))
 
     @routes.get("/v1/blobs/<sha256>")
+    @needs(Need.READ)
     @_get_blob
     @misses_need_ready(node)
     async def get_blob(sha256: str) -> Response:
         """Download the file that has this SHA-256."""
         files = [f for f in node.files.living() if f.manifest.sha256 == sha256 and node.get(f.record.id)]
+        # The same answer as for an unknown hash, or a token could test which files others have.
+        files = [file for file in files if current_grant().may_read(file.record.id)]
         if not files:
             raise Problem("not-found", "this node knows no file with this SHA-256")
         # A manifest can claim any hash, but then no node has its chunks.

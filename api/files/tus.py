@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from quart import Blueprint, Response, request
 from werkzeug.http import http_date
 
+from api.access.grant import Need, current_grant, needs
 from api.errors import Problem
 from api.files.receive import (
     FILE_TIMEOUT_DEFAULT,
@@ -89,12 +90,14 @@ def make_blueprint(receiver: Receiver) -> Blueprint:
         return response
 
     @routes.post("/v1/uploads", strict_slashes=False)
+    @needs(Need.POST)
     @_create
     async def create_upload() -> Response:
         """Begin an upload that can go on after a break (tus 1.0)."""
         return await tus.create()
 
     @routes.get("/v1/uploads/<token>")
+    @needs(Need.POST)
     @_show
     async def show_upload(token: str) -> Response:
         """Ask how much of an upload has arrived. Clients of tus use HEAD."""
@@ -103,12 +106,14 @@ def make_blueprint(receiver: Receiver) -> Blueprint:
         return _answer(200, upload)
 
     @routes.patch("/v1/uploads/<token>")
+    @needs(Need.POST)
     @_patch
     async def patch_upload(token: str) -> Response:
         """Send the next bytes of an upload."""
         return await tus.patch(token)
 
     @routes.post("/v1/uploads/<token>")
+    @needs(Need.POST)
     @_patch
     async def post_upload(token: str) -> Response:
         """The same as PATCH, for clients that cannot send that method (`X-HTTP-Method-Override`)."""
@@ -116,6 +121,7 @@ def make_blueprint(receiver: Receiver) -> Blueprint:
         return await (delete_upload(token) if is_delete else tus.patch(token))
 
     @routes.delete("/v1/uploads/<token>")
+    @needs(Need.POST)
     @_delete
     async def delete_upload(token: str) -> Response:
         """Give up an upload, and delete its bytes."""
@@ -136,11 +142,11 @@ class _Tus:
         """Yield the upload, after cancelling any other request that uses it."""
         uploads = self._receiver.node.uploads
         await uploads.opened.wait()
-        while token in self._requests:
+        while token in self._requests and _is_own(uploads.resumable.get(token)):
             scope, ended = self._requests[token]
             scope.cancel()
             await ended.wait()
-        if token not in uploads.resumable:
+        if not _is_own(uploads.resumable.get(token)):
             raise Problem("not-found", "this node has no such upload, or it has expired; begin a new one")
         upload = uploads.resumable[token]
         if upload.published:  # to a client that resumes, the full offset means success
@@ -175,6 +181,8 @@ class _Tus:
         with ExitStack() as undo:  # until the answer, the client does not know the token
             upload = undo.enter_context(await self._receiver.begin(posted, length))
             upload.details["metadata"] = metadata
+            if creator := _creator():
+                upload.details["creator"] = creator
             if wait is not None:
                 upload.details |= {"wait": str(wait.nodes or "all"), "timeout_s": str(wait.timeout_s)}
             if request.mimetype == _PATCH_TYPE:
@@ -236,6 +244,16 @@ class _Tus:
         if size > uploads.size_max:
             most = f"this node takes at most {uploads.size_max} bytes (--files-max, and 1 TiB for a file)"
             raise Problem("too-large", f"a file of size {size} does not fit: {most}")
+
+
+def _creator() -> str:
+    """Secrets from flags are shared, so all who have one count as the same creator."""
+    grant = current_grant()
+    return grant.key.hex() or "anonymous" if grant.is_limited else ""
+
+
+def _is_own(upload: Upload | None) -> bool:
+    return upload is not None and upload.details.get("creator", "") == _creator()
 
 
 def _answer(status: int, upload: Upload) -> Response:

@@ -8,10 +8,11 @@ from contextlib import suppress
 import trio
 from quart import Blueprint, Response, request
 
+from api.access.grant import Need, needs
 from api.dashboard.page import FOLDER, TYPES, StaticFile, answer_file
 from api.errors import Problem
 from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, newest_file
-from api.files.receive import FORM, OCTETS, UPLOAD_PROBLEMS, ReceivedFile, Receiver, file_path
+from api.files.receive import FORM, OCTETS, UPLOAD_PROBLEMS, ReceivedFile, Receiver, file_path, require_encode
 from api.files.routes import FORM_BODY
 from api.files.slots import Slots
 from api.http.body import client_address
@@ -54,6 +55,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     broadcasts = Slots("broadcasts", BROADCASTS_MAX, BROADCASTS_PER_ADDRESS_MAX)
 
     @routes.post("/broadcast")
+    @needs(Need.POST)
     @_broadcast
     async def broadcast() -> Response:
         """Upload files as an HTML form, and wait until the node has forwarded them to external servers."""
@@ -61,6 +63,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
             return await _answer_broadcast(receiver)
 
     @routes.post("/upload")
+    @needs(Need.POST)
     @_upload
     async def upload() -> Response:
         """Upload files as an HTML form. For clients of the file broadcaster that Dayfly replaces."""
@@ -72,6 +75,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
         )
 
     @routes.post("/upload/<any_id:id>")
+    @needs(Need.POST)
     @_upload_video
     async def upload_video(id: str) -> Response:
         """Upload a file as an HTML form. For clients of the video site that Dayfly replaces.
@@ -81,11 +85,13 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
         file, is_new = (await _receive_form(receiver, id))[0]
         # Clients of the old site often send neither a type nor a useful name.
         if is_new and file.manifest.type == OCTETS and request.args.get("encode") != "no":
-            with suppress(FileError):
+            with suppress(FileError, Problem):
+                require_encode()
                 receiver.node.videos.encode(file)
         return Response("Uploaded successfully", 201, {"location": file_path(id)}, mimetype=PLAIN)
 
     @routes.get("/videos/<any_id:id>")
+    @needs(Need.READ)
     @_video
     @misses_need_ready(receiver.node)
     async def video(id: str) -> Response:
@@ -93,6 +99,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
         return await downloads.answer(newest_file(receiver.node, id))
 
     @routes.get("/testpage")
+    @needs(Need.ANY)
     @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}), NOT_MODIFIED)
     async def testpage() -> Response:
         """Open a small page that uploads a video."""

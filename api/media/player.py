@@ -7,6 +7,7 @@ from typing import Final
 
 from quart import Blueprint, Response, request
 
+from api.access.grant import Need, current_grant, needs
 from api.access.visitor import Visitor
 from api.dashboard.page import FOLDER, HEADERS, TYPES, StaticFile, answer_file
 from api.openapi.declare import NOT_MODIFIED, TEXT, ResponseDoc, operation
@@ -25,16 +26,19 @@ def make_blueprint(node: Node) -> Blueprint:
     routes = Blueprint("player", __name__)
 
     @routes.get("/play/<any_id:id>")
+    @needs(Need.READ)
     @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}), NOT_MODIFIED, parameters=(_ANY_ID,))
     async def play(id: str) -> Response:
         """Open a page that plays a video.
 
         Until encoding has finished, the page plays the original file."""
+        current_grant().require_read(id)
         nodes = " ".join(["'self'", *other_nodes(node)])
         policy = f"{HEADERS['content-security-policy']}; connect-src {nodes}; media-src blob: {nodes}"
         return answer_file(_read(FOLDER / "play.html"), {"content-security-policy": policy})
 
     @routes.get("/static/vendor/shaka-player.js")
+    @needs(Need.ANY)
     @operation(ResponseDoc(200, "The script.", {"text/javascript": TEXT}), NOT_MODIFIED)
     async def player_script() -> Response:
         """Get Shaka Player, which the page for videos uses."""
@@ -45,7 +49,8 @@ def make_blueprint(node: Node) -> Blueprint:
 
 def other_nodes(node: Node) -> list[str]:
     """Return the URLs of the other nodes from which the browser of the current request can get videos."""
-    if node.config.read_token is not None:  # a browser sends the token only to the node that asked for it
+    # A browser sends a token or cookie only to the node that asked for it.
+    if node.config.read_token is not None or node.config.private:
         return []
     visitor = Visitor.of(request.scope, node.config.public_url)
     urls = [visitor.url_of(peer) for peer in node.cluster.linked() if peer.keeps_files]

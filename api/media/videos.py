@@ -7,6 +7,7 @@ import trio
 from quart import Blueprint, Response, request
 from werkzeug.routing import BaseConverter
 
+from api.access.grant import Need, needs
 from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.hub import Feeds
@@ -72,6 +73,7 @@ def make_blueprint(feeds: Feeds, downloads: Downloads) -> Blueprint:
     node, routes = feeds.node, Blueprint("videos", __name__)
 
     @routes.get("/v1/videos/<any_id:id>")
+    @needs(Need.READ)
     @_show
     @misses_need_ready(node)
     async def show_video(id: str) -> Response:
@@ -86,6 +88,7 @@ def make_blueprint(feeds: Feeds, downloads: Downloads) -> Blueprint:
         return json_response(view, VIDEO_HEADERS)
 
     @routes.get("/v1/videos/<any_id:id>/<video_part:name>")
+    @needs(Need.READ)
     @_part
     @misses_need_ready(node)
     async def get_video_part(id: str, name: str) -> Response:

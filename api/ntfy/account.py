@@ -3,6 +3,7 @@
 import msgspec
 from quart import Blueprint, Response, request
 
+from api.access.grant import Need, current_grant, needs
 from api.access.rules import Credentials
 from api.errors import NtfyProblemView
 from api.http.reply import json_response
@@ -62,12 +63,14 @@ def make_blueprint(node: Node, credentials: Credentials) -> Blueprint:
     routes = Blueprint("ntfy_account", __name__)
 
     @routes.get("/v1/health")
+    @needs(Need.ANY)
     @operation(ResponseDoc(200, "The node runs.", {JSON: HealthView}), refusal=NtfyProblemView)
     async def health() -> Response:
         """Check that the node is running. This route is for clients of the notification service ntfy."""
         return json_answer(HealthView())
 
     @routes.get("/v1/stats")
+    @needs(Need.READ_EVERYTHING)
     @operation(ResponseDoc(200, "The counters.", {JSON: StatisticsView}), refusal=NtfyProblemView)
     async def stats() -> Response:
         """Count the posted records. This route is for clients of the notification service ntfy."""
@@ -76,16 +79,19 @@ def make_blueprint(node: Node, credentials: Credentials) -> Blueprint:
         return json_answer(StatisticsView(count, count / age_s))
 
     @routes.get("/v1/account")
+    @needs(Need.ANY)
     @operation(ResponseDoc(200, "The user.", {JSON: AccountView}), refusal=NtfyProblemView)
     async def account() -> Response:
         """Show who is logged in. The ntfy client in Home Assistant needs this route."""
         user = request.authorization.username if request.authorization else None
-        return json_answer(AccountView((user or "dayfly") if _given(credentials) else ANONYMOUS))
+        name = (user or "dayfly") if _given(credentials) else ANONYMOUS
+        return json_answer(AccountView(current_grant().name or name))
 
     @routes.post("/v1/account/token")
+    @needs(Need.ANY)
     @operation(ResponseDoc(200, "The token.", {JSON: AccountTokenView}), refusal=NtfyProblemView)
     async def token() -> Response:
-        """Get a token to log in with. Dayfly has no sessions, so the token is the client's own secret."""
+        """Get a token to log in with. It is the client's own secret; no new one is made."""
         return json_answer(AccountTokenView(_given(credentials)))
 
     return routes
@@ -97,7 +103,8 @@ def json_answer(view: msgspec.Struct) -> Response:
 
 def _given(credentials: Credentials) -> str:
     """Return the request's credentials, or an empty string if the node needs none."""
-    if not (credentials.protect_writing or credentials.protect_reading):
+    grant = current_grant()
+    if not (credentials.protect_writing or credentials.protect_reading or grant.name or grant.is_admin):
         return ""
     # `Access` has already checked them, and accepts a user and password in this form, too.
     return request.headers.get("authorization", "").strip().partition(" ")[2].strip()

@@ -5,6 +5,7 @@ from urllib.parse import quote
 
 from quart import Blueprint, Response
 
+from api.access.grant import Need, current_grant, needs
 from api.access.topics import NAME
 from api.errors import NtfyProblemView
 from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, text_response
@@ -26,6 +27,7 @@ def make_blueprint(node: Node, downloads: Downloads) -> Blueprint:
     routes = Blueprint("attachments", __name__)
 
     @routes.get("/file/<topic>/<name>")
+    @needs(Need.READ)
     @operation(
         *DOWNLOAD_ANSWERS,
         problems=DOWNLOAD_PROBLEMS,
@@ -41,7 +43,8 @@ def make_blueprint(node: Node, downloads: Downloads) -> Blueprint:
         """Download the attachment of a message of ntfy.
 
         The message has this link in `attachment.url`."""
-        record = visible_record(node, f"{topic}/{_ENDING.sub('', name)}")
+        current_grant().require_read(id := f"{topic}/{_ENDING.sub('', name)}")
+        record = visible_record(node, id)
         file = node.files.get(record.id)
         return await downloads.answer(file) if file else text_response(record.raw)
 

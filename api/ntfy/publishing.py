@@ -4,6 +4,7 @@ import secrets
 from collections.abc import Callable
 from typing import NamedTuple
 
+from api.access.grant import current_grant
 from api.errors import Problem
 from api.feeds.encodings import record_view
 from api.http.reply import media_type
@@ -24,7 +25,7 @@ from validator import RAW_BYTES_MAX
 
 
 class Publication(NamedTuple):
-    """A request to publish, after the access checks.
+    """A request to publish. Its right to the topic is not yet checked.
 
     Attributes:
         topic: not yet checked. Empty for `POST /`, whose JSON body names it.
@@ -82,7 +83,9 @@ class Publishing:
 
     def _new_id(self, topic: str, due_ms: int = 0) -> str:
         message_id = make_id(due_ms or self._node.wall_ms(), secrets.randbits(ENTROPY_BITS))
-        return f"{self._topics.check_topic(topic)}/{message_id}"
+        prefix = f"{self._topics.check_topic(topic)}/"
+        current_grant().require_post(prefix)
+        return prefix + message_id
 
     async def _attach(self, posted: PostedFile, topic: str, sent: Publication) -> Message:
         length = len(sent.body) if sent.rest is None else sent.length

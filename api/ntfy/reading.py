@@ -8,6 +8,7 @@ import trio
 from hypercorn.typing import HTTPScope, WebsocketScope
 from quart import Response
 
+from api.access.grant import Need, current_grant, needs
 from api.access.topics import TopicPaths, is_name, reserved_name
 from api.access.visitor import Visitor
 from api.errors import Problem
@@ -75,10 +76,12 @@ class TopicFeeds:
         return topic
 
     def check_topics(self, names: str) -> tuple[str, ...]:
-        """Split and check comma-separated topics. Raises Problem."""
+        """Split and check comma-separated topics. Raises Problem, also if the client may not read one."""
         topics = tuple(dict.fromkeys(self.check_topic(name) for name in names.split(",") if name))
         if not 1 <= len(topics) <= TOPICS_MAX:
             raise Problem("bad-request", f"name 1 to {TOPICS_MAX} topics, not {len(topics)}", ntfy=40061)
+        for topic in topics:
+            current_grant().require_read(f"{topic}/")
         return topics
 
     def base_url(self, scope: HTTPScope | WebsocketScope) -> str:
@@ -108,6 +111,7 @@ class TopicFeeds:
     def is_socket_path(self, path: str) -> bool:
         return path in self.paths and path.count("/") == 2 and path.endswith("/ws")
 
+    @needs(Need.READ)
     async def serve_socket(self, socket: Socket) -> None:
         """Raises Problem to refuse the handshake, and Closed to close with a reason."""
         headers = merged((name.decode(), value.decode("latin-1")) for name, value in socket.headers)

@@ -8,6 +8,7 @@ import msgspec
 from quart import Blueprint, Response, request
 from werkzeug.routing import BaseConverter
 
+from api.access.grant import Need, current_grant, needs
 from api.access.topics import NAME, TopicPaths, is_name
 from api.access.visitor import Visitor
 from api.errors import NtfyProblemView, Problem
@@ -126,6 +127,8 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
 
         rest = None
         if has_unread_body(request.scope):
+            if topic:  # before it takes an upload slot
+                current_grant().require_post(f"{topic}/")
             body, rest = await read_beginning(receiver, body)
         sent = Publication(
             topic, series, _params(), body, content_type, base_url, rest, request.content_length
@@ -136,12 +139,14 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
         return response
 
     @routes.route("/", methods=["POST", "PUT"])
+    @needs(Need.POST)
     @_posts(parameters=_DELAY, body={JSON: JsonMessage})
     async def post_json() -> Response:
         """Post a message to a topic of ntfy, as JSON."""
         return await post("")
 
     @routes.route("/<topic:topic>", methods=["POST", "PUT"], strict_slashes=False)
+    @needs(Need.POST)
     @_posts(parameters=(_TOPIC, *_DELAY), body={PLAIN: TEXT}, optional_body=True)
     async def post_message(topic: str) -> Response:
         """Post a message to a topic of ntfy.
@@ -153,6 +158,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
     @routes.get("/<topic:topic>/publish")
     @routes.get("/<topic:topic>/send")
     @routes.get("/<topic:topic>/trigger")
+    @needs(Need.POST)
     @_posts(parameters=(_TOPIC, Parameter("message", "query", "The text of the message.", TEXT), *_DELAY))
     async def post_by_get(topic: str) -> Response:
         """Post a message to a topic of ntfy with a GET request.
@@ -163,6 +169,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
         return await post(topic)
 
     @routes.route("/<topic:topic>/<series>", methods=["POST", "PUT"])
+    @needs(Need.POST)
     @_posts(parameters=(_TOPIC, _SERIES, *_DELAY), body={PLAIN: TEXT}, optional_body=True)
     async def update_message(topic: str, series: str) -> Response:
         """Post a message that replaces an earlier notification on all phones."""
@@ -172,12 +179,14 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
 def _add_ending(routes: Blueprint, publishing: Publishing) -> None:
     @routes.put("/<topic:topic>/<series>/clear")
     @routes.put("/<topic:topic>/<series>/read")
+    @needs(Need.POST)
     @_posts(parameters=(_TOPIC, _SERIES))
     async def clear_message(topic: str, series: str) -> Response:
         """Mark a notification as read, and take it off the screens of all phones."""
         return json_answer(await publishing.end(topic, series, "clear"))
 
     @routes.delete("/<topic:topic>/<series>")
+    @needs(Need.POST)
     @_posts(parameters=(_TOPIC, _SERIES))
     async def delete_message(topic: str, series: str) -> Response:
         """Remove a notification from all phones. The record stays until it expires."""
@@ -186,6 +195,7 @@ def _add_ending(routes: Blueprint, publishing: Publishing) -> None:
 
 def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
     @routes.get("/<topic:topic>")
+    @needs(Need.ANY)
     @operation(
         ResponseDoc(200, "The topic can be used for UnifiedPush.", {JSON: PushView}),
         ResponseDoc(302, "To the dashboard, for browsers.", headers={"Location": "Address of the page."}),
@@ -204,6 +214,7 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
         raise Problem("not-found", f"no such route; if {topic} is a topic, read /{topic}/json")
 
     @routes.get("/<topic:topic>/auth")
+    @needs(Need.READ)
     @operation(
         ResponseDoc(200, "It may.", {JSON: SuccessView}), parameters=(_TOPICS,), refusal=NtfyProblemView
     )
@@ -215,6 +226,7 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
     @routes.get("/<topic:topic>/json")
     @routes.get("/<topic:topic>/sse")
     @routes.get("/<topic:topic>/raw")
+    @needs(Need.READ)
     @operation(
         ResponseDoc(200, "The messages.", {NDJSON: TEXT, SSE: SSE_EVENT, PLAIN: TEXT}),
         parameters=(_TOPICS, _SINCE, _POLL, _SCHEDULED),
@@ -229,6 +241,7 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
         return await topics.answer(topic, form, _params(), address, last_id, base_url)
 
     @routes.get("/<topic:topic>/ws")
+    @needs(Need.READ)
     @operation(
         ResponseDoc(101, "The WebSocket is open."),
         problems=("bad-origin",),
@@ -245,6 +258,7 @@ def _add_value(routes: Blueprint, node: Node, paths: TopicPaths) -> None:
     answer = misses_need_ready(node)(answer_value)
 
     @routes.get("/<topic:topic>/<series>")
+    @needs(Need.READ)
     @operation(
         *VALUE_ANSWERS,
         problems=VALUE_PROBLEMS,
@@ -255,6 +269,7 @@ def _add_value(routes: Blueprint, node: Node, paths: TopicPaths) -> None:
         """Get the newest message with this sequence id, as `GET /v1/series/{name}` does."""
         if not (is_name(topic) and is_name(series)) or topic in paths.reserved:
             raise Problem("not-found", "no such route; /docs lists all routes")
+        current_grant().require_read(f"{topic}/{series}")
         return await answer(node, f"{topic}/{series}")
 
 

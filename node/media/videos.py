@@ -136,13 +136,13 @@ class Videos:
         if self.state(job) in ("waiting", "encoding"):
             self._order(self._scheduler.cancel, job)
 
-    def forbid(self, record: Record) -> None:
-        """Keep all nodes from encoding a new upload.
+    def forbid(self, record: Record) -> bool:
+        """Keep all nodes from encoding a new upload. Return False if the store has refused the order.
 
         Call this after storing its record with no `await` in between, or a node could claim the job first.
         """
-        if not self._is_off and (job := self._job_index.note(record)):
-            self._scheduler.cancel(job, self._clock())
+        job = None if self._is_off else self._job_index.note(record)
+        return job is None or self._scheduler.cancel(job, self._clock())
 
     def _order(self, order: Callable[[Job, Now], bool], job: Job) -> None:
         if not order(job, self._clock()):
