@@ -116,7 +116,7 @@ def _add_ntfy(
     publishing = Publishing(node, topics, Attachments(receiver))
     app.register_blueprint(ntfy_routes.make_blueprint(topics, publishing, receiver, sockets))
     app.extensions["fast_topics"] = FastTopics(
-        paths.reserved, partial(ntfy_routes.answer_post, publishing, node)
+        paths.reserved, needs(Need.POST)(partial(ntfy_routes.answer_post, publishing, node))
     )
     return paths
 

@@ -5,10 +5,10 @@ Where possible, checks run before the body is read, so that a client does not se
 
 import re
 import time
-from functools import partial
 from base64 import b64decode
 from collections.abc import AsyncGenerator, Generator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
@@ -30,6 +30,7 @@ from api.publish import Wait, accepted, begin_wait, wait_until_saved
 from api.routes.catching_up import require_ready
 from api.routes.posting import fields_beside_body
 from api.series.values import check_name
+from node.admission import PostedRecord, PostResult, Submission
 from node.files.files import File, FileError
 from node.files.media_types import type_by_name
 from node.files.uploads import PostedFile, Upload
@@ -38,13 +39,12 @@ from node.inputs.names import base_name
 from node.inputs.text import charset_of
 from node.media.job_index import is_video
 from node.media.views import video_path
-from node.admission import PostedRecord, PostResult, Submission
 from node.new_id import new_id
-from validator.series import member, name_in
 from node.node import Node
 from node.reach import Reach
 from validator.label import CONTROL
 from validator.manifest import CHARSET, FILE_NAME_BYTES_MAX, MEDIA_TYPE
+from validator.series import member, name_in
 
 FORM: Final = "multipart/form-data"
 OCTETS: Final = "application/octet-stream"
@@ -167,7 +167,7 @@ class Receiver:
 
     def _submit(self, posted: PostedFile, manifest: PostedRecord) -> Submission:
         """Store the manifest and cancel its job in one step, so that no interruption leaves the job open."""
-        node, may_encode = self.node, current_grant().encode or not current_grant().is_limited
+        node, may_encode = self.node, current_grant().encode
         submission = node.submit_many((manifest,))[0]
         record = submission.record if submission.result is PostResult.STORED else None
         if record is None or (posted.encode and may_encode) or node.videos.forbid(record) or may_encode:
@@ -202,7 +202,7 @@ def _require_rights(posted: PostedFile) -> None:
 def require_encode() -> None:
     """ffmpeg parses the file with the node's privileges, and so could read the cluster key."""
     grant = current_grant()
-    if grant.is_limited and not grant.encode:
+    if not grant.encode:
         raise grant.refusal("have videos encoded", "encode")
 
 

@@ -249,7 +249,7 @@ class _Tus:
 def _creator() -> str:
     """Secrets from flags are shared, so all who have one count as the same creator."""
     grant = current_grant()
-    return grant.key.hex() or "anonymous" if grant.is_limited else ""
+    return grant.key.hex() or ("anonymous" if grant.is_limited and not grant.may_post("") else "")
 
 
 def _is_own(upload: Upload | None) -> bool:

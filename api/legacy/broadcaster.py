@@ -7,6 +7,7 @@ from functools import partial
 
 from quart import Blueprint, Response
 
+from api.access.grant import Need, current_grant, needs
 from api.access.rules import Access
 from api.errors import Problem
 from api.feeds.cursor import PREFIX_PARAMETER, SINCE_PARAMETER
@@ -33,10 +34,11 @@ CODE_BY_STATUS = {413: TOO_LARGE, 429: TRY_AGAIN_LATER, 503: TRY_AGAIN_LATER, 50
 
 
 def make_blueprint(feeds: Feeds, access: Access, sockets: SocketRoutes) -> Blueprint:
-    sockets.add("/websocket", partial(serve_broadcaster, feeds, access))
+    sockets.add("/websocket", needs(Need.READ, Need.POST)(partial(serve_broadcaster, feeds, access)))
     routes = Blueprint("broadcaster", __name__)
 
     @routes.get("/websocket")
+    @needs(Need.READ, Need.POST)
     @operation(
         UPGRADED,
         problems=UPGRADE_PROBLEMS,
@@ -56,12 +58,21 @@ def make_blueprint(feeds: Feeds, access: Access, sockets: SocketRoutes) -> Bluep
 
 async def serve_broadcaster(feeds: Feeds, access: Access, socket: Socket) -> None:
     """Raises Problem to refuse the handshake, and Closed to close with a reason."""
-    if access.is_publisher(socket.headers):
+    if _is_publisher(access, socket):
         with closing(feeds.open("publish", socket.address)):
             await socket.accept()
             await _publish(feeds, access, socket)
     else:
         await _listen(feeds, socket)
+
+
+def _is_publisher(access: Access, socket: Socket) -> bool:
+    grant = current_grant()
+    if not grant.is_limited:
+        return access.is_publisher(socket.headers)
+    # Only a token's own right counts: an anonymous entry, such as UnifiedPush's, makes no reader a publisher.
+    entry = access.named.table.get(grant.key) if access.named else None
+    return entry is not None and bool(entry.post)
 
 
 async def _publish(feeds: Feeds, access: Access, socket: Socket) -> None:
@@ -88,8 +99,8 @@ def _progress(stored: int) -> str:
 
 async def _listen(feeds: Feeds, socket: Socket) -> None:
     query = Query(socket.query)
-    start = feeds.position(query.get("since") or "now")
-    feed = feeds.follow(start, query.get("prefix", ""), RawFrameEncoding())
+    prefixes = current_grant().require_narrowed((query.get("prefix", ""),))
+    feed = feeds.follow(feeds.position(query.get("since") or "now"), prefixes, RawFrameEncoding())
     await send_feed(feeds.open("raw", socket.address), feed, socket, _wait_for_end)
 
 

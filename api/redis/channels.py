@@ -48,9 +48,9 @@ class Subscriptions:
 
     def prefixes(self) -> list[str]:
         """Return prefixes of all ids that can match."""
-        starts = [_SPECIAL.split(pattern, 1)[0] for pattern in self._patterns]
-        # A pattern may be cut within a character.
-        return [start.decode(errors="ignore") for start in (*starts, *(c + b"/" for c in self._channels))]
+        return [
+            prefix_of(name, is_pattern) for is_pattern in (True, False) for name in self.names(is_pattern)
+        ]
 
     def check(self, names: list[bytes], is_pattern: bool) -> None:
         """Raise Problem if adding `names` would exceed a limit."""
@@ -102,6 +102,15 @@ class Subscriptions:
         return (
             (self._patterns, subscribers.patterns) if is_pattern else (self._channels, subscribers.channels)
         )
+
+
+def prefix_of(name: bytes, is_pattern: bool) -> str:
+    """Return what all ids of a channel or pattern begin with. A pattern may be cut within a character."""
+    return (
+        _SPECIAL.split(name, 1)[0].decode(errors="ignore")
+        if is_pattern
+        else f"{name.decode(errors='replace')}/"
+    )
 
 
 def matches(pattern: bytes, channel: bytes) -> bool:

@@ -94,12 +94,13 @@ class _Connection:
 
     async def run(self) -> None:
         try:
-            async with trio.open_nursery() as nursery:
-                try:
-                    await self._answer(nursery)
-                except (RespError, Problem) as refusal:
-                    await self._refuse(str(refusal))
-                nursery.cancel_scope.cancel()
+            with self._session.granted:
+                async with trio.open_nursery() as nursery:
+                    try:
+                        await self._answer(nursery)
+                    except (RespError, Problem) as refusal:
+                        await self._refuse(str(refusal))
+                    nursery.cancel_scope.cancel()
         finally:
             self._state.release_body(self._reserved)
             self._session.close(cut=self._cut)

@@ -3,18 +3,20 @@
 from base64 import b64encode
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterator
+from contextlib import ExitStack
 from itertools import chain, groupby
 from typing import Final
 
 import trio
 
+from api.access.grant import CURRENT_GRANT, Grant
 from api.access.rules import Access
 from api.errors import Problem
 from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES
 from api.feeds.hub import Feeds, Reader
 from api.feeds.watches import Watch
-from api.publish import Publisher
-from api.redis.channels import SubscriberCounts, Subscriptions, matches
+from api.publish import Publisher, ReceiptView
+from api.redis.channels import SubscriberCounts, Subscriptions, matches, prefix_of
 from api.redis.resp import COMMAND_BYTES_MAX, OK, RespError, Value, Words, array, error, value
 from node.admission import PostedRecord
 from node.inputs.text import NotText, decode
@@ -39,7 +41,10 @@ _NO_AUTH = error("Authentication required; send AUTH with a token or password of
 
 
 class RedisSession:
-    """The state of one connection. `reader` is None until the first subscription; QUIT sets `ended`."""
+    """The state of one connection. `reader` is None until the first subscription; QUIT sets `ended`.
+
+    The connection must run in the scope `granted`, which is cancelled when its token stops being valid.
+    """
 
     def __init__(self, feeds: Feeds, access: Access, subscribers: SubscriberCounts, address: str) -> None:
         self.reader: Reader | None = None
@@ -55,14 +60,21 @@ class RedisSession:
         self._watch: Watch | None = None
         self._protocol = 2
         self._ids = new_ids(feeds.node.wall_ms)
-        self._may_read = not access.credentials.protect_reading
-        self._may_post = not access.credentials.protect_writing
+        self.granted = trio.CancelScope()
+        self._tie = ExitStack()
+        self._use(access.anonymous)
+        self._queue_refused = False
         self._queued: list[Words] | None = None  # between MULTI and EXEC
         self._queued_bytes = 0
 
     @property
     def has_access(self) -> bool:
-        return self._may_read or self._may_post
+        return self._may_read or self._may_post or not self._grant.is_anonymous
+
+    def _use(self, grant: Grant) -> None:
+        self._grant, self._may_read, self._may_post = grant, bool(grant.read), bool(grant.post)
+        self._tie.close()
+        self._tie.enter_context(self._access.ties.tie(grant, self.granted))
 
     def held_bytes(self, unparsed: int) -> int:
         """Return how many bytes are buffered for this client: `unparsed` input, plus queued commands.
@@ -75,6 +87,7 @@ class RedisSession:
 
     def close(self, *, cut: bool) -> None:
         """`cut`: the client was disconnected for reading too slowly."""
+        self._tie.close()
         self._subscriptions.clear()
         if self.reader is not None:
             self.reader.close(cut_at="" if cut else None)
@@ -140,9 +153,9 @@ class RedisSession:
             case [b"SELECT", _]:  # in Redis, too, all databases have the same channels
                 return OK
             case [b"MULTI"] if not self._may_post:
-                return _NO_AUTH
+                return self._lacks("post")
             case [b"MULTI"]:
-                self._queued, self._queued_bytes = [], 0
+                self._queued, self._queued_bytes, self._queue_refused = [], 0, False
                 return OK
             case [b"PUBLISH" | b"SUBSCRIBE" | b"PSUBSCRIBE" | b"AUTH" | b"ECHO" | b"PING" as name, *_]:
                 return error(f"wrong number of arguments for '{name.decode().lower()}' command")
@@ -153,11 +166,14 @@ class RedisSession:
     async def _pubsub(self, words: Words) -> Iterator[bytes]:
         """Answer in parts, because a node can have hundreds of thousands of channels."""
         if not self._may_read:
-            return iter([_NO_AUTH])
+            return iter([self._lacks("read")])
         channels = self._subscribers.channels
         match [b"".join(words[:1]).upper(), *words[1:]]:
             case [b"NUMSUB", *names]:
-                answer = array([item for name in names for item in (name, channels[name])])
+                counts = [item for name in names for item in (name, channels[name])]
+                answer = self._refuse_reading(names, is_pattern=False) or array(counts)
+            case [b"NUMPAT"] if not self._grant.reads_everything:
+                answer = _denied(self._grant.refusal("read everything", "read", self._grant.read))
             case [b"NUMPAT"]:
                 answer = value(len(self._subscribers.patterns))
             case [b"CHANNELS", pattern] if len(pattern) > ID_BYTES_MAX:
@@ -165,7 +181,8 @@ class RedisSession:
             case [b"CHANNELS", *patterns] if len(patterns) <= 1:
                 found: Words = []
                 for number, name in enumerate(list(channels)):
-                    if not patterns or matches(patterns[0], name):
+                    is_readable = self._grant.may_read(prefix_of(name, is_pattern=False))
+                    if is_readable and (not patterns or matches(patterns[0], name)):
                         found.append(name)
                     if number % CHUNK_RECORDS == 0:
                         await trio.lowlevel.checkpoint()
@@ -179,11 +196,35 @@ class RedisSession:
     def _log_in(self, login: Words) -> bytes:
         is_named = len(login) == 2 and login[0] != b"default"
         user = login[0] if is_named else self._access.credentials.user.encode()
-        headers = [(b"authorization", b"Basic " + b64encode(user + b":" + login[-1]))]
-        if problem := self._access.check_credentials(headers, False, self._address, trio.current_time()):
-            return error(problem.detail, "WRONGPASS")
-        self._may_read, self._may_post = True, self._access.may_post(headers)
+        authorization = b"Basic " + b64encode(user + b":" + login[-1])
+        grant = self._access.authenticate(authorization, self._address, trio.current_time())
+        if isinstance(grant, Problem):  # clients try again after LOADING
+            return error(grant.detail, "LOADING" if grant.code == "catching-up" else "WRONGPASS")
+        self._use(grant)
         return OK
+
+    def _lacks(self, right: str) -> bytes:
+        return _denied(self._grant.refusal(right, right)) if self._grant.name else _NO_AUTH
+
+    def _refuse_posting(self, channel: bytes) -> bytes:
+        """Return the error, or no bytes if the client may publish there."""
+        try:
+            self._grant.require_post(prefix_of(channel, is_pattern=False))
+        except Problem as problem:
+            return _denied(problem)
+        return b""
+
+    def _refuse_reading(self, names: Words, is_pattern: bool) -> bytes:
+        """Like `_refuse_posting`. A pattern needs only one channel that is readable, and gets only those."""
+        try:
+            for name in names:
+                if is_pattern:
+                    self._grant.require_narrowed((prefix_of(name, is_pattern),))
+                else:
+                    self._grant.require_read(prefix_of(name, is_pattern))
+        except Problem as problem:
+            return _denied(problem)
+        return b""
 
     def _hello(self, options: Words) -> bytes:
         if options and options[0] not in (b"2", b"3"):
@@ -209,23 +250,29 @@ class RedisSession:
     async def _queue(self, queued: list[Words], words: Words) -> bytes:
         if words in ([b"EXEC"], [b"DISCARD"]):
             self._queued = None
+            if self._queue_refused and words == [b"EXEC"]:
+                return error("nothing was published, because a command was refused", "EXECABORT")
             return b"*%d\r\n" % len(queued) + await self._publish(queued) if words == [b"EXEC"] else OK
         self._queued_bytes += sum(map(len, words)) + 200  # Python needs that much for the objects
         if not _is_publish(words) or self._queued_bytes > COMMAND_BYTES_MAX:
             raise RespError("nothing was published: only PUBLISH can follow MULTI, with 1 MiB in all")
+        if refused := self._refuse_posting(words[1]):
+            self._queue_refused = True
+            return refused
         queued.append(words)
         return b"+QUEUED\r\n"
 
     async def _publish(self, commands: list[Words]) -> bytes:
-        if not self._may_post:
+        if not (self._may_post or self._grant.name):
             return error("publishing needs AUTH with the write token or password", "NOAUTH") * len(commands)
         posts = [_posted(channel, next(self._ids), text) for _, channel, text in commands]
         # A client that subscribes while the disk is written gets none of these, so it must not count.
         before = await self._receivers({channel for _, channel, _ in commands})
+        CURRENT_GRANT.set(self._grant)
         views = await self._publisher.post(posts)
         after = await self._receivers({channel for channel, count in before.items() if count})
         return b"".join(
-            error(f"{view.code} {view.detail}") if view.code else value(min(before[channel], after[channel]))
+            _error_of(view) if view.code else value(min(before[channel], after[channel]))
             for view, (_, channel, _) in zip(views, commands, strict=True)
         )
 
@@ -240,8 +287,10 @@ class RedisSession:
 
     def _subscribe(self, kind: bytes, names: Words) -> bytes:
         if not self._may_read:
-            return _NO_AUTH
+            return self._lacks("read")
         is_pattern, newest = kind.startswith(b"P"), self._feeds.node.store_statistics().seq
+        if refused := self._refuse_reading(names, is_pattern):
+            return refused
         try:
             self._subscriptions.check(names, is_pattern)
             self._feeds.check_prefixes(len(names))
@@ -297,7 +346,7 @@ class RedisSession:
         if not arrived:  # the rest has expired, or is of other topics
             self._seq = last_seq
         for self._seq, record in arrived:
-            if record is not None:
+            if record is not None and self._grant.may_read(record.id):
                 for head in subscriptions.heads(self._seq, record.id):
                     found.append((*head, record.raw))
                     size += len(record.raw)
@@ -309,6 +358,16 @@ class RedisSession:
 
     def _push(self, *items: Value) -> bytes:
         return array(items, b">" if self._protocol == 3 else b"*")
+
+
+def _denied(problem: Problem | ReceiptView) -> bytes:
+    return error(problem.detail, "NOPERM" if problem.status == 403 else "NOAUTH")
+
+
+def _error_of(view: ReceiptView) -> bytes:
+    return (
+        _denied(view) if view.code in ("forbidden", "auth-required") else error(f"{view.code} {view.detail}")
+    )
 
 
 def _is_publish(words: Words) -> bool:

@@ -8,6 +8,7 @@ from typing import Annotated, Final
 import msgspec
 import trio
 
+from api.access.grant import current_grant
 from api.access.rules import Access
 from api.errors import Problem
 from api.feeds.encodings import JsonFrameEncoding, text_frame
@@ -118,7 +119,7 @@ class JsonSession:
         self._reader = reader
         self._socket = socket
         self._access = access
-        self._may_post = access.may_post(socket.headers)
+        self._grant = current_grant()
         self._unanswered: deque[ClientMessage | SocketAnswer] = deque()
         self._unanswered_bytes = 0
         self._answered = Wakeup()
@@ -210,14 +211,7 @@ class JsonSession:
 
     async def _change(self, op: str, messages: list[ClientMessage]) -> list[PostAnswer]:
         """Post or retract as one batch, and answer once it is durable."""
-        refused = (
-            self._access.check_retract(self._socket.headers, self._socket.address)
-            if op == "retract"
-            else None
-        )
-        if not self._may_post:
-            refused = Problem("forbidden", "to post, connect with a password or write token")
-        if refused is not None:
+        if (refused := self._refusal(op)) is not None:
             views = [refusal(m.id or "", refused) for m in messages]
         elif op == "post":
             posts = [PostedRecord(m.raw, m.id, m.signature, m.attributes, m.ttl) for m in messages]
@@ -225,6 +219,16 @@ class JsonSession:
         else:
             views = await self._publisher.retract([(m.id, m.signature) for m in messages])
         return [_post_answer(message, view) for message, view in zip(messages, views, strict=True)]
+
+    def _refusal(self, op: str) -> Problem | None:
+        """Rights from flags hold for all ids or none. `Publisher` checks the ids of a limited grant."""
+        if self._grant.is_limited:
+            return None
+        if not self._grant.post:
+            return Problem("forbidden", "to post, connect with a password or write token")
+        if op == "retract":
+            return self._access.check_retract(self._socket.headers, self._socket.address)
+        return None
 
     def _answer(self, message: ClientMessage | SocketAnswer) -> SocketAnswer:
         if isinstance(message, SocketAnswer):
@@ -260,10 +264,11 @@ class JsonSession:
                 "busy", f"you already follow {most} feeds, the most that are allowed; unsubscribe first"
             )
         self._feeds.check_prefixes(1)
-        start = self._feeds.position(message.since)
         prefix = message.prefix[: ID_BYTES_MAX + 1]  # matches the same ids, and bounds the memory
+        prefixes = self._grant.require_narrowed((prefix,))
+        start = self._feeds.position(message.since)
         encoding = JsonFrameEncoding(name, message.batch)
-        feed = self._followed[name] = self._feeds.follow(start, prefix, encoding)
+        feed = self._followed[name] = self._feeds.follow(start, prefixes, encoding)
         self._reader.attach(feed)
         return SocketAnswer("subscribed", message.ref, name, feed.cursor, start.reset)
 

@@ -9,7 +9,7 @@ from quart import Blueprint, Response
 from quart_trio import QuartTrio
 from quart_trio.asgi import TrioASGIWebsocketConnection
 
-from api.access.grant import current_grant, require_declared
+from api.access.grant import Need, current_grant, needs, require_declared
 from api.access.rules import Access
 from api.errors import Problem
 from api.feeds.encodings import FeedEvent
@@ -48,10 +48,12 @@ class SocketRoutes:
 
 def make_blueprint(feeds: Feeds, access: Access, sockets: SocketRoutes) -> Blueprint:
     """Register `/v1/ws`. Its HTTP route only documents the WebSocket and refuses plain requests."""
-    sockets.add("/v1/ws", partial(serve_json, feeds, access))
+    any_right = needs(Need.READ, Need.POST, Need.RETRACT)
+    sockets.add("/v1/ws", any_right(partial(serve_json, feeds, access)))
     routes = Blueprint("websockets", __name__)
 
     @routes.get("/v1/ws")
+    @any_right
     @operation(
         UPGRADED,
         problems=UPGRADE_PROBLEMS,

@@ -1,0 +1,299 @@
+"""Every route and protocol against no token, a wrong prefix, the wrong right, an expired and a revoked token.
+
+The right token is the control. It has only the row's right, and only under `in/`.
+"""
+
+import json
+from base64 import urlsafe_b64encode
+from hashlib import md5, sha256
+from typing import NamedTuple
+
+import pytest
+from werkzeug.exceptions import HTTPException
+
+from api import Feeds, HttpLimits, ServerStatistics, create_app
+from api.access.grant import needs_of
+from tests.api.access.doors import ADMIN, ALL, FORM, PATCH, TUS, bearer, command, form, private_node
+from tests.api.live import handshake, make_node
+from tests.api.rawhttp import eventually, frame
+
+RIGHTS = ("read", "post", "retract")
+JSON, NDJSON = "Content-Type: application/json", "Content-Type: application/x-ndjson"
+BYTES = b"SECRET bytes"
+
+
+class Row(NamedTuple):
+    """`ok` is the status for the right token, `elsewhere` for a wrong prefix.
+
+    Where the node chooses the id or filters the answer, a wrong prefix succeeds, but shows and changes
+    nothing under `in/`. Where the request names no id, it gets the answer for something that does not exist.
+    """
+
+    right: str
+    line: str
+    ok: int = 200
+    body: bytes = b""
+    headers: tuple[str, ...] = ()
+    elsewhere: int = 403
+    endless: bool = False
+
+
+def record(id):
+    return json.dumps({"id": id, "raw": "x", "signature": md5(b"x").hexdigest()}).encode()
+
+
+ROWS = (
+    *(Row("public", f"GET {path}") for path in ("/healthz", "/readyz", "/status", "/", "/static/main.js")),
+    Row("public", "GET /static/vendor/shaka-player.js"),
+    Row("public", "GET /v1/admin/proof", 404),  # a node in the test process has no administrator's file
+    Row("admin", "POST /v1/admin/reload", 404),
+    *(Row("any", f"GET {path}") for path in ("/v1/node", "/v1/health", "/v1/account", "/in?up=1")),
+    *(Row("any", f"GET {path}") for path in ("/docs", "/openapi.json", "/testpage")),
+    Row("any", "POST /v1/account/token"),
+    *(Row("everything", f"GET {path}") for path in ("/metrics", "/v1/peers", "/v1/stats")),
+    Row("admin", "DELETE /v1/peers/nobody", 404),
+    # Reading one thing
+    *(Row("read", f"GET {path}") for path in ("/v1/records/in/text", "/v1/series/in/value", "/in/value")),
+    *(Row("read", f"GET {path}") for path in ("/v1/series/in/value?history=1", "/v1/plots/in/value")),
+    *(Row("read", f"GET /v1/files/in/{rest}") for rest in ("file", "file?spread", "file?exact=1", "named")),
+    *(Row("read", f"GET {path}") for path in ("/videos/in/file", "/file/in/file.bin", "/file/in/text.txt")),
+    *(Row("read", f"GET {path}") for path in ("/v1/videos/in/film.mp4", "/play/in/film.mp4")),
+    Row("read", "GET /v1/videos/in/film.mp4/manifest.mpd", 404),  # not encoded; see test_traps.py
+    Row("read", "GET /v1/files/in/file", 206, headers=("Range: bytes=0-7",)),
+    Row("read", "GET /v1/files/in/file", 304, headers=("If-None-Match: *",)),
+    Row("read", "GET /v1/records/in/text", 304, headers=("If-None-Match: *",)),
+    Row("read", f"GET /v1/blobs/{sha256(BYTES).hexdigest()}", elsewhere=404),
+    # Rights come before 404, 409 and 410.
+    *(
+        Row("read", f"GET {route}/in/{name}", status)
+        for route in ("/v1/records", "/v1/series", "/v1/files", "/v1/videos", "/videos", "/file")
+        for name, status in (("none", 404), ("gone", 410))
+    ),
+    Row("post", "PUT /v1/records/in/text", 409, b"other"),
+    Row("post", "PUT /v1/files/in/file", 409, b"other"),
+    Row("post", "POST /v1/uploads?id=in/file", 409, headers=(*TUS, "Upload-Length: 1")),
+    Row("post", "POST /v1/jobs", 404, b'{"file_path": "in/none"}', (JSON,)),
+    # Lists and feeds
+    *(
+        Row("read", f"GET {path}", elsewhere=200)
+        for path in ("/v1/records", "/v1/records?search=secret", "/v1/series", "/v1/files", "/v1/jobs")
+    ),
+    Row("read", "GET /v1/records?prefix=in/&wait=1s"),
+    *(Row("read", f"{method} /listAllRecentData", elsewhere=200) for method in ("GET", "POST")),
+    Row("read", "GET /v1/stream?prefix=in/", endless=True),
+    *(Row("read", f"GET /in/{kind}?poll=1&scheduled=1") for kind in ("json", "sse", "raw")),
+    Row("read", "GET /in/json", endless=True),
+    Row("read", "GET /in/auth"),
+    Row("read", "GET /in,other/auth", 403),
+    Row("read", "GET /in,other/json?poll=1", 403),
+    # Without a handshake; `SOCKETS` has them with one.
+    Row("read", "GET /in/ws", 400, elsewhere=400),
+    *(Row("any", f"GET {path}", 426) for path in ("/v1/ws", "/websocket")),
+    # Posting. A small POST takes the fast path, unless it has a header that only Quart reads.
+    Row("post", "POST /v1/records", 201, record("in/a"), (JSON,)),
+    Row("post", "POST /v1/records?wait=1", 201, record("in/b"), (JSON,)),
+    Row("post", "POST /v1/records", 200, record("in/c"), (NDJSON,), elsewhere=200),
+    Row("post", "POST /v1/records", 201, b"x", elsewhere=201),
+    Row("post", "PUT /v1/records/in/d", 201, b"x"),
+    Row("post", "POST /postNewData", 200, record("in/e"), (JSON,)),
+    Row("post", "POST /postNewData?slow", 200, record("in/f"), (JSON,)),
+    Row("post", "PUT /v1/series/in/set", 201, b"1"),
+    Row("post", "PUT /v1/series/in/plan?in=1h", 202, b"1"),
+    Row("post", "PUT /v1/files/in/g", 201, b"x"),
+    Row("post", "PUT /v1/files/in/h?version=1", 201, b"x"),
+    Row("post", "POST /v1/files?id=in/i", 201, form("a"), (FORM,)),
+    Row("post", "POST /v1/files", 201, form("a", "b"), (FORM,), elsewhere=201),
+    *(Row("post", f"POST {path}", 200, form("a"), (FORM,), 200) for path in ("/upload", "/broadcast")),
+    Row("post", "POST /upload/in/j", 201, form("a"), (FORM,)),
+    Row("post", "POST /v1/uploads?id=in/k", 201, headers=(*TUS, "Upload-Length: 1")),
+    Row("post", "GET {upload}", 200, headers=TUS, elsewhere=404),
+    Row("post", "PATCH {upload}", 204, b"x", (*PATCH, "Upload-Offset: 0"), 404),
+    Row("post", "POST {upload}", 204, b"x", (*PATCH, "Upload-Offset: 1"), 404),
+    Row("post", "DELETE {upload}", 204, headers=TUS, elsewhere=404),
+    Row("post", "POST /v1/jobs", 202, b'{"file_path": "in/film.mp4"}', (JSON,)),
+    Row("post", "POST /v1/jobs", 202, b'{"file_path": "film.mp4"}', (JSON,), 404),
+    Row("post", "POST /v1/jobs/{job}/retry", elsewhere=404),
+    *(
+        Row("post", f"{method} {path}", 200, body, headers)
+        for method in ("POST", "PUT")
+        for path, body in (("/", b'{"topic": "in"}'), ("/in", b"x"), ("/in/series", b"x"))
+        for headers in ((), ("Connection: te",))
+    ),
+    *(
+        Row("post", "POST /in", 200, b"x", (header,))
+        for header in ("In: 1h", "Filename: a.txt", "Attach: https://example.org/a", "X-UnifiedPush: 1")
+    ),
+    *(Row("post", f"GET /in/{verb}") for verb in ("publish", "send", "trigger")),
+    *(Row("post", f"PUT /in/series/{verb}") for verb in ("clear", "read")),
+    Row("post", "DELETE /in/series"),
+    # Retracting
+    Row("retract", "DELETE /v1/jobs/{job}", elsewhere=404),
+    *(Row("retract", f"DELETE /v1/{path}") for path in ("records/in/text", "series/in/value")),
+    *(Row("retract", f"DELETE /v1/files/in/{rest}") for rest in ("file?exact=1", "named", "none")),
+)
+
+
+async def tokens_by_right(doors):
+    """Return the token for each right and case."""
+    everything = {**dict.fromkeys(RIGHTS, ALL), "encode": True}
+    common = {
+        "none": "",
+        "expired": await doors.token(expires_ms=1, **everything),
+        "revoked": await doors.token("revoked", **everything),
+        "prefix": await doors.token(**dict.fromkeys(RIGHTS, ("other/",)), encode=True),
+    }
+    await doors.node.tokens.revoke("revoked")
+    tokens = {
+        right: common
+        | {
+            "lacking": await doors.token(**everything | {right: ()}),
+            "right": await doors.token(**{right: ("in/",)}, encode=right == "post"),
+        }
+        for right in RIGHTS
+    }
+    return tokens | {
+        "public": {"none": ""},
+        "any": common | {"right": tokens["post"]["right"]},
+        "everything": tokens["read"] | {"right": await doors.token(read=ALL)},
+        "admin": common | {"lacking": await doors.token(**everything), "right": ADMIN},
+    }
+
+
+def expected(row, case):
+    if row.right == "public" or case == "right" or (row.right, case) == ("any", "prefix"):
+        return row.ok
+    if case in ("none", "expired", "revoked") or "/v1/admin/" in row.line:
+        return 401
+    return row.elsewhere if case == "prefix" else 403
+
+
+def held_inside(node):
+    arrived = node.arrivals(0, 10_000, tombstones=True)
+    return [record.digest for _, record in arrived if record and not record.id.startswith("other/")]
+
+
+async def fill(doors, poster):
+    for line in ("records/in/text", "records/in/gone", "files/in/file", "files/in/film.mp4"):
+        await doors.json(f"PUT /v1/{line}", ADMIN, BYTES)
+    for body in (b"SECRET 1", b"SECRET 2"):
+        await doors.json("PUT /v1/files/in/named?version=1", ADMIN, body)
+    await doors.json("PUT /v1/series/in/value", ADMIN, b"1")
+    await doors.json("POST /in?in=1h", ADMIN, BYTES)
+    await doors.json("DELETE /v1/records/in/gone", ADMIN)
+    begun = await doors.ask("POST /v1/uploads", poster, b"", *TUS, "Upload-Length: 9")
+    job = await doors.json("GET /v1/videos/in/film.mp4", ADMIN)
+    return {"upload": begun.headers["location"], "job": job["key"]}
+
+
+def test_each_route_has_a_row_and_declares_its_right():
+    app = create_app(Feeds(make_node()), HttpLimits(), ServerStatistics())
+    routes, covered = app.url_map.bind("node"), set()
+    for row in ROWS:
+        method, target = row.line.format(upload="/v1/uploads/x", job="x").split()
+        try:
+            covered.add((method, routes.match(target.partition("?")[0], method, return_rule=True)[0].rule))
+        except HTTPException:
+            pytest.fail(f"no route for the row {row.line}")
+    rules = list(app.url_map.iter_rules())
+    assert {(m, rule.rule) for rule in rules for m in rule.methods - {"HEAD", "OPTIONS"}} - covered == set()
+    assert [rule.rule for rule in rules if not needs_of(app.view_functions[rule.endpoint])] == []
+    sockets = app.asgi_websocket_class.args[0]
+    assert set(sockets.by_path) <= {path.partition("?")[0] for _, path, _ in SOCKETS}
+
+
+async def http_faults(doors, tokens):
+    places, faults = await fill(doors, tokens["post"]["right"]), []
+    for row in ROWS:
+        line = row.line.format(**places)
+        also_head = line.startswith("GET ") and (row.right == "read" or "{upload}" in row.line)
+        for asked in (line, line.replace("GET", "HEAD", 1))[: 1 + also_head]:
+            for case, token in tokens[row.right].items():
+                before = held_inside(doors.node)
+                answer = await doors.ask(asked, token, row.body, *row.headers, head_only=row.endless)
+                if answer.status != expected(row, case):
+                    faults.append(f"{asked}, {case}: {answer.status} {answer.body[:150]}")
+                leaks = b"SECRET" in answer.body or (answer.status == 200 and b'"in/' in answer.body)
+                is_refused = case != "right" and row.right in RIGHTS
+                if is_refused and ((leaks and row.right == "read") or held_inside(doors.node) != before):
+                    faults.append(f"{asked}, {case}: showed or changed a record")
+    return faults
+
+
+SOCKETS = (
+    ("read", "/v1/ws", {"op": "subscribe", "prefix": "in/"}),
+    ("post", "/v1/ws", {"op": "post", "id": "in/socket", "raw": "x"}),
+    ("retract", "/v1/ws", {"op": "retract", "id": "in/socket"}),
+    ("read", "/websocket?prefix=in/&since=all", None),
+    ("read", "/in/ws", None),
+    ("read", "/in/ws?auth=", None),
+)
+
+
+async def socket_status(doors, path, message, token):
+    """Return 200 if the socket serves the request, or else the status of its refusal."""
+    client, headers = await doors.server.client(), bearer(token)
+    if path.endswith("auth="):
+        path, headers = path + urlsafe_b64encode(f"Bearer {token}".encode()).decode() * bool(token), ()
+    async with client.stream:
+        await client.say(handshake(path, *headers))
+        if (status := (await client.answer(head_only=True)).status) != 101:
+            return status
+        if message:
+            await client.say(frame(json.dumps(message).encode()))
+            answer = json.loads((await client.until(b"}")).partition(b'{"event"')[2].join((b'{"event"', b"")))
+            return answer["status"] if "code" in answer else 200
+        if path.startswith("/websocket"):  # a publisher gets no record before the answer to its ping
+            await client.say(frame(b"", 9) + frame(b"", 9))
+            await client.until(b"\x8a\x00")
+            return 200 if doors.feeds.statistics.open["raw"] else 403
+        return 200
+
+
+async def socket_faults(doors, tokens):
+    faults = []
+    for right, path, message in SOCKETS:
+        for case, token in tokens[right].items():
+            status = await socket_status(doors, path, message, token)
+            await eventually(lambda: not any(doors.feeds.statistics.open.values()))
+            if status != expected(Row(right, path), case):
+                faults.append(f"{path} {message}, {case}: {status}")
+    return faults
+
+
+REDIS = (
+    ("post", [("PUBLISH", "in", "x")], ":"),
+    ("post", [("MULTI",), ("PUBLISH", "in", "x"), ("EXEC",)], "*1"),
+    ("read", [("SUBSCRIBE", "in")], "*3"),
+    ("read", [("PSUBSCRIBE", "in/*")], "*3"),
+    ("read", [("PUBSUB", "NUMSUB", "in")], "*2"),
+    ("everything", [("PUBSUB", "NUMPAT")], ":"),
+)
+
+
+async def redis_faults(doors, tokens):
+    faults, codes = [], {"prefix": "-NOPERM", "lacking": "-NOPERM", "none": "-NOAUTH"}
+    for right, commands, ok in REDIS:
+        for case, token in tokens[right].items():
+            for login in (("AUTH", token), ("AUTH", "anybody", token), ("HELLO", "2", "AUTH", "me", token)):
+                before = held_inside(doors.node)
+                async with doors.redis() as client:
+                    replies = [await command(client, *login)] if token else []
+                    if replies == ["*14"]:
+                        await client.until(b"modules\r\n*0\r\n")
+                    replies += [await command(client, *words) for words in commands]
+                errors = [reply.split()[0] for reply in replies if reply.startswith("-")]
+                if case == "right":
+                    is_good = not errors and replies[-1].startswith(ok)
+                else:
+                    is_good = errors[:1] == [codes.get(case, "-WRONGPASS")] and replies[-1].startswith("-")
+                    is_good &= held_inside(doors.node) == before
+                if not is_good:
+                    faults.append(f"{login[0]} {commands}, {case}: {replies}")
+    return faults
+
+
+async def test_each_door_refuses_all_but_the_right_token():
+    async with private_node() as doors:
+        tokens = await tokens_by_right(doors)
+        faults = [await each(doors, tokens) for each in (http_faults, socket_faults, redis_faults)]
+    assert not any(faults), "\n".join(fault for some in faults for fault in some)
