@@ -83,7 +83,6 @@ def newest_file(node: Node, name: str) -> File:
         file = next(filter(None, (node.files.get(value.id) for value in node.series.history(name))), None)
     if file is None:
         raise Problem("not-found", "no value of this name is a file; read it at /v1/series")
-    current_grant().require_read(file.record.id)  # a version's id need not begin with its name
     return file
 
 

@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from api.access.grant import CURRENT_GRANT, Grant
+from api.access.grant import Grant
 from api.access.rules import Access
 from api.errors import Problem
 from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES
@@ -73,6 +73,7 @@ class RedisSession:
 
     def _use(self, grant: Grant) -> None:
         self._grant, self._may_read, self._may_post = grant, bool(grant.read), bool(grant.post)
+        self._publisher.grant = grant
         self._tie.close()
         self._tie.enter_context(self._access.ties.tie(grant, self.granted))
 
@@ -268,7 +269,6 @@ class RedisSession:
         posts = [_posted(channel, next(self._ids), text) for _, channel, text in commands]
         # A client that subscribes while the disk is written gets none of these, so it must not count.
         before = await self._receivers({channel for _, channel, _ in commands})
-        CURRENT_GRANT.set(self._grant)
         views = await self._publisher.post(posts)
         after = await self._receivers({channel for channel, count in before.items() if count})
         return b"".join(

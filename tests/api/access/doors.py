@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from hashlib import sha256
 from random import Random
+from unittest.mock import patch
 
 import trio
 
@@ -88,8 +89,10 @@ async def private_node(**settings) -> AsyncGenerator[Doors]:
     access = Access(credentials=Credentials(admin_token=sha256(ADMIN.encode()).digest(), private=True))
     app = create_app(feeds, limits, statistics, access)
     async with trio.open_nursery() as nursery:
-        await nursery.start(node.run)
-        await eventually(lambda: node.ready and node.tokens.is_ready)
+        node.serving(["http://127.0.0.1:1"])
+        with patch("cluster.engine.readiness.ALONE_GRACE_S", 0):
+            await nursery.start(node.run)
+            await eventually(lambda: node.ready and node.tokens.is_ready, 10)
         async with (
             running(app, limits, access, None, fast_routes(node), fast_topics(app)) as server,
             trio.open_nursery() as others,

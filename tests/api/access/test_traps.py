@@ -1,0 +1,286 @@
+"""The ways around a prefix that files, jobs, WebSockets, ntfy and Redis could offer."""
+
+import json
+import subprocess
+from base64 import b64encode
+from functools import partial
+from hashlib import sha256
+
+import pytest
+import redis
+import trio
+import trio.testing
+
+from api.redis.resp import array
+from tests.api.access.doors import ADMIN, ALL, FORM, PATCH, TUS, bearer, command, form, private_node, request
+from tests.api.rawhttp import eventually, frame
+from tests.clips import clip
+from tests.foreign import need, python
+from validator.manifest import FILE_TYPE
+
+IN, JSON = ("in/",), "Content-Type: application/json"
+
+
+@pytest.fixture
+async def doors():
+    async with private_node() as running:
+        yield running
+
+
+def ids(doors):
+    return [record.id for _, record in doors.node.arrivals(0, 1000) if record]
+
+
+async def test_a_copied_manifest_gives_no_bytes(doors):
+    await doors.json("PUT /v1/files/secret/plan", ADMIN, b"the plan")
+    copy = {"id": "in/copy", "raw": doors.node.get("secret/plan").raw, "attributes": {"type": FILE_TYPE}}
+    token = await doors.token(read=IN, post=IN)
+    socket = await doors.websocket("/v1/ws", *bearer(token))
+    assert (await socket.ask(op="post", **copy))["status"] == 403
+    assert (await doors.ask("POST /v1/records", token, json.dumps(copy).encode(), JSON)).status == 403
+    as_type = await doors.ask(
+        "PUT /v1/records/in/copy", token, copy["raw"].encode(), f"Dayfly-Type: {FILE_TYPE}"
+    )
+    assert as_type.status == 403
+    digest = f"Repr-Digest: sha-256=:{b64encode(sha256(b'the plan').digest()).decode()}:"
+    assert (await doors.ask("PUT /v1/files/in/copy", token, b"8 others", digest)).status == 400
+    assert ids(doors) == ["secret/plan"]
+
+
+async def test_a_hash_finds_only_readable_files(doors):
+    token, blob = await doors.token(read=IN), f"GET /v1/blobs/{sha256(b'same').hexdigest()}"
+    unknown = await doors.ask(blob, token)
+    await doors.json("PUT /v1/files/secret/name.txt", ADMIN, b"same")
+    hidden = await doors.ask(blob, token)
+    assert (hidden.status, hidden.body) == (404, unknown.body)
+    await doors.json("PUT /v1/files/in/mine.txt", ADMIN, b"same")
+    assert "mine.txt" in (await doors.ask(blob, token)).headers["content-disposition"]
+
+
+async def test_a_job_by_name_takes_the_token_s_own_file_and_shows_it_only_to_readers(doors):
+    for id in ("in/a.bin", "secret/a.bin"):
+        await doors.json(f"PUT /v1/files/{id}", ADMIN, id.encode())
+    token = await doors.token(post=IN, encode=True)
+    assert (await doors.json("POST /v1/jobs", token, b'{"file_path": "a.bin"}', JSON))["id"] == ""
+    assert [job["id"] for job in (await doors.json("GET /v1/jobs", ADMIN))["jobs"]] == ["in/a.bin"]
+
+
+async def test_only_a_token_with_the_extra_right_reaches_ffmpeg(doors):
+    token = await doors.token(read=ALL, post=IN)
+    await doors.json("PUT /v1/files/in/put.mp4", token, b"1")
+    await doors.json("POST /v1/files", token, form("a.mp4", "b.mkv"), FORM)
+    await doors.json("POST /in", token, b"2", "Filename: c.mp4")
+    assert (await doors.ask("POST /upload/in/old", token, form("d"), FORM)).status == 201
+    tus = await doors.ask("POST /v1/uploads?name=e.mp4", token, b"3", *PATCH, "Upload-Length: 1")
+    assert tus.status == 201
+    jobs = (await doors.json("GET /v1/jobs", ADMIN))["jobs"]
+    assert [job["state"] for job in jobs] == ["cancelled"] * 5
+    copy = {"id": "in/copy", "raw": doors.node.get("in/put.mp4").raw, "attributes": {"type": FILE_TYPE}}
+    for line, body in (
+        (f"POST /v1/jobs/{jobs[0]['key']}/retry", b""),
+        ("POST /v1/jobs", b'{"file_path": "in/old"}'),
+        ("PUT /v1/files/in/asked.mp4?encode=yes", b"4"),
+        ("POST /v1/records", json.dumps(copy).encode()),
+    ):
+        assert (await doors.ask(line, token, body, JSON)).status == 403, line
+    await doors.json("PUT /v1/files/in/allowed.mp4", await doors.token(post=IN, encode=True), b"5")
+    assert (await doors.json("GET /v1/videos/in/allowed.mp4", token))["state"] == "waiting"
+
+
+async def test_a_video_is_not_kept_if_its_job_cannot_be_cancelled(doors, monkeypatch):
+    monkeypatch.setattr(doors.node.videos, "forbid", lambda _: False)
+    assert (await doors.ask("PUT /v1/files/in/a.mp4", await doors.token(post=IN), b"1")).status == 507
+    assert ids(doors) == []
+
+
+async def test_files_without_an_id_go_under_the_first_prefix(doors):
+    token = await doors.token(post=("in/", "also/"))
+    assert (await doors.ask("POST /v1/files", token, form("a", "b"), FORM)).status == 201
+    await doors.json("POST /v1/files?version=1", token, form("c"), FORM)
+    assert ([id[:3] for id in ids(doors)], ids(doors)[2]) == (["in/"] * 3, "in/c")
+
+
+async def test_a_file_cannot_become_the_value_of_a_foreign_name(doors):
+    token = await doors.token(post=("in/a",))
+    assert (await doors.ask("PUT /v1/files/in/a1", token, b"x", "Dayfly-Series: b")).status == 403
+    assert (await doors.ask("PUT /v1/files/in/a1", token, b"x", "Dayfly-Series: a")).status == 201
+
+
+async def test_an_upload_belongs_to_its_creator(doors):
+    own, twin = await doors.token(post=IN), await doors.token(post=IN)
+    path = (await doors.ask("POST /v1/uploads", own, b"", *TUS, "Upload-Length: 2")).headers["location"]
+    running = await doors.server.client()
+    await running.say(request(f"PATCH {path}", own, b"a", *PATCH, "Upload-Offset: 0", length=2))
+    await eventually(lambda: next(iter(doors.node.uploads.resumable.values())).is_open)
+    for method in ("HEAD", "PATCH", "DELETE"):
+        assert (await doors.ask(f"{method} {path}", twin, b"", *PATCH, "Upload-Offset: 0")).status == 404
+    assert (await running.ask(b"b")).status == 204  # the other token has not even interrupted it
+
+
+async def test_a_token_that_only_posts_never_listens(doors):
+    token = await doors.token(post=IN)
+    old = await doors.websocket("/websocket?since=all", *bearer(token))
+    await doors.json("PUT /v1/records/in/first", ADMIN, b"x")
+    await old.client.say(frame(b"published"))
+    await eventually(lambda: len(ids(doors)) == 2)
+    assert ids(doors)[1].startswith("in/")
+    await old.client.say(frame((1000).to_bytes(2), 8))
+    assert (await old.closed())[0] == 1000  # and no record came before it
+    socket = await doors.websocket("/v1/ws", *bearer(token))
+    assert (await socket.ask(op="subscribe", since="all"))["status"] == 403
+
+
+async def test_wide_subscriptions_get_only_what_is_readable(doors):
+    token = await doors.token(read=IN)
+    await doors.token("everybody", post=("up",), anonymous=True)  # must not make the reader a publisher
+    old = await doors.websocket("/websocket", *bearer(token))
+    socket = await doors.websocket("/v1/ws", *bearer(token))
+    await socket.ask(op="subscribe")
+    async with doors.redis(token) as listener, doors.redis(ADMIN) as other, doors.redis(token) as curious:
+        await listener.say(array(("PSUBSCRIBE", "*")))
+        await listener.until(b":1\r\n")
+        await command(other, "SUBSCRIBE", "secret")
+        assert await command(curious, "PUBSUB", "CHANNELS") == "*0"
+        for id in ("secret/a", "inside/a", "in/a"):
+            await doors.json(f"PUT /v1/records/{id}", ADMIN, id.encode())
+        assert await listener.until(b"/a\r\n") == array(("pmessage", "*", "in", "in/a"))
+    assert await old.text() == "in/a"
+    assert (await socket.json())["id"] == "in/a"
+
+
+async def test_one_refused_channel_discards_a_transaction(doors):
+    async with doors.redis(await doors.token(post=IN)) as client:
+        script = ("MULTI",), ("PUBLISH", "in", "x"), ("PUBLISH", "out", "x"), ("EXEC",)
+        replies = [(await command(client, *words)).split()[0] for words in script]
+    assert (replies, ids(doors)) == (["+OK", "+QUEUED", "-NOPERM", "-EXECABORT"], [])
+
+
+async def test_unifiedpush_posts_without_a_token_and_reads_with_one(doors):
+    await doors.token("everybody", post=("up",), anonymous=True)
+    for headers in ((), ("Authorization: vapid t=a,k=b", "Content-Encoding: aes128gcm")):
+        await doors.json("POST /upAbc?up=1", "", b"\xff", *headers)
+    assert await doors.json("GET /upAbc?up=1", "") == {"unifiedpush": {"version": 1}}
+    for line in ("POST /alerts", "GET /upAbc/json?poll=1", "GET /upAbc/auth"):
+        assert (await doors.ask(line, "")).status == 401, line
+    polled = await doors.ask("GET /upAbc/json?poll=1", await doors.token(read=("up",)))
+    assert len(polled.body.splitlines()) == 2
+
+
+async def test_the_token_of_an_account_works(doors):
+    """Home Assistant logs in with a password, asks for a token, and then sends that."""
+    basic = b64encode(f"me:{await doors.token('home', read=IN)}".encode()).decode()
+    given = await doors.json("POST /v1/account/token", "", b"", f"Authorization: Basic {basic}")
+    assert (await doors.json("GET /v1/account", given["token"]))["username"] == "home"
+
+
+@pytest.mark.parametrize("end", ["revocation", "expiry"])
+async def test_the_end_of_a_token_cuts_what_is_running(doors, end, monkeypatch):
+    size, hour_ms, wall_ms = 8 * 2**20, 3_600_000, doors.node.wall_ms
+    await doors.json("PUT /v1/files/in/large", ADMIN, bytes(size))
+    reader, poster = [await doors.token(expires_ms=wall_ms() + hour_ms, **{r: IN}) for r in ("read", "post")]
+    opened = ("/v1/ws", reader), ("/websocket", reader), ("/websocket", poster), ("/in/ws", reader)
+    sockets = [await doors.websocket(path, *bearer(token)) for path, token in opened]
+    await sockets[-1].json()
+    feed = await doors.get("/in/json", *bearer(reader))
+    download = await doors.get("/v1/files/in/large", *bearer(reader), receive_buffer=4096)
+    for client in (feed, download):
+        assert (await client.answer(head_only=True)).status == 200
+    uploads = [await doors.server.client() for _ in range(2)]
+    await uploads[0].say(request("PUT /v1/files/in/half", poster, b"a", length=2))
+    await uploads[1].say(request("POST /v1/uploads", poster, b"a", *PATCH, "Upload-Length: 2", length=2))
+    async with doors.redis(reader) as listener, doors.redis(poster) as idle, doors.redis(ADMIN) as spared:
+        await command(listener, "SUBSCRIBE", "in")
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        if end == "revocation":
+            await doors.node.tokens.revoke("limited")
+        else:
+            monkeypatch.setattr(doors.access.named, "_wall_ms", lambda: wall_ms() + hour_ms)
+        with trio.fail_after(20):
+            assert [(await socket.closed())[0] for socket in sockets] == [1008] * 4
+            assert [(await upload.answer()).status for upload in uploads] == [401] * 2
+            for client in (listener, idle, feed):
+                await client.rest()
+            assert len(await download.rest()) < size
+        assert await command(spared, "PING") == "+PONG"
+    assert (ids(doors), doors.node.uploads.resumable) == (["in/large"], {})
+
+
+@pytest.mark.heavy
+async def test_the_parts_of_an_encoded_video_follow_its_id():
+    need("ffmpeg")
+    async with private_node(encoders="1") as doors:
+        token, other = await doors.token(read=IN, post=IN, encode=True), await doors.token(read=("other/",))
+        await doors.json("PUT /v1/files/in/not.mp4", await doors.token(post=IN), clip("plain.mp4"))
+        await doors.json("PUT /v1/files/in/a.mp4", token, clip("plain.mp4"))
+        with trio.fail_after(120):
+            while (await doors.json("GET /v1/videos/in/a.mp4?wait=5s", token))["state"] != "ready":
+                pass
+        for part in ("manifest.mpd", "master.m3u8", "v0.m3u8", "v0.mp4", "poster.jpg"):
+            line = f"GET /v1/videos/in/a.mp4/{part}"
+            assert [(await doors.ask(line, each)).status for each in (token, other)] == [200, 403], part
+        assert (await doors.json("GET /v1/videos/in/not.mp4", token))["tries"] == []
+
+
+APPRISE = """
+import json, sys, apprise
+port, token, picture = sys.argv[1:]
+def notify(topic, **what):
+    client = apprise.Apprise()
+    assert client.add(f"ntfy://{token}@127.0.0.1:{port}/{topic}")
+    return bool(client.notify(body="x", **what))
+print(json.dumps([notify("in"), notify("in", attach=picture), notify("out")]))
+"""
+
+
+@pytest.mark.heavy
+async def test_apprise_with_a_limited_token(doors, tmp_path):
+    (picture := tmp_path / "a.png").write_bytes(b"\x89PNG\r\n\x1a\n\xff")
+    arguments = APPRISE, doors.server.port, await doors.token(post=IN), picture
+    assert await trio.to_thread.run_sync(python, *arguments) == [True, True, False]
+    assert [id[:3] for id in ids(doors)] == ["in/"] * 2
+
+
+@pytest.mark.heavy
+async def test_the_command_of_ntfy_with_a_limited_token(doors, tmp_path):
+    need("ntfy")
+    (tmp_path / "client.yml").touch()
+    poster, reader, url = (
+        await doors.token(post=IN),
+        await doors.token(read=IN),
+        f"http://127.0.0.1:{doors.server.port}",
+    )
+
+    async def ntfy(verb, *arguments):
+        words = ["ntfy", verb, "--config=client.yml", *arguments]
+        run = partial(subprocess.run, words, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+        return await trio.to_thread.run_sync(run)
+
+    for login in (f"--token={poster}", f"--user=me:{poster}"):
+        assert (await ntfy("publish", login, f"{url}/in", "hello")).returncode == 0
+    refused = await ntfy("publish", f"--token={poster}", f"{url}/out", "hello")
+    assert (refused.returncode, "only under in/" in refused.stderr) == (1, True)
+    polled = await ntfy("subscribe", "--poll", f"--token={reader}", f"{url}/in")
+    assert [json.loads(line)["message"] for line in polled.stdout.splitlines()] == ["hello"] * 2
+    assert "hello" not in (await ntfy("subscribe", "--poll", f"--token={poster}", f"{url}/in")).stdout
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+async def test_redis_py_with_a_limited_token(doors, protocol):
+    connect = partial(redis.Redis, "127.0.0.1", doors.redis_port, socket_timeout=60, protocol=protocol)
+    poster, reader = await doors.token(post=IN), await doors.token(read=IN)
+
+    def talk():
+        with (
+            connect(password=poster) as posting,
+            connect(password=reader) as reading,
+            reading.pubsub() as feed,
+        ):
+            feed.subscribe("in")
+            assert feed.get_message(timeout=60)["type"] == "subscribe"
+            assert posting.pipeline().publish("in", "hello").execute() == [1]
+            assert feed.get_message(timeout=60)["data"] == b"hello"
+            for client, channel in ((posting, "out"), (reading, "in")):
+                with pytest.raises(redis.exceptions.NoPermissionError):
+                    client.publish(channel, "x")
+
+    await trio.to_thread.run_sync(talk)
