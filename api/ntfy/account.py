@@ -3,6 +3,7 @@
 import msgspec
 from quart import Blueprint, Response, request
 
+from api.access.credentials import secret_in
 from api.access.grant import Need, current_grant, needs
 from api.access.rules import Credentials
 from api.errors import NtfyProblemView
@@ -106,5 +107,8 @@ def _given(credentials: Credentials) -> str:
     grant = current_grant()
     if not (credentials.protect_writing or credentials.protect_reading or grant.name or grant.is_admin):
         return ""
+    authorization = request.headers.get("authorization", "")
+    if grant.key:
+        return secret_in(authorization.encode("latin-1")).decode("latin-1")
     # `Access` has already checked them, and accepts a user and password in this form, too.
-    return request.headers.get("authorization", "").strip().partition(" ")[2].strip()
+    return authorization.strip().partition(" ")[2].strip()

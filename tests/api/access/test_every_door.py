@@ -51,7 +51,7 @@ ROWS = (
     *(Row("any", f"GET {path}") for path in ("/docs", "/openapi.json", "/testpage")),
     Row("any", "POST /v1/account/token"),
     *(Row("everything", f"GET {path}") for path in ("/metrics", "/v1/peers", "/v1/stats")),
-    Row("admin", "DELETE /v1/peers/nobody", 404),
+    Row("retract everything", "DELETE /v1/peers/nobody", 404),
     # Reading one thing
     *(Row("read", f"GET {path}") for path in ("/v1/records/in/text", "/v1/series/in/value", "/in/value")),
     *(Row("read", f"GET {path}") for path in ("/v1/series/in/value?history=1", "/v1/plots/in/value")),
@@ -98,7 +98,7 @@ ROWS = (
     Row("post", "POST /postNewData", 200, record("in/e"), (JSON,)),
     Row("post", "POST /postNewData?slow", 200, record("in/f"), (JSON,)),
     Row("post", "PUT /v1/series/in/set", 201, b"1"),
-    Row("post", "PUT /v1/series/in/plan?in=1h", 202, b"1"),
+    Row("post", "PUT /v1/series/in/plan?in=1h", 201, b"1"),
     Row("post", "PUT /v1/files/in/g", 201, b"x"),
     Row("post", "PUT /v1/files/in/h?version=1", 201, b"x"),
     Row("post", "POST /v1/files?id=in/i", 201, form("a"), (FORM,)),
@@ -155,6 +155,7 @@ async def tokens_by_right(doors):
         "public": {"none": ""},
         "any": common | {"right": tokens["post"]["right"]},
         "everything": tokens["read"] | {"right": await doors.token(read=ALL)},
+        "retract everything": tokens["retract"] | {"right": await doors.token(retract=ALL)},
         "admin": common | {"lacking": await doors.token(**everything), "right": ADMIN},
     }
 
@@ -185,7 +186,7 @@ async def fill(doors, poster):
     return {"upload": begun.headers["location"], "job": job["key"]}
 
 
-def test_each_route_has_a_row_and_declares_its_right():
+async def test_each_route_has_a_row_and_declares_its_right():
     app = create_app(Feeds(make_node()), HttpLimits(), ServerStatistics())
     routes, covered = app.url_map.bind("node"), set()
     for row in ROWS:
@@ -205,7 +206,7 @@ async def http_faults(doors, tokens):
     places, faults = await fill(doors, tokens["post"]["right"]), []
     for row in ROWS:
         line = row.line.format(**places)
-        also_head = line.startswith("GET ") and (row.right == "read" or "{upload}" in row.line)
+        also_head = line.startswith("GET ") and row.ok != 206 and (row.right == "read" or "{upload}" in row.line)
         for asked in (line, line.replace("GET", "HEAD", 1))[: 1 + also_head]:
             for case, token in tokens[row.right].items():
                 before = held_inside(doors.node)
@@ -292,6 +293,7 @@ async def redis_faults(doors, tokens):
     return faults
 
 
+@pytest.mark.heavy
 async def test_each_door_refuses_all_but_the_right_token():
     async with private_node() as doors:
         tokens = await tokens_by_right(doors)

@@ -68,7 +68,7 @@ async def test_a_job_by_name_takes_the_token_s_own_file_and_shows_it_only_to_rea
 async def test_only_a_token_with_the_extra_right_reaches_ffmpeg(doors):
     token = await doors.token(read=ALL, post=IN)
     await doors.json("PUT /v1/files/in/put.mp4", token, b"1")
-    await doors.json("POST /v1/files", token, form("a.mp4", "b.mkv"), FORM)
+    assert (await doors.ask("POST /v1/files", token, form("a.mp4", "b.mkv"), FORM)).status == 201
     await doors.json("POST /in", token, b"2", "Filename: c.mp4")
     assert (await doors.ask("POST /upload/in/old", token, form("d"), FORM)).status == 201
     tus = await doors.ask("POST /v1/uploads?name=e.mp4", token, b"3", *PATCH, "Upload-Length: 1")
