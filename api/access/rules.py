@@ -25,7 +25,7 @@ from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting
 from api.access.proxies import FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
 from api.access.ties import Ties
-from api.access.topics import credentials_in, posts_by_get
+from api.access.topics import credentials_in, is_name, posts_by_get
 from api.access.unencrypted import Unencrypted
 from api.errors import Problem
 from api.statistics import ServerStatistics
@@ -187,6 +187,8 @@ class Access:
             return problem
         if query and path in self.ntfy_paths:
             headers = [*headers, *credentials_in(headers, query)]
+        if query == b"up=1" and method == "GET" and self._is_public_topic(path):
+            return self.anonymous  # a sender of UnifiedPush asks this before it posts
         grant = self._identify(headers, writes, address, now_s, method, path)
         if isinstance(grant, Problem):
             return grant
@@ -198,6 +200,15 @@ class Access:
             if retracts and not grant.is_limited and (problem := self.check_retract(headers, address)):
                 return problem
         return (self._check_rate(address, now_s) if writes else None) or grant
+
+    def _is_public_topic(self, path: str) -> bool:
+        public = self.anonymous
+        return (
+            public.is_limited
+            and is_name(path[1:])
+            and path in self.ntfy_paths
+            and public.may_post(f"{path[1:]}/")
+        )
 
     @property
     def anonymous(self) -> Grant:

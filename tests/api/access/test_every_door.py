@@ -46,7 +46,10 @@ ROWS = (
     *(Row("public", f"GET {path}") for path in ("/healthz", "/readyz", "/status", "/", "/static/main.js")),
     Row("public", "GET /static/vendor/shaka-player.js"),
     Row("public", "GET /v1/admin/proof", 404),  # a node in the test process has no administrator's file
-    Row("admin", "POST /v1/admin/reload", 404),
+    *(Row("admin", f"POST /v1/admin/{verb}", 404) for verb in ("reload", "stop")),
+    Row("admin", "POST /v1/admin/tokens", 201, b'{"name": "new", "read": ["new/"]}', (JSON,)),
+    Row("admin", "GET /v1/admin/tokens"),
+    Row("admin", "DELETE /v1/admin/tokens/new"),
     *(Row("any", f"GET {path}") for path in ("/v1/node", "/v1/health", "/v1/account", "/in?up=1")),
     *(Row("any", f"GET {path}") for path in ("/docs", "/openapi.json", "/testpage")),
     Row("any", "POST /v1/account/token"),
@@ -206,7 +209,9 @@ async def http_faults(doors, tokens):
     places, faults = await fill(doors, tokens["post"]["right"]), []
     for row in ROWS:
         line = row.line.format(**places)
-        also_head = line.startswith("GET ") and row.ok != 206 and (row.right == "read" or "{upload}" in row.line)
+        also_head = (
+            line.startswith("GET ") and row.ok != 206 and (row.right == "read" or "{upload}" in row.line)
+        )
         for asked in (line, line.replace("GET", "HEAD", 1))[: 1 + also_head]:
             for case, token in tokens[row.right].items():
                 before = held_inside(doors.node)
