@@ -7,6 +7,7 @@ from typing import Final, NamedTuple, Self
 
 from quart import Blueprint, Response
 
+from api.access.grant import Need, needs
 from api.errors import Problem
 from api.http.reply import not_modified
 from api.openapi.declare import NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
@@ -57,12 +58,14 @@ def make_blueprint() -> Blueprint:
     }
 
     @routes.get("/")
+    @needs(Need.PUBLIC)
     @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}), NOT_MODIFIED)
     async def page() -> Response:
         """Open the dashboard, which shows the node and its records in a browser."""
         return answer_file(files[PAGE])
 
     @routes.get("/static/<name>")
+    @needs(Need.PUBLIC)
     @operation(
         ResponseDoc(200, "The file.", _FILE_TYPES),
         NOT_MODIFIED,

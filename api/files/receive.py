@@ -4,7 +4,6 @@ Where possible, checks run before the body is read, so that a client does not se
 """
 
 import re
-import time
 from base64 import b64decode
 from collections.abc import AsyncGenerator, Generator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
@@ -140,7 +139,7 @@ class Receiver:
 
     async def begin(self, posted: PostedFile, length: int | None) -> Upload:
         """Raises Problem or FileError if the upload is already bound to fail."""
-        _require_rights(posted)
+        posted = self._permitted(posted)
         if posted.version:
             await require_ready(self.node)  # the id depends on the versions so far
         if refusal := self.node.uploads.check(posted, length):
@@ -152,7 +151,7 @@ class Receiver:
 
         Without `to_targets`, the current Quart request decides whether the file goes to the targets.
         """
-        _require_rights(upload.posted)
+        upload.posted = self._permitted(upload.posted)
         if upload.posted.version:
             await require_ready(self.node)  # a resumable upload outlasts a restart
         record, is_new = accepted(self.node, await upload.publish(partial(self._submit, upload.posted)))
@@ -164,6 +163,18 @@ class Receiver:
         if file is None or file.record.raw != record.raw:
             raise Problem("id-conflict", "another record has just taken this id; use another id")
         return ReceivedFile(file, is_new)
+
+    def _permitted(self, posted: PostedFile) -> PostedFile:
+        """Give it an id under the grant's prefix if it needs one. Check that, and the name of its series."""
+        grant = current_grant()
+        if posted.id is None and grant.default_prefix:
+            posted = replace(posted, id=grant.default_prefix + new_id(self.node.wall_ms()))
+        grant.require_post(id := posted.id or "")
+        if posted.version:
+            grant.require_post(member(id, "")[0])
+        elif series := (posted.attributes or {}).get("series"):
+            grant.require_post(name_in(id, series))
+        return posted
 
     def _submit(self, posted: PostedFile, manifest: PostedRecord) -> Submission:
         """Store the manifest and cancel its job in one step, so that no interruption leaves the job open."""
@@ -187,16 +198,6 @@ class Receiver:
             reach = waiter.reaches(timed=False)[content]
         of = min(reach.of, able)
         return replace(reach, of=of), reach.ok >= (wait.nodes or of)
-
-
-def _require_rights(posted: PostedFile) -> None:
-    """Check the id, and the name whose newest value the file becomes."""
-    grant, id = current_grant(), posted.id or ""
-    grant.require_post(id)
-    if posted.version:
-        grant.require_post(member(id, "")[0])
-    elif series := (posted.attributes or {}).get("series"):
-        grant.require_post(name_in(id, series))
 
 
 def require_encode() -> None:
@@ -257,8 +258,8 @@ def posted_file(id: str | None, name: str, type: str, fields: Mapping[str, str] 
     if "yes" in (request.args.get("encode"), fields.get("encode")) and encode == "yes":
         require_encode()
     is_version = is_set("version") and request.path.startswith("/v1/")
-    if id is None and (prefix := current_grant().default_prefix):
-        id = prefix + (name if is_version else new_id(time.time_ns() // 1_000_000))
+    if is_version and not id:
+        id = current_grant().default_prefix + name
     posted = PostedFile(name, type, id, signature, attributes, ttl, encode=encode == "yes", charset=charset)
     return _as_version(posted) if is_version else posted
 

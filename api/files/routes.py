@@ -188,6 +188,11 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
         current_grant().require_retract(id)
         return await (answer_retract(node, id) if is_set("exact") else _retract_name(node, id))
 
+    _add_blobs(routes, node, downloads)
+    return routes
+
+
+def _add_blobs(routes: Blueprint, node: Node, downloads: Downloads) -> None:
     @routes.get("/v1/blobs/<sha256>")
     @needs(Need.READ)
     @_get_blob
@@ -201,8 +206,6 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
             raise Problem("not-found", "this node knows no file with this SHA-256")
         # A manifest can claim any hash, but then no node has its chunks.
         return await downloads.answer(min(files, key=lambda file: node.files.chunks(file)[1]))
-
-    return routes
 
 
 async def _answer_upload(receiver: Receiver, id: str | None) -> Response:

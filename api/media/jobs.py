@@ -102,6 +102,13 @@ def make_blueprint(node: Node) -> Blueprint:
         response.status_code = 200 if view.state == "ready" else 202
         return response
 
+    _add_orders(routes, node)
+    return routes
+
+
+def _add_orders(routes: Blueprint, node: Node) -> None:
+    videos = node.videos
+
     @routes.post("/v1/jobs/<key>/retry")
     @needs(Need.POST)
     @operation(_JOB, problems=("not-found", "catching-up", "no-encoder", "store-full"), parameters=_KEY)
@@ -124,8 +131,6 @@ def make_blueprint(node: Node) -> Blueprint:
         A job that has ended stays as it is."""
         videos.cancel(job := _job(node, key, current_grant().may_retract))
         return json_response(_shown(videos.describe(job)), VIDEO_HEADERS)
-
-    return routes
 
 
 def _may_read(view: VideoView) -> bool:

@@ -32,7 +32,8 @@ def make_blueprint(node: Node) -> Blueprint:
         """Open a page that plays a video.
 
         Until encoding has finished, the page plays the original file."""
-        current_grant().require_read(id)
+        if current_grant().is_limited:
+            current_grant().require_read(id)
         nodes = " ".join(["'self'", *other_nodes(node)])
         policy = f"{HEADERS['content-security-policy']}; connect-src {nodes}; media-src blob: {nodes}"
         return answer_file(_read(FOLDER / "play.html"), {"content-security-policy": policy})

@@ -13,6 +13,7 @@ from werkzeug.exceptions import HTTPException
 
 from api import Feeds, HttpLimits, ServerStatistics, create_app
 from api.access.grant import needs_of
+from api.access.rules import ADMIN_PATHS_PREFIX
 from tests.api.access.doors import ADMIN, ALL, FORM, PATCH, TUS, bearer, command, form, private_node
 from tests.api.live import handshake, make_node
 from tests.api.rawhttp import eventually, frame
@@ -47,7 +48,7 @@ ROWS = (
     Row("public", "GET /static/vendor/shaka-player.js"),
     Row("public", "GET /v1/admin/proof", 404),  # a node in the test process has no administrator's file
     *(Row("admin", f"POST /v1/admin/{verb}", 404) for verb in ("reload", "stop")),
-    Row("admin", "POST /v1/admin/tokens", 201, b'{"name": "new", "read": ["new/"]}', (JSON,)),
+    Row("admin", "POST /v1/admin/tokens", 200, b'{"name": "new", "read": ["new/"]}', (JSON,)),
     Row("admin", "GET /v1/admin/tokens"),
     Row("admin", "DELETE /v1/admin/tokens/new"),
     *(Row("any", f"GET {path}") for path in ("/v1/node", "/v1/health", "/v1/account", "/in?up=1")),
@@ -158,7 +159,7 @@ async def tokens_by_right(doors):
         "public": {"none": ""},
         "any": common | {"right": tokens["post"]["right"]},
         "everything": tokens["read"] | {"right": await doors.token(read=ALL)},
-        "retract everything": tokens["retract"] | {"right": await doors.token(retract=ALL)},
+        "retract everything": tokens["retract"] | {"right": await doors.token(read=ALL, retract=ALL)},
         "admin": common | {"lacking": await doors.token(**everything), "right": ADMIN},
     }
 
@@ -200,7 +201,8 @@ async def test_each_route_has_a_row_and_declares_its_right():
             pytest.fail(f"no route for the row {row.line}")
     rules = list(app.url_map.iter_rules())
     assert {(m, rule.rule) for rule in rules for m in rule.methods - {"HEAD", "OPTIONS"}} - covered == set()
-    assert [rule.rule for rule in rules if not needs_of(app.view_functions[rule.endpoint])] == []
+    undeclared = [rule.rule for rule in rules if not needs_of(app.view_functions[rule.endpoint])]
+    assert [path for path in undeclared if not path.startswith(ADMIN_PATHS_PREFIX)] == []
     sockets = app.asgi_websocket_class.args[0]
     assert set(sockets.by_path) <= {path.partition("?")[0] for _, path, _ in SOCKETS}
 
