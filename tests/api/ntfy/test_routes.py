@@ -11,6 +11,7 @@ from structlog.testing import capture_logs
 from trio.testing import MockClock
 
 from api import Access, Credentials, Feeds
+from api.access.grant import CURRENT_GRANT, EVERYTHING
 from api.access.topics import FILE_ROUTES, TopicPaths
 from api.feeds.feed import CHUNK_RECORDS
 from api.http.body import LiveResponse
@@ -229,6 +230,7 @@ async def test_a_silent_stream_shows_that_it_lives(autojump_clock: MockClock) ->
     feeds = Feeds(node)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(feeds.run)
+        CURRENT_GRANT.set(EVERYTHING)
         response = await TopicFeeds(feeds, TopicPaths([])).answer("a", "json", NtfyParams({}, {}), "", "")
         assert isinstance(response, LiveResponse)
         stream, began_s = response.begin(), trio.current_time()
