@@ -1,7 +1,7 @@
 """The cluster settings of a node."""
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from cluster.engine.engine import EngineConfig
@@ -13,6 +13,7 @@ from cluster.membership.candidates import BEACON_DIALS_PER_S
 from cluster.membership.dial_limits import DIALS_IN_FLIGHT_MAX
 from cluster.membership.peers import LINKS_MAX
 from cluster.protocol.codec import FRAME_BYTES_MAX
+from cluster.tokens.access import NodeAccess
 
 # Shown by `GET /v1/node`.
 LINK_LIMITS: Final[dict[str, float]] = {
@@ -39,6 +40,7 @@ class ClusterConfig:
         version: the release that this node runs.
         file_rate: the upload limit for chunks, in bytes a second.
         public_url: this node as clients see it, if the user has said so.
+        access: what peers are told about who may use this node.
     """
 
     cluster: str
@@ -54,3 +56,4 @@ class ClusterConfig:
     keeps_files: bool = False
     file_rate: float = math.inf
     public_url: str = ""
+    access: NodeAccess = field(default_factory=NodeAccess)

@@ -39,6 +39,7 @@ from cluster.protocol.messages import (
     LOOPBACK_FEATURE,
     PLAIN_HTTP_FEATURE,
     PROTOCOL_MAX,
+    TOKENS_FEATURE,
     Hello,
     IHave,
     Message,
@@ -87,7 +88,7 @@ class ClusterService:
         self.http = ""
         self.also_plain = False
         self.quorum = QuorumQueries(self.engine, self.feed)
-        self.tokens = Tokens(config.name, has_key=bool(config.keys))
+        self.tokens = Tokens(config, self.engine, self.feed, lambda: self.status().peers)
         self.finished = trio.Event()
         self._inbox: deque[Input] = deque()
         self._feeding = False
@@ -238,6 +239,7 @@ class ClusterService:
                 await nursery.start(self.discovery.run, self._on_beacon, self._on_foreign_beacon)
             nursery.start_soon(self._timer)
             nursery.start_soon(self._posts.pacer.run)
+            await nursery.start(self.tokens.run)
             task_status.started()
             await self._bus.closed.wait()
             self._posts.send()
@@ -297,6 +299,11 @@ class ClusterService:
             case io.SendPage():
                 if link := self.links.get(effect.peer):
                     link.serve_page(effect.after)
+            case io.SendTokens():
+                if link := self.links.get(effect.peer):
+                    link.serve_tokens(effect.entries)
+            case io.SaveTokens() | io.TokensChanged():
+                self.tokens.carry_out(effect)
             case io.CloseLink():
                 self._drop(effect.peer, effect.code, effect.reason)
             case io.SendBeacon() | io.DialPeer() if self._leaving:
@@ -440,6 +447,7 @@ class ClusterService:
         features = [LINKS_FEATURE] + [FILES_FEATURE] * self._config.keeps_files
         features += [PLAIN_HTTP_FEATURE] * self.also_plain
         features += [LOOPBACK_FEATURE] * is_loopback(format_address(self._config.host, self.port))
+        features += [TOKENS_FEATURE] * self.tokens.has_table
         return Hello(
             protocol_needed(self._replica),
             PROTOCOL_MAX,
@@ -458,4 +466,6 @@ class ClusterService:
             len(self.links),
             self._config.version,
             public_url=self._config.public_url,
+            access=self._config.access.bits,
+            tokens=self.engine.tokens.table.hashes,
         )

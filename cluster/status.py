@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from cluster.engine.engine import Engine
 from cluster.membership.roster import is_called
 from cluster.protocol.engine_io import Now
-from cluster.tokens.access import NodeAccess
+from cluster.tokens.access import NodeAccess, access_of
 
 # Shown for a link without encryption.
 OPEN = "open"
@@ -122,11 +122,14 @@ def peer_views(
             heard_s=round(now.s - p.heard_s, 3),
             key=keys.get(node_id, "") or OPEN,
             drops=engine.roster.drops(node_id, now.s),
+            access=access_of(p.hello.access),
         )
         for node_id, p in sorted(engine.membership.peers.items(), key=lambda item: item[1].hello.name)
     ]
     views += [
-        PeerView(m.node_id.hex(), m.fact.name, m.address, m.fact.http, "member")
+        PeerView(
+            m.node_id.hex(), m.fact.name, m.address, m.fact.http, "member", access=access_of(m.fact.access)
+        )
         for m in engine.hyparview.others
     ]
     views += _without_link(engine, refusals, now)
@@ -151,7 +154,7 @@ def _without_link(engine: Engine, refusals: Mapping[str, tuple[str, str]], now: 
             view = PeerView(
                 node_id.hex(), n.profile.name, n.address, "", "member", n.profile.version, via=n.via
             )
-            view = replace(view, drops=roster.drops(node_id, now.s))
+            view = replace(view, drops=roster.drops(node_id, now.s), access=access_of(n.profile.access))
             if nodes is roster.departed:
                 cut_off = f"it was behind {n.via}" if n.via in gone else f"{n.via} has lost its link to it"
                 code, error = refusals.get(n.address, ("", n.reason or cut_off))

@@ -28,6 +28,7 @@ from node.data.clock_watch import ClockWatch
 from node.data.commits import Commits
 from node.data.saved_name import name_of_host, saved_name
 from node.data.saved_peers import SavedPeers
+from node.data.saved_tokens import SavedTokens
 from node.files.files import Files, files_mode
 from node.files.targets.queues import Targets
 from node.files.uploads import UPLOAD_KIND, Uploads
@@ -131,6 +132,8 @@ class Node(StoreReplica):
         self._blob_store = BlobStore(data_dir, config.files_max)
         self.cluster = ClusterService(self._cluster_config(), self.id, self, self.bus, clock)
         self.tokens = self.cluster.tokens
+        if data_dir is not None:
+            self.tokens.use_disk(SavedTokens(data_dir))
         self.cluster.on_link_up = self._saved_peers.linked.notify
         self.waiters = Waiters(self.cluster, clock)
         self.files = Files(config, self._store, self._blob_store, self.cluster, self.wall_ms)
@@ -377,4 +380,5 @@ class Node(StoreReplica):
             keeps_files=files_mode(c, self._blob_store) != "off",
             file_rate=c.file_rate,
             public_url=c.public_url,
+            access=c.access,
         )

@@ -26,7 +26,7 @@ def tables() -> Iterator[str]:
             case inspect.StructType():
                 nested[kind.cls.__name__] = kind
                 return kind.cls.__name__
-            case inspect.ListType():
+            case inspect.ListType() | inspect.VarTupleType():
                 return f"[{name_of(kind.item_type)}]"
             case inspect.UnionType():
                 return " or ".join(map(name_of, kind.types))

@@ -9,6 +9,8 @@ peers.json                               addresses of peers
 callers                                  exists while the node has peers that it cannot dial
 name.txt                                 the name that the node chose
 unencrypted.json                         hashes of the tokens that have come unencrypted
+tokens.jsonl                             the table of named tokens
+tokens-unreadable.jsonl                  the last such file that could not be read
 signature.txt                            the validator that the records have passed
 """
 
@@ -25,6 +27,7 @@ JOURNAL_NAME = "journal.sqlite"
 RESTORED_NAME = "journal-restored.sqlite"
 PEERS_NAME = "peers.json"
 SIGNATURE_NAME = "signature.txt"
+TOKENS_NAME = "tokens.jsonl"
 NODE_FILE_NAME = "name.txt"
 # Marks a file that is not yet renamed into place. Leftovers are removed at the next start.
 PARTIAL_SUFFIX = ".partial"
@@ -79,7 +82,7 @@ class DataDir:
 
     def _check_writable(self) -> None:
         """Also remove partial files, and make the journal private."""
-        for name in (JOURNAL_NAME, RESTORED_NAME, PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME):
+        for name in (JOURNAL_NAME, RESTORED_NAME, PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME, TOKENS_NAME):
             remove_partial(partial_of(self.path / name))
         if not os.access(self.path, os.W_OK | os.X_OK):
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(self.path))

@@ -55,6 +55,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "cluster/membership": (),
     "cluster/protocol": (),
     "cluster/sync": (),
+    "cluster/tokens": ("service",),
     "node/inputs": (),
     "node/series": ("driver",),
     "node/media": ("programs", "confine", "process", "encoder", "worker", "videos"),

@@ -30,6 +30,9 @@ from cluster.protocol.engine_io import Effect, Input, Now, earliest
 from cluster.protocol.items import Holdings
 from cluster.protocol.messages import LABELS_PROTOCOL, Hello, Message
 from cluster.sync.reconciliation import Reconciliation
+from cluster.tokens.exchange import Exchange
+
+_TO_ONE_PEER = io.Send | io.SendRecords | io.SendPage | io.SendTokens | io.CloseLink
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +90,9 @@ class Engine:
         self._contacts = ContactLog(self.membership, self.roster, self._reconciliation, config.saved)
         self._beacons = BeaconSchedule(rng)
         self.confirmations = Confirmations(node_id, self._peers, holdings, self.topology)
+        self.tokens = Exchange(node_id, config.sync_interval_s)
         self._readiness = Readiness(
-            self.membership, self.hyparview, self._reconciliation, config.join_timeout_s
+            self.membership, self.hyparview, self._reconciliation, config.join_timeout_s, self.tokens.awaited
         )
         self._membership_s: float | None = None  # set by `_links_changed`
         self._lag_ms = 0
@@ -108,6 +112,7 @@ class Engine:
             self.confirmations.deadline_s,
             self._readiness.deadline_s,
             self._link_state.deadline_s,
+            self.tokens.deadline_s,
         )
         assert due_s is not None  # there is always a next beacon
         return due_s
@@ -115,6 +120,11 @@ class Engine:
     @property
     def ready(self) -> bool:
         return self._readiness.ready
+
+    @property
+    def tokens_ready(self) -> bool:
+        """Unlike `ready`, this does not give up on a linked peer's table."""
+        return self._readiness.ready and not self.tokens.awaited
 
     @property
     def size(self) -> int:
@@ -210,7 +220,7 @@ class Engine:
             if isinstance(e, io.PushRecords):  # without `mesh`, because a node may now be left out
                 kept.append(io.PushRecords([p for p in e.peers if p not in closed], e.digests, e.origin))
                 continue
-            if isinstance(e, io.Send | io.SendRecords | io.SendPage | io.CloseLink) and e.peer in closed:
+            if isinstance(e, _TO_ONE_PEER) and e.peer in closed:
                 continue
             if isinstance(e, io.CloseLink):
                 closed[e.peer] = e.reason
@@ -262,11 +272,9 @@ class Engine:
                 self._candidates.resolved(event.join, event.addresses, event.reason, now)
                 effects = []
             case io.DialFailed():
-                if event.is_self:
-                    self._candidates.mark_own(event.address, now)
-                else:
-                    self._candidates.dial_failed(event, now)
-                effects = []
+                effects = self._dial_failed(event, now)
+            case io.ChangeTokens() | io.PollTokens() | io.TokensSaved():
+                return self.tokens.handle(event, now)
             case _:
                 assert_never(event)
         self._links_changed()
@@ -274,13 +282,21 @@ class Engine:
 
     # --- links ------------------------------------------------------------------------------------------
 
+    def _dial_failed(self, event: io.DialFailed, now: Now) -> list[Effect]:
+        if event.is_self:
+            self._candidates.mark_own(event.address, now)
+        else:
+            self._candidates.dial_failed(event, now)
+        return []
+
     def _link_up(self, event: io.LinkUp, now: Now) -> list[Effect]:
         peer = event.hello.node_id
         self.membership.link_up(event, now)
         self._contacts.link_up(peer, event.address, now)
         self.members.met(event.ours, event.hello.seen)
         self._dissemination.link_up(peer)
-        effects = self.hyparview.link_up(event, now) + self.confirmations.link_up(peer, now)
+        effects = self.tokens.link_up(event, now, starting=not self.tokens_ready)  # before any record
+        effects += self.hyparview.link_up(event, now) + self.confirmations.link_up(peer, now)
         effects += self._link_state.link_up(event)
         ours, theirs = event.ours.records, event.hello.records
         self._readiness.link_up(event)
@@ -296,6 +312,7 @@ class Engine:
         self.roster.link_down(event.peer, event.reason, now.s, stopped=event.stopped)
         self._contacts.link_down(now, stopped=event.stopped)
         self._link_state.link_down(event.peer, stopped=event.stopped)
+        self.tokens.link_down(event.peer)
         self._beacons.hurry(now.s)
         self.hyparview.link_down(now)
         self._dissemination.link_down(event.peer, now)
@@ -364,6 +381,8 @@ class Engine:
                 return []
             case m.Fetch():
                 return [io.SendPage(peer, message.after)]
+            case m.TokenEntries() | m.TokenHash() | m.TokenWant() | m.TokenPoll() | m.TokenAnswer():
+                return self.tokens.received(peer, message, now)
             case _:
                 return self._membership_message(peer, message, now)
 
@@ -401,7 +420,7 @@ class Engine:
         effects += self._pings.tick(self._lag_ms, now) + self._dissemination.check_origins(now)
         effects += self.hyparview.tick(now) + self._link_state.tick(now)
         self.roster.expire(now.s)
-        effects += self._reconciliation.tick(now) + self.confirmations.tick(now)
+        effects += self._reconciliation.tick(now) + self.confirmations.tick(now) + self.tokens.tick(now)
         if now.s >= self._beacons.next_s and self._beacons.due(now.s, complete=self.hyparview.complete):
             effects.append(io.SendBeacon())
         self._links_changed()

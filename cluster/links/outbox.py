@@ -1,4 +1,4 @@
-"""The send queues of one link, in order of priority: control messages, pushes, requested records.
+"""The send queues of one link, in order of priority: control messages, tokens, pushes, requested records.
 
 All are bounded, so a slow peer costs little memory. Requested records are queued as digests, and read from
 the store only when they are sent.
@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from cluster.protocol.codec import BATCH_BYTES, RECORD_OVERHEAD_BYTES, encode, encode_push, wire_record
-from cluster.protocol.messages import Gone, Message, Page
+from cluster.protocol.messages import TOKEN_ENTRIES_MAX, Gone, Message, Page, TokenEntries, WireEntry
 from cluster.protocol.replica import Replica
 from validator import Record
 
@@ -33,6 +33,7 @@ class Outbox:
         self._page_bytes = page_bytes
         self._control: deque[bytes] = deque()
         self._control_bytes = 0
+        self._tokens: dict[bytes, WireEntry] | None = None  # by key, so no larger than the table
         self._pushes: deque[bytes] = deque()
         self._pushes_bytes = 0
         self._requested: dict[bytes, None] = {}  # used as a set that keeps the order
@@ -70,6 +71,10 @@ class Outbox:
     def serve_page(self, after: bytes) -> None:
         self._page = _Page(after, self._page_bytes)
 
+    def serve_tokens(self, entries: Sequence[WireEntry]) -> None:
+        self._tokens = self._tokens or {}
+        self._tokens.update((entry.key, entry) for entry in entries)
+
     def next_write(self) -> bytes:
         """Dequeue the bytes for one write."""
         parts: list[bytes] = []
@@ -81,6 +86,11 @@ class Outbox:
             parts.append(frame)
             if bytes_left <= 0:
                 return b"".join(parts)
+        # No record may pass a revocation: the peer would show it to the revoked token.
+        if (tokens := self._tokens) is not None:
+            entries = [tokens.popitem()[1] for _ in range(min(len(tokens), TOKEN_ENTRIES_MAX))]
+            self._tokens = tokens or None
+            return b"".join([*parts, encode(TokenEntries(entries, more=bool(tokens)))])
         while self._pushes and (len(self._pushes[0]) <= bytes_left or not parts):
             frame = self._pushes.popleft()
             self._pushes_bytes -= len(frame)

@@ -33,7 +33,7 @@ def profile_of(hello: Hello, seat: bytes = b"") -> Profile:
     name, version, *features = (
         text[:WORD_CHARS_MAX] for text in (hello.name, hello.version, *hello.features)
     )
-    return Profile(hello.node_id, name, version, features[:PROFILE_FEATURES_MAX], seat)
+    return Profile(hello.node_id, name, version, features[:PROFILE_FEATURES_MAX], seat, hello.access)
 
 
 class LinkState:

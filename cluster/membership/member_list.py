@@ -36,12 +36,13 @@ MEMBERS_MAX = 16_384
 _PREFIX = "\x00member/"
 
 
-class _Fact(msgspec.Struct, frozen=True):
+class _Fact(msgspec.Struct, frozen=True, omit_defaults=True):
     address: Text
     name: Text
     http: Text
     # The TTL; 0 if the node is stopping.
     life_s: Annotated[float, Meta(ge=0, le=86_400)]
+    access: int = 0  # see `Hello.access`
 
 
 @dataclass(slots=True)
@@ -139,6 +140,7 @@ class MemberList:
             self._self.name,
             self._self.http,
             0.0 if leaving else period_s * FACT_TTL_PERIODS,
+            self._self.access,
         )
         raw = msgspec.json.encode(fact).decode()
         record = Record.of(_PREFIX + self.node_id.hex(), raw, "", self._stamp_ms(now))

@@ -4,8 +4,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from cluster.protocol.messages import Hello, Message
+from cluster.protocol.messages import Hello, Message, WireEntry
 from cluster.protocol.replica import Admitted
+from cluster.tokens.entry import Entry
 
 
 class Now(Struct, frozen=True, gc=False):
@@ -151,6 +152,29 @@ class Tick(Struct, frozen=True):
     late_s: float = 0.0
 
 
+class ChangeTokens(Struct, frozen=True):
+    """A user of this node adds or revokes tokens."""
+
+    entries: Sequence[Entry]
+
+
+class PollTokens(Struct, frozen=True):
+    """Ask all nodes whether they hold these keys. The results show in `Polls.answers`."""
+
+    number: int
+    keys: Sequence[bytes]
+    revoked: bool
+
+
+class TokensSaved(Struct, frozen=True):
+    """The result of `SaveTokens`, for this `Table.version`."""
+
+    version: int
+    ok: bool
+
+
+TokenInput = ChangeTokens | PollTokens | TokensSaved
+
 Input = (
     LinkUp
     | LinkDown
@@ -168,6 +192,7 @@ Input = (
     | Probe
     | Stopping
     | Tick
+    | TokenInput
 )
 
 # --- effects: what to do --------------------------------------------------------------------------------
@@ -237,6 +262,24 @@ class ReportReady(Struct, frozen=True):
     unfinished: Mapping[str, str] = {}
 
 
+class SendTokens(Struct, frozen=True):
+    """Send entries, even none, as fast as the peer reads and before any further record."""
+
+    peer: bytes
+    entries: Sequence[WireEntry]
+
+
+class SaveTokens(Struct, frozen=True):
+    """Save the token table, if there is a disk and it has an older version."""
+
+
+class TokensChanged(Struct, frozen=True):
+    """`entries` are new in the table, in place of `replaced`. Without any, a poll has a new answer."""
+
+    entries: Sequence[Entry]
+    replaced: Sequence[Entry]
+
+
 Effect = (
     Send
     | PushRecords
@@ -248,4 +291,7 @@ Effect = (
     | SendBeacon
     | NotifyWaiter
     | ReportReady
+    | SendTokens
+    | SaveTokens
+    | TokensChanged
 )

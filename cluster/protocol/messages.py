@@ -21,6 +21,8 @@ LINKS_FEATURE = "links"
 PLAIN_HTTP_FEATURE = "plain-http"
 # In `Hello.features`: the sender listens only on loopback, so no other machine can dial it.
 LOOPBACK_FEATURE = "loopback"
+# In `Hello.features`: the sender has a token table, and understands `TokenMessage`.
+TOKENS_FEATURE = "tokens"
 
 NODE_ID_BYTES = 16
 DIGEST_BYTES = 32
@@ -40,6 +42,9 @@ Origin = Annotated[bytes, Meta(max_length=NODE_ID_BYTES)]
 Key = Annotated[bytes, Meta(max_length=40)]
 Hops = Annotated[int, Meta(ge=0, le=16)]
 Fingerprint = Annotated[bytes, Meta(min_length=16, max_length=16)]
+
+TOKEN_BUCKETS, TOKEN_HASH_BYTES = 64, 8
+BucketHashes = Annotated[bytes, Meta(max_length=TOKEN_BUCKETS * TOKEN_HASH_BYTES)]
 
 # Our own frames hold at most 2,400. Unlimited, one could hold 200,000 tiny records, and take a hundred times
 # its size in memory when decoded.
@@ -85,6 +90,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     line: Text = ""
     local: Text = ""  # the sender's end of this connection, `ip:port`; NAT makes the receiver see another
     public_url: Text = ""  # the sender as clients see it, if its user has said so
+    access: Count = 0  # bits: 1 the others are valid, 2 anybody may read there, 4 anybody may post
+    tokens: BucketHashes = b""  # of the sender's token table; empty if that is
 
 
 class Ready(msgspec.Struct, frozen=True, array_like=True):
@@ -281,6 +288,7 @@ class Profile(msgspec.Struct, frozen=True, array_like=True):
     features: Annotated[list[Word], Meta(max_length=PROFILE_FEATURES_MAX)] = []
     # A hash of its machine, client port and network. No two running nodes share it, but a restart keeps it.
     seat: Origin = b""
+    access: Count = 0  # see `Hello.access`
 
 
 DEPARTED_IDS_MAX = 16
@@ -391,6 +399,75 @@ class ChunkAnswer(msgspec.Struct, frozen=True, array_like=True):
     data: bytes | None
 
 
+Prefixes = Annotated[tuple[str, ...], Meta(max_length=32)]
+
+
+class WireEntry(msgspec.Struct, frozen=True, array_like=True):
+    """See `cluster.tokens.entry.Entry`. A new field needs a new feature: a node that dropped it would allow
+    more than was meant.
+    """
+
+    key: ContentHash
+    name: str
+    read: Prefixes
+    post: Prefixes
+    retract: Prefixes
+    encode: bool
+    expires_ms: WallMs | None
+    created_ms: WallMs
+    added_on: str
+    password_hash: str
+    anonymous: bool
+    revoked: bool
+
+
+# At most 300 kB, and about 2 ms of work.
+TOKEN_ENTRIES_MAX = 128
+POLL_KEYS_MAX = 1_024
+
+
+class TokenEntries(msgspec.Struct, frozen=True, array_like=True):
+    """Entries to merge. Without `more`, the receiver now has all that the sender has."""
+
+    entries: Annotated[list[WireEntry], Meta(max_length=TOKEN_ENTRIES_MAX)]
+    more: bool
+
+
+class TokenHash(msgspec.Struct, frozen=True, array_like=True):
+    """The hash of the sender's token table. A receiver with another one answers `TokenWant`."""
+
+    hash: Annotated[bytes, Meta(min_length=TOKEN_HASH_BYTES, max_length=TOKEN_HASH_BYTES)]
+
+
+class TokenWant(msgspec.Struct, frozen=True, array_like=True):
+    """Request the entries of the buckets whose hashes differ from these."""
+
+    hashes: BucketHashes
+
+
+class TokenPoll(msgspec.Struct, frozen=True, array_like=True):
+    """Ask every node to answer once it holds these keys, as revoked if `revoked`."""
+
+    origin: NodeId
+    number: Count
+    keys: Annotated[bytes, Meta(max_length=POLL_KEYS_MAX * DIGEST_BYTES)]
+    revoked: bool
+
+
+class TokenAnswer(msgspec.Struct, frozen=True, array_like=True):
+    """`node` holds the keys of a `TokenPoll`."""
+
+    origin: NodeId
+    number: Count
+    node: NodeId
+    name: Text
+    state: Word  # `saved`, `memory` without a data directory, or `failed` if it could not save them
+    access: Count  # see `Hello.access`
+    relayed: Count = 0  # how often; ends a loop
+
+
+TokenMessage = TokenEntries | TokenHash | TokenWant | TokenPoll | TokenAnswer
+
 # Append only: the position in this union, from 1, is the type number on the wire.
 Message = (
     Hello
@@ -421,4 +498,5 @@ Message = (
     | Alive
     | Gone
     | Links
+    | TokenMessage
 )

@@ -5,6 +5,8 @@ from dataclasses import dataclass
 
 from cluster.tokens.entry import Entry, format_prefix
 
+_KNOWN, _ANYONE_READS, _ANYONE_POSTS = 1, 2, 4
+
 
 @dataclass(frozen=True, slots=True)
 class NodeAccess:
@@ -22,6 +24,11 @@ class NodeAccess:
         """For sentences: what anyone can do."""
         return " and ".join(["post"] * self.anyone_posts + ["read"] * self.anyone_reads)
 
+    @property
+    def bits(self) -> int:
+        """As in `Hello.access`."""
+        return _KNOWN | _ANYONE_READS * self.anyone_reads | _ANYONE_POSTS * self.anyone_posts
+
     def undercuts(self, other: "NodeAccess") -> bool:
         """Whether this lets anyone do something for which `other` wants credentials."""
         return self.anyone_reads > other.anyone_reads or self.anyone_posts > other.anyone_posts
@@ -36,3 +43,8 @@ def anonymous_prefixes(entries: Iterable[Entry], wall_ms: int) -> dict[str, list
         "retract": {prefix for entry in valid for prefix in entry.retract},
     }
     return {right: sorted(map(format_prefix, prefixes)) for right, prefixes in found.items() if prefixes}
+
+
+def access_of(bits: int) -> NodeAccess | None:
+    """None if the node has not said, as older releases do not."""
+    return NodeAccess(bool(bits & _ANYONE_READS), bool(bits & _ANYONE_POSTS)) if bits & _KNOWN else None

@@ -10,6 +10,8 @@ from random import Random
 TOKEN_PREFIX, TOKEN_RANDOM_CHARS = "tk_", 29
 _ALPHABET = string.ascii_lowercase + string.digits
 _TOKEN = re.compile(f"{TOKEN_PREFIX}[a-z0-9]{{{TOKEN_RANDOM_CHARS}}}")
+# Not `str.isprintable`: it depends on the version of Python, and all nodes must accept the same entries.
+_CONTROL = re.compile("[\x00-\x1f\x7f-\x9f]")
 
 KEY_BYTES = 32
 NAME_CHARS_MAX = 64
@@ -49,7 +51,7 @@ class Entry:
     def __post_init__(self) -> None:
         if len(self.key) != KEY_BYTES:
             raise ValueError(f"a token's hash has {KEY_BYTES} bytes, not {len(self.key)}")
-        if not 0 < len(self.name) <= NAME_CHARS_MAX or not self.name.isprintable():
+        if not 0 < len(self.name) <= NAME_CHARS_MAX or _CONTROL.search(self.name):
             raise ValueError(
                 f"a token's name needs 1 to {NAME_CHARS_MAX} printable characters, not {self.name[:80]!r}"
             )
@@ -70,9 +72,9 @@ class Entry:
         return not self.revoked and not self.is_expired(wall_ms)
 
 
-def new_token(random: Random) -> str:
-    """Outside tests, `random` must be a `secrets.SystemRandom`."""
-    return TOKEN_PREFIX + "".join(random.choice(_ALPHABET) for _ in range(TOKEN_RANDOM_CHARS))
+def new_token(rng: Random) -> str:
+    """Outside tests, `rng` must be a `secrets.SystemRandom`."""
+    return TOKEN_PREFIX + "".join(rng.choice(_ALPHABET) for _ in range(TOKEN_RANDOM_CHARS))
 
 
 def is_token(text: str) -> bool:

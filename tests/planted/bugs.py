@@ -1,7 +1,16 @@
 """All planted bugs. To add one, write a function that plants it and a `Bug`, in one of the files
 `of_….py`."""
 
-from tests.planted import of_agreement, of_files, of_links, of_plans, of_records, of_spreading, of_tombstones
+from tests.planted import (
+    of_agreement,
+    of_files,
+    of_links,
+    of_plans,
+    of_records,
+    of_spreading,
+    of_tokens,
+    of_tombstones,
+)
 
 BUGS = (
     *of_records.BUGS,
@@ -11,4 +20,5 @@ BUGS = (
     *of_tombstones.BUGS,
     *of_files.BUGS,
     *of_plans.BUGS,
+    *of_tokens.BUGS,
 )

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from node.data.saved_tokens import SavedTokens
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
 from tests.releases import write_data
 from tests.releases.write_data import DATA, PATCH, TUS, UPLOAD, UPLOADED_BYTES, downloads, records
@@ -86,5 +87,7 @@ def test_the_data_of_a_release_opens_whole(release, tmp_path):
         # The peer checks each signature, which a node does not do for its own journal.
         wait_until(lambda: len(records(peer)) == len(noted["records"]), "the saved peer has all records")
         assert first_of_the_resumed_watch(node, tmp_path / "watch.json") == "after-the-watch"
+        if "tokens" in noted:
+            assert set(SavedTokens(tmp_path / "data").read()) == set(write_data.TOKENS)
         if "downloads" in noted:
             check_files(node, noted)

@@ -18,6 +18,9 @@ import time
 from pathlib import Path
 from random import Random
 
+import msgspec
+
+from cluster.tokens.entry import Entry, key_of
 from tests.processes import cluster, wait_until
 
 DATA = Path(__file__).with_name("data")
@@ -25,6 +28,20 @@ UPLOAD = bytes(range(256)) * 8
 UPLOADED_BYTES = 700
 TUS = {"tus_resumable": "1.0.0"}
 PATCH = {**TUS, "content_type": "application/offset+octet-stream"}
+# `data/tokens-v1.jsonl` holds these. Each field differs from its default in one of them.
+TOKENS = [
+    Entry(key_of("tk_" + "a" * 29), "oncall", ("alerts/", "tür"), ("",), ("old/",), True, 2**42, 7, "attic"),
+    Entry(key_of("an account"), "anna", password_hash="not a real hash"),
+    Entry(key_of("anybody"), "push", post=("up",), anonymous=True),
+    Entry(key_of("tk_" + "b" * 29), "left", read=("",), revoked=True),
+]
+# The release itself saves them, before its node starts.
+WRITE_TOKENS = """
+import pathlib, sys, msgspec
+from cluster.tokens.entry import Entry
+from node.data.saved_tokens import SavedTokens
+SavedTokens(pathlib.Path(sys.argv[1])).write(msgspec.json.decode(sys.stdin.read(), type=list[Entry]))
+"""
 
 
 def key_options(folder):
@@ -105,6 +122,11 @@ def write(code, release, folder):
     # The addresses are stored, so the test needs them again. No other test uses this range.
     port = Random(release).randrange(18_000, 20_000, 2)
     noted = {"port": port, "peer": f"127.0.0.1:{port + 1}"}
+    if (code / "cluster" / "tokens").exists():
+        (folder / "data").mkdir(0o700)
+        command = [sys.executable, "-B", "-c", WRITE_TOKENS, folder / "data"]
+        subprocess.run(command, cwd=code, input=msgspec.json.encode(TOKENS), check=True)
+        noted["tokens"] = True
     with cluster(*key_options(folder)) as c:
         c.code = code
         own = ("--data-dir", str(folder / "data"), "--http", f"127.0.0.1:{port}")

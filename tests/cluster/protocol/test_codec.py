@@ -32,6 +32,11 @@ members = st.lists(st.builds(m.Member, ids, texts), max_size=4)
 paths = st.lists(ids, max_size=17).map(b"".join)
 hops = st.integers(0, 16)
 digests = st.lists(st.binary(min_size=32, max_size=32), max_size=5).map(b"".join)
+prefixes = st.lists(texts, max_size=2).map(tuple)
+entries = st.builds(
+    m.WireEntry, st.binary(min_size=32, max_size=32), texts, prefixes, prefixes, prefixes, st.booleans(),
+    st.none() | counts, counts, texts, texts, st.booleans(), st.booleans(),
+)  # fmt: skip
 messages = st.one_of(
     st.builds(
         m.Hello, counts, counts, st.lists(texts, max_size=3), ids, counts, texts, texts,
@@ -56,6 +61,11 @@ messages = st.one_of(
     st.builds(m.Shuffled, members, paths),
     st.builds(m.Confirm, ids, counts, digests.filter(bool), counts, st.booleans()),
     st.builds(m.Held, ids, counts, st.lists(st.integers(0, 65_535), max_size=5)),
+    st.builds(m.TokenEntries, st.lists(entries, max_size=2), st.booleans()),
+    st.builds(m.TokenHash, st.binary(min_size=8, max_size=8)),
+    st.builds(m.TokenWant, digests),
+    st.builds(m.TokenPoll, ids, counts, digests, st.booleans()),
+    st.builds(m.TokenAnswer, ids, counts, ids, texts, texts, counts),
 )  # fmt: skip
 
 

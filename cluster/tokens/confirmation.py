@@ -1,0 +1,87 @@
+"""Turn the answers to a poll into what the user is told. Silence never counts as a yes."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from cluster.membership.roster import Roster
+from cluster.protocol.messages import TOKENS_FEATURE, TokenAnswer
+from cluster.status import PeerView
+from cluster.tokens.access import access_of
+from cluster.tokens.polls import IN_MEMORY, SAVED
+
+# In `Confirmation.unconfirmed`, if nodes are missing whose names and addresses are unknown.
+NOT_FOUND = "the nodes that this one has not reached"
+
+_REACHED = ("up", "suspect", "member")
+
+
+@dataclass(frozen=True, slots=True)
+class Confirmation:
+    """How far a change has come. The tuples hold names of nodes.
+
+    Attributes:
+        confirmed: these have applied it, and saved it if they have a data directory. Includes this node.
+        unconfirmed: these did not answer in time, are stopped or lost, or could not save it.
+        unable: these run a release without named tokens.
+        open: these let clients without credentials read or post.
+        saved: whether at least one disk has it.
+        has_disk: whether any node that answered has a data directory.
+        count: how many entries were added or revoked.
+    """
+
+    confirmed: tuple[str, ...] = ()
+    unconfirmed: tuple[str, ...] = ()
+    unable: tuple[str, ...] = ()
+    open: tuple[str, ...] = ()
+    saved: bool = False
+    has_disk: bool = False
+    count: int = 0
+
+
+def old_nodes(views: Sequence[PeerView], roster: Roster) -> set[str]:
+    """Return the ids of the nodes that run a release without named tokens.
+
+    An older relay drops `Profile.access` but keeps the features. A node behind it must count as unconfirmed.
+    """
+    known = (roster.present | roster.departed).items()
+    able = {node.hex() for node, each in known if TOKENS_FEATURE in each.profile.features}
+    # Without a name, the node's profile is still on its way.
+    return {view.id for view in views if view.access is None and view.name and view.id not in able}
+
+
+def is_complete(answers: Mapping[bytes, TokenAnswer], views: Sequence[PeerView], old: set[str]) -> bool:
+    """Whether all nodes that can answer have done so."""
+    return all(bytes.fromhex(v.id) in answers for v in views if v.state in _REACHED and v.id not in old)
+
+
+def summarise(
+    answers: Mapping[bytes, TokenAnswer],
+    views: Sequence[PeerView],
+    old: set[str],
+    *,
+    cut_off: bool,
+    count: int,
+) -> Confirmation:
+    """`views` must include this node. `cut_off`: it has reason to expect more nodes than it reaches."""
+    names = {node: answer.name for node, answer in answers.items()}
+    access = {node: access_of(answer.access) for node, answer in answers.items()}
+    unconfirmed, unable = list[str](), list[str]()
+    for view in views:
+        node, name = bytes.fromhex(view.id), view.name or view.address or view.id[:8]
+        if node not in answers:
+            (unable if view.id in old else unconfirmed).append(name)
+        if view.state in _REACHED:
+            names[node], access[node] = names.get(node) or name, access.get(node) or view.access
+    held = {node for node, answer in answers.items() if answer.state in (SAVED, IN_MEMORY)}
+    unconfirmed += [names[node] for node in answers if node not in held]
+    if cut_off and not unconfirmed:
+        unconfirmed.append(NOT_FOUND)
+    return Confirmation(
+        confirmed=tuple(sorted(names[node] for node in held)),
+        unconfirmed=tuple(sorted(unconfirmed)),
+        unable=tuple(sorted(unable)),
+        open=tuple(sorted(names[node] for node, told in access.items() if told and told.is_open)),
+        saved=any(answer.state == SAVED for answer in answers.values()),
+        has_disk=any(answer.state != IN_MEMORY for answer in answers.values()),
+        count=count,
+    )

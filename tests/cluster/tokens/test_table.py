@@ -1,0 +1,101 @@
+"""Entries, the merge rule, and the saved file."""
+
+from dataclasses import replace
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from cluster.tokens import table as module
+from cluster.tokens.entry import Entry, format_prefix, is_token, key_of, new_token, parse_prefix
+from cluster.tokens.table import Table, from_wire, to_wire
+from node.data.saved_tokens import SET_ASIDE_NAME, SavedTokens
+from tests.releases.write_data import DATA, TOKENS
+
+A, B, C = (Entry(key_of(name), name, read=("alerts/",)) for name in "abc")
+
+
+def test_a_token_has_the_form_of_ntfy():
+    token = new_token(Random(1))
+    assert (token[:3], len(token), is_token(token), is_token(token + "\n")) == ("tk_", 32, True, False)
+
+
+@pytest.mark.parametrize(("text", "prefix"), [("alerts/", "alerts/"), ("up*", "up"), ("*", "")])
+def test_prefixes(text, prefix):
+    assert (parse_prefix(text), format_prefix(prefix)) == (prefix, text)
+
+
+@pytest.mark.parametrize("text", ["", "alerts", "a*/", "**", "a\n/"])
+def test_an_unclear_prefix_is_refused(text):
+    with pytest.raises(ValueError, match="prefix"):
+        parse_prefix(text)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"key": b""},
+        {"name": ""},
+        {"name": "\x1b["},
+        {"post": ("a",) * 33},
+        {"read": ("ü" * 1024,)},
+        {"expires_ms": 2**63},
+    ],
+)
+def test_an_entry_is_bounded(change):
+    with pytest.raises(ValueError, match="token"):
+        replace(A, **change)
+
+
+def test_the_merge_depends_on_neither_order_nor_repetition():
+    rng = Random(1)
+    versions = [replace(e, post=(p,), revoked=r) for e in (A, B, C) for p in "xyz" for r in (False, True)]
+    for _ in range(200):
+        given = rng.sample(versions, 6)
+        one, other = Table(given), Table(rng.sample(given * 2, 12))
+        assert (set(one), one.hash, one.differing(other.hashes)) == (set(other), other.hash, [])
+        assert {e.key for e in one if e.revoked} == {e.key for e in given if e.revoked}
+
+
+def test_only_differing_buckets_are_sent():
+    table = Table([A, B, C])
+    assert table.differing(Table([A, replace(B, revoked=True), C]).hashes) == [B]
+    assert set(table.differing(b"")) == set(table.differing(b"junk")) == {A, B, C}
+
+
+def test_a_full_table_takes_only_the_revocations_that_matter(monkeypatch):
+    monkeypatch.setattr(module, "MERGED_MAX", 1)
+    table = Table([A])
+    table.local = {C.key}
+    offered = [B, C, *(replace(entry, revoked=True) for entry in (A, B, C))]
+    assert [table.merge(entry, bounded=True) for entry in offered] == [False, False, True, False, True]
+
+
+def test_every_field_survives_the_wire_and_the_disk(tmp_path):
+    assert [from_wire(to_wire(entry)) for entry in TOKENS] == TOKENS
+    SavedTokens(tmp_path).write(TOKENS)
+    assert SavedTokens(tmp_path).read() == TOKENS
+    assert SavedTokens(tmp_path).path.stat().st_mode & 0o077 == 0
+
+
+def test_the_first_format_opens_whole(tmp_path):
+    SavedTokens(tmp_path).path.write_bytes((DATA / "tokens-v1.jsonl").read_bytes())
+    assert SavedTokens(tmp_path).read() == TOKENS
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda data: b"",
+        lambda data: b"\xff" + data,
+        lambda data: data.replace(b"alerts/", b"alertz/"),
+        lambda data: data[: data.rindex(b"\n", 0, -1) + 1],
+        lambda data: data.replace(b'"version":1', b'"version":2'),
+    ],
+    ids=["empty", "junk", "one letter", "a lost line", "a later format"],
+)
+def test_a_damaged_file_counts_as_empty_and_is_kept(tmp_path: Path, damage):
+    saved, damaged = SavedTokens(tmp_path), damage((DATA / "tokens-v1.jsonl").read_bytes())
+    saved.path.write_bytes(damaged)
+    assert saved.read() == []
+    assert (tmp_path / SET_ASIDE_NAME).read_bytes() == damaged

@@ -1,0 +1,47 @@
+"""Planted bugs in the token table."""
+
+from cluster.tokens import table
+from cluster.tokens.exchange import Exchange
+from cluster.tokens.polls import Polls
+from tests.planted.bug import Bug, case
+from tests.sim import test_tokens as tokens
+
+STORIES = case(tokens.test_many_seeds)
+
+
+def last_writer_wins(patch):
+    patch.setattr(table, "supersedes", lambda new, held: new != held)
+
+
+def no_table_on_a_new_link(patch):
+    original = Exchange.link_up
+
+    def link_up(self, event, now, *, starting):
+        first, *rest = original(self, event, now, starting=starting)
+        return [type(first)(first.peer, []), *rest]
+
+    patch.setattr(Exchange, "link_up", link_up)
+
+
+def failed_write_counts(patch):
+    original = Polls.saved
+    patch.setattr(Polls, "saved", lambda self, event: original(self, type(event)(event.version, ok=True)))
+
+
+BUGS = (
+    Bug(
+        "last-writer-wins",
+        "A node that was off revives a revoked token.",
+        last_writer_wins,
+        STORIES,
+        "undone",
+    ),
+    Bug(
+        "table-after-records",
+        "A revoked token reads new records until the next sync round.",
+        no_table_on_a_new_link,
+        STORIES,
+        "passed a revocation",
+    ),
+    Bug("unsaved-confirmed", "A full disk confirms.", failed_write_counts, STORIES, "false confirmation"),
+)
