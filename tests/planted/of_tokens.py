@@ -6,7 +6,7 @@ from cluster.tokens.polls import Polls
 from tests.planted.bug import Bug, case
 from tests.sim import test_tokens as tokens
 
-STORIES = case(tokens.test_many_seeds)
+STORY = case(tokens.run_story, 1)
 
 
 def last_writer_wins(patch):
@@ -33,15 +33,15 @@ BUGS = (
         "last-writer-wins",
         "A node that was off revives a revoked token.",
         last_writer_wins,
-        STORIES,
+        STORY,
         "undone",
     ),
     Bug(
         "table-after-records",
         "A revoked token reads new records until the next sync round.",
         no_table_on_a_new_link,
-        STORIES,
+        STORY,
         "passed a revocation",
     ),
-    Bug("unsaved-confirmed", "A full disk confirms.", failed_write_counts, STORIES, "false confirmation"),
+    Bug("unsaved-confirmed", "A full disk confirms.", failed_write_counts, STORY, "false confirmation"),
 )

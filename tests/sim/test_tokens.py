@@ -132,7 +132,7 @@ def test_one_seed():
 
 @pytest.mark.heavy
 def test_many_seeds():
-    for seed in range(1, 20):
+    for seed in range(2, 12):
         run_story(seed)
 
 

@@ -132,7 +132,8 @@ def test_every_message_keeps_its_number() -> None:
     """Nodes of other versions know messages by these numbers."""
     first = "Hello Ready Bye Ping Pong Push IHave Want Reconcile Reconciled Fetch Page Peers Prune Graft"
     then = "ForwardJoin Shuffle Shuffled Ack Confirm Held Have OpenLine AskChunk ChunkAnswer Alive Gone Links"
-    assert [*first.split(), *then.split()] == [kind.__name__ for kind in get_args(m.Message)]
+    tokens = "TokenEntries TokenHash TokenWant TokenPoll TokenAnswer"
+    assert f"{first} {then} {tokens}".split() == [kind.__name__ for kind in get_args(m.Message)]
 
 
 def test_unknown_fields_at_the_end_are_ignored() -> None:
