@@ -142,6 +142,11 @@ class Engine:
         return lost or self._candidates.expects_peers or self.roster.callers_awaited
 
     @property
+    def may_miss_nodes(self) -> bool:
+        """Whether a neighbour's list of links is still on its way."""
+        return not self.hyparview.partial and self._link_state.incomplete
+
+    @property
     def _receipt_size(self) -> int:
         """At least 2 on an isolated node, so that waiting for all nodes is no success there."""
         return max(self.size, 1 + self.isolated)

@@ -186,9 +186,11 @@ class Tokens:
         if not self._running:
             await self._save()
         with trio.move_on_after(CONFIRM_S):
-            while not is_complete(self._answers(numbers), *self._nodes()):
+            while self._engine.may_miss_nodes or not is_complete(self._answers(numbers), *self._nodes()):
                 await self._pause()
-        cut_off = self._engine.isolated or (self._running and not self.is_ready)
+        cut_off = (
+            self._engine.isolated or self._engine.may_miss_nodes or (self._running and not self.is_ready)
+        )
         return summarise(self._answers(numbers), *self._nodes(), cut_off=cut_off, count=count)
 
     def _nodes(self) -> tuple[list[PeerView], set[str]]:

@@ -111,6 +111,13 @@ async def test_a_silent_peer_is_unconfirmed(start, monkeypatch):
         assert (await a.tokens.add(ONCALL)).unconfirmed == ("b",)
 
 
+async def test_nodes_that_may_be_behind_a_new_peer_are_not_forgotten(start, monkeypatch):
+    monkeypatch.setattr(service, "CONFIRM_S", 0.5)
+    monkeypatch.setattr("cluster.membership.link_state.LinkState.received", lambda *_: None)
+    async with start("a") as a, start("b", a):
+        assert (await a.tokens.add(ONCALL)).unconfirmed
+
+
 async def test_local_entries_stay_local_and_revocations_beat_them(start):
     async with start("a") as a, start("b", a) as b, start("c", a) as c:
         ended = []
