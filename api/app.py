@@ -1,16 +1,17 @@
 """Assemble the Quart application: blueprints, WebSocket paths and error handlers."""
 
-from functools import partial
+from functools import cache, partial
 from typing import cast
 
 import structlog
-from quart import Response, has_websocket_context, request, websocket
+from quart import Blueprint, Response, has_websocket_context, request, websocket
 from quart_trio import QuartTrio
 from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
 
 from api.access.grant import Need, current_grant, needs, require_declared
 from api.access.named import NamedTokens
 from api.access.rules import Access
+from api.access.sessions import Sessions
 from api.access.topics import TopicPaths
 from api.dashboard import page
 from api.errors import Problem, file_problem, internal
@@ -23,7 +24,9 @@ from api.http.body import LeanHTTP
 from api.http.exchange import Exchange
 from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler
-from api.legacy import broadcaster, gossip, uploads
+from api.legacy import accounts, broadcaster, gossip, uploads
+from api.login import routes as login_routes
+from api.login.passwords import Passwords
 from api.media import jobs, player, videos
 from api.ntfy import account, links, reading
 from api.ntfy import routes as ntfy_routes
@@ -35,6 +38,7 @@ from api.series import plot
 from api.series import routes as series_routes
 from api.statistics import ServerStatistics
 from api.websockets import routes as websocket_routes
+from node.data.saved_secret import saved_secret
 from node.files.files import FileError
 from node.node import Node
 
@@ -58,11 +62,9 @@ def create_app(
     """
     node = feeds.node
     access = access or Access()
-    access.named = NamedTokens(node.tokens, node.wall_ms)
-    node.tokens.on_revoked(lambda _: access.ties.check())
     sockets = websocket_routes.SocketRoutes()
     app = QuartTrio("dayfly", static_folder=None)
-    app.before_request(partial(_require_declared, app))
+    login = _add_access(app, node, access)
     app.asgi_http_class = LeanHTTP
     app.config["MAX_CONTENT_LENGTH"] = None  # api/http/body.py limits the size of bodies instead
     app.config["RESPONSE_TIMEOUT"] = None
@@ -82,6 +84,7 @@ def create_app(
     app.register_blueprint(jobs.make_blueprint(node))
     app.register_blueprint(player.make_blueprint(node))
     app.register_blueprint(status.make_blueprint(feeds, limits, statistics, access))
+    app.register_blueprint(login)
     app.register_blueprint(admin.make_blueprint(process))
     app.register_blueprint(tokens.make_blueprint(node))
     app.register_blueprint(metrics.make_blueprint(feeds, statistics))
@@ -103,6 +106,25 @@ def create_app(
     return app
 
 
+def _add_access(app: QuartTrio, node: Node, access: Access) -> Blueprint:
+    """Connect `access` with the node's tokens and sessions. Return the routes of the login."""
+    access.named = NamedTokens(node.tokens, node.wall_ms)
+    node.tokens.on_revoked(lambda _: access.ties.check())
+    own_secret = cache(partial(saved_secret, node.config.data_dir))
+    sessions = Sessions(
+        access,
+        node.tokens,
+        lambda: node.cluster.security.session_secrets or [own_secret()],
+        node.wall_ms,
+        partial(accounts.is_video, node),
+    )
+    access.session_grant = sessions.grant
+    passwords = Passwords(node, access)
+    app.before_request(accounts.Accounts(node, sessions, passwords).answer)  # first: it needs no right
+    app.before_request(partial(_require_declared, app))
+    return login_routes.make_blueprint(sessions, passwords)
+
+
 def _add_ntfy(
     app: QuartTrio, feeds: Feeds, access: Access, sockets: websocket_routes.SocketRoutes, receiver: Receiver
 ) -> TopicPaths:
@@ -116,7 +138,8 @@ def _add_ntfy(
     publishing = Publishing(node, topics, Attachments(receiver))
     app.register_blueprint(ntfy_routes.make_blueprint(topics, publishing, receiver, sockets))
     app.extensions["fast_topics"] = FastTopics(
-        paths.reserved, needs(Need.POST)(partial(ntfy_routes.answer_post, publishing, node))
+        paths.reserved | {"user"},  # its posts may be logins
+        needs(Need.POST)(partial(ntfy_routes.answer_post, publishing, node)),
     )
     return paths
 

@@ -139,6 +139,20 @@ class Problem(Exception):
         return STATUS_BY_CODE[self.code]
 
 
+class SiteProblem(Problem):
+    """An error in the format of the legacy video site's accounts. `cause` gives it its status and headers."""
+
+    def __init__(self, number: str, detail: str, cause: Problem | None = None) -> None:
+        code = {"001": "bad-json", "002": "auth-required"}.get(number, "internal")
+        challenge = {"www-authenticate": 'Bearer realm="dayfly"'} if number == "002" else {}
+        super().__init__(cause.code if cause else code, detail, cause.headers if cause else challenge)
+        self.number = number
+
+    def render(self) -> Rendered:
+        body = msgspec.json.encode({"error": self.detail, "error_code": self.number}) + b"\n"
+        return self.status, "application/json", body
+
+
 def file_problem(error: FileError) -> Problem:
     headers = {"retry-after": "5"} if error.code in ("no-source", "busy") else {}
     return Problem(error.code, error.detail, headers)

@@ -57,7 +57,7 @@ def check_host_and_origin(
     if (
         origins
         and (is_websocket or method not in SAFE_METHODS)
-        and not (_same_origin(origins[0], host) or origins[0] in origins_allowed)
+        and not (is_own_origin(origins[0], host) or origins[0] in origins_allowed)
     ):
         return Problem(
             "bad-origin",
@@ -125,7 +125,12 @@ def _answers_to(host: str, hosts_allowed: frozenset[str]) -> bool:
     return True
 
 
-def _same_origin(origin: str, host: str) -> bool:
+def port_of(host: str) -> int | None:
+    """Return the port in a `Host` header, if it has one."""
+    return (_split(host) or ("", None))[1]
+
+
+def is_own_origin(origin: str, host: str) -> bool:
     match = _ORIGIN.fullmatch(origin)
     if match is None:  # the origin is "null", a browser extension or a local file
         return False

@@ -7,7 +7,7 @@ upper case, and `now_s` is monotonic.
 
 import math
 from collections.abc import Callable, Container, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from hashlib import sha256
 from ipaddress import IPv4Network, IPv6Network
@@ -15,6 +15,7 @@ from typing import Final
 
 import structlog
 
+from api.access.browser import CURRENT_HEADERS, LOGIN_BYTES_MAX, SESSION_PATH, has_small_body, is_page
 from api.access.credentials import Credentials as Credentials
 from api.access.credentials import Headers as Headers
 from api.access.credentials import Right as Right
@@ -25,7 +26,7 @@ from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting
 from api.access.proxies import FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
 from api.access.ties import Ties
-from api.access.topics import credentials_in, is_name, posts_by_get
+from api.access.topics import ACCOUNT_PATH, credentials_in, is_name, posts_by_get
 from api.access.unencrypted import Unencrypted
 from api.errors import Problem
 from api.statistics import ServerStatistics
@@ -41,7 +42,7 @@ PROOF_PATH: Final = f"{ADMIN_PATHS_PREFIX}proof"
 OPEN_PATHS: Final = frozenset({"/healthz", "/readyz", "/status", PROOF_PATH})
 
 # A POST to these changes nothing.
-READING_POSTS: Final = frozenset({"/listAllRecentData", "/v1/account/token"})
+READING_POSTS: Final = frozenset({"/listAllRecentData", "/v1/account/token", SESSION_PATH})
 
 # Default for one address; one core stores about twice as many. Local clients are exempt, because they could
 # use up the core in other ways.
@@ -57,7 +58,7 @@ LOG_EVERY_S: Final = 60.0
 # The only path that takes batches.
 BATCH_ROUTE: Final = "/v1/records"
 
-# Takes the headers, method and path of a request without `Authorization`. None means that it has no session.
+# Takes the headers, method and path of a request. None means that it has no session.
 SessionHook = Callable[[Headers, str, str], Grant | Problem | None]
 
 # For paths that need no credentials.
@@ -68,6 +69,13 @@ _ADMIN_LABEL: Final = "the administrator's"
 _NDJSON: Final = b"application/x-ndjson"
 
 _log: structlog.stdlib.BoundLogger = structlog.get_logger("api.access.rules")
+
+
+@dataclass(frozen=True, slots=True)
+class Undecided(Grant):
+    """No rights. The request gets `problem`, unless its body is a login of the legacy video site."""
+
+    problem: Problem = field(kw_only=True)
 
 
 def _as_routed(path: str) -> str:
@@ -176,6 +184,12 @@ class Access:
         may_ask = method == "OPTIONS" and self.cors_headers(headers)
         if problem is not None or path in OPEN_PATHS or may_ask:
             return problem or _UNCHECKED
+        if not self._is_open:
+            CURRENT_HEADERS.set(headers)
+        if not is_websocket and is_page(method, path):
+            if has_small_body(headers):
+                return _UNCHECKED
+            return Problem("too-large", f"this needs a Content-Length of at most {LOGIN_BYTES_MAX} bytes")
         if path.startswith(ADMIN_PATHS_PREFIX):
             return self._check_admin(headers) or self.unencrypted.check(ADMIN, _ADMIN_LABEL)
         writes = not is_websocket and is_writing(method, path)
@@ -191,7 +205,8 @@ class Access:
             return self.anonymous  # a sender of UnifiedPush asks this before it posts
         grant = self._identify(headers, writes, address, now_s, method, path)
         if isinstance(grant, Problem):
-            return grant
+            may_log_in = method == "POST" and ACCOUNT_PATH.fullmatch(path) and has_small_body(headers)
+            return Undecided(is_limited=True, is_anonymous=True, problem=grant) if may_log_in else grant
         if method == "DELETE" or is_websocket:
             grant = self._with_open_retract(grant, headers, address)
             # In ntfy, DELETE takes a notification off the screen, and the record stays.
@@ -226,15 +241,24 @@ class Access:
             return self.unencrypted.check(ADMIN, _ADMIN_LABEL)
         if self._is_open:  # ntfy's clients send the tokens of other servers
             return self._by_flags
-        if (wait_s := self._guesses.delay_s(address, now_s)) > 0:
-            self._statistics.requests_unauthorized += 1
-            return _too_many("too many wrong passwords or tokens came from your address", wait_s)
+        if problem := self.check_guess(address, now_s):
+            return problem
         if (right := known.right_of(authorization)) is not None:
             grant = self.grant_of_right(right, partial(self._still_has, authorization, known, right))
             flag = "--write-token" if key == known.write_token else "--auth-password"
             return self.unencrypted.check(grant, flag if right is Right.WRITE else "--read-token")
         if self.named is not None and not self.named.table.is_ready and is_token(secret.decode("latin-1")):
             return not_ready()
+        return self.charge_guess(address, now_s)
+
+    def check_guess(self, address: str, now_s: float) -> Problem | None:
+        if (wait_s := self._guesses.delay_s(address, now_s)) <= 0:
+            return None
+        self._statistics.requests_unauthorized += 1
+        return _too_many("too many wrong passwords or tokens came from your address", wait_s)
+
+    def charge_guess(self, address: str, now_s: float) -> Problem:
+        """Count a wrong secret, and return its refusal."""
         self._guesses.charge(address, 1, now_s)
         problem = self._unauthorized("the password or token is wrong")
         refused = self._statistics.requests_unauthorized
@@ -276,11 +300,11 @@ class Access:
             given = [value for value in given if value.lstrip().lower().startswith((b"basic", b"bearer"))]
         # Wrong credentials are refused even where none are needed, so that a user notices a typing error at
         # once.
-        if given:
-            grant = self.authenticate(given[0] if len(given) == 1 else b"", address, now_s)
-        elif self.session_grant is not None and method and not self._is_open:
-            grant = self.session_grant(headers, method, path)
+        if self.session_grant is not None and method and not self._is_open:
+            grant = self.session_grant(headers, method, path)  # first: browsers repeat old Basic credentials
             grant = grant and self.unencrypted.check(grant, "a login")
+        if grant is None and given:
+            grant = self.authenticate(given[0] if len(given) == 1 else b"", address, now_s)
         if grant is None:
             return public if is_public else self._refuse_anonymous(writes)
         if isinstance(grant, Problem) or not writes or grant.post or grant.retract:

@@ -14,6 +14,9 @@ NAME: Final = r"[-_A-Za-z0-9]{1,64}"
 
 _NAME: Final = re.compile(NAME)
 
+# The legacy video site's accounts. Only the body tells them from posts to the topic `user`.
+ACCOUNT_PATH: Final = re.compile(r"/user(?:/([^/]+))?/?")
+
 # Kept for the routes of files and videos.
 FILE_ROUTES: Final = frozenset({"broadcast", "upload", "videos", "testpage", "play", "file", "files"})
 

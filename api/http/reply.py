@@ -9,7 +9,7 @@ from hypercorn.typing import ASGISendCallable, HTTPScope
 from quart import Response, request
 
 from api.access.grant import current_grant
-from api.errors import PROBLEM_JSON, Problem, problem_json, render_ntfy
+from api.errors import PROBLEM_JSON, Problem, SiteProblem, problem_json, render_ntfy
 from api.legacy.errors import render_legacy
 
 
@@ -26,7 +26,9 @@ class Reply(NamedTuple):
     @classmethod
     def refusing(cls, problem: Problem, path: str, ntfy_paths: Container[str] = ()) -> "Reply":
         """Format an error as the clients of `path` expect it."""
-        if problem.ntfy or path in ntfy_paths:
+        if isinstance(problem, SiteProblem):
+            rendered = problem.render()
+        elif problem.ntfy or path in ntfy_paths:
             rendered = render_ntfy(problem, path)
         else:
             rendered = render_legacy(problem, path) or (problem.status, PROBLEM_JSON, problem_json(problem))

@@ -8,6 +8,7 @@ import trio
 from hypercorn.config import Config
 from hypercorn.trio.worker_context import WorkerContext
 
+from api.access.browser import CURRENT_HEADERS, has_own_login
 from api.access.counter import AddressCounter
 from api.access.proxies import Sender
 from api.access.rules import Access
@@ -135,7 +136,10 @@ class ServerState:
         self.statistics.body_bytes -= size
 
     def refuse(self, problem: Problem, path: str) -> Reply:
-        return Reply.refusing(problem, path, self.access.ntfy_paths)
+        reply = Reply.refusing(problem, path, self.access.ntfy_paths)
+        if reply.status == 401 and has_own_login(CURRENT_HEADERS.get()):
+            reply.headers["www-authenticate"] = 'Bearer realm="dayfly"'
+        return reply
 
     def close_idle(self) -> None:
         for scope in self.idle:

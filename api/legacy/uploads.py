@@ -99,7 +99,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
         return await downloads.answer(newest_file(receiver.node, id))
 
     @routes.get("/testpage")
-    @needs(Need.ANY)
+    @needs(Need.PUBLIC)
     @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}), NOT_MODIFIED)
     async def testpage() -> Response:
         """Open a small page that uploads a video."""

@@ -7,7 +7,7 @@ from typing import Final
 
 from quart import Blueprint, Response, request
 
-from api.access.grant import Need, current_grant, needs
+from api.access.grant import Need, needs
 from api.access.visitor import Visitor
 from api.dashboard.page import FOLDER, HEADERS, TYPES, StaticFile, answer_file
 from api.openapi.declare import NOT_MODIFIED, TEXT, ResponseDoc, operation
@@ -26,20 +26,18 @@ def make_blueprint(node: Node) -> Blueprint:
     routes = Blueprint("player", __name__)
 
     @routes.get("/play/<any_id:id>")
-    @needs(Need.READ)
+    @needs(Need.PUBLIC)
     @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}), NOT_MODIFIED, parameters=(_ANY_ID,))
     async def play(id: str) -> Response:
         """Open a page that plays a video.
 
         Until encoding has finished, the page plays the original file."""
-        if current_grant().is_limited:
-            current_grant().require_read(id)
         nodes = " ".join(["'self'", *other_nodes(node)])
         policy = f"{HEADERS['content-security-policy']}; connect-src {nodes}; media-src blob: {nodes}"
         return answer_file(_read(FOLDER / "play.html"), {"content-security-policy": policy})
 
     @routes.get("/static/vendor/shaka-player.js")
-    @needs(Need.ANY)
+    @needs(Need.PUBLIC)
     @operation(ResponseDoc(200, "The script.", {"text/javascript": TEXT}), NOT_MODIFIED)
     async def player_script() -> Response:
         """Get Shaka Player, which the page for videos uses."""

@@ -1,4 +1,4 @@
-"""Refuse the legacy video site's login, whose path looks like the ntfy topic `user`."""
+"""Recognise the legacy video site's login, whose path looks like the ntfy topic `user`."""
 
 import json
 import re
@@ -11,13 +11,17 @@ _FIELDS: Final = {"user_name", "pwd"}
 _KEY: Final = re.compile(r"""[{,]\s*["']?(user_name|pwd)["']?\s*:""", re.IGNORECASE)
 
 
+def is_old_login(body: bytes) -> bool:
+    return _keys(body[:RAW_BYTES_MAX]) >= _FIELDS
+
+
 def refuse_old_login(topic: str, body: bytes) -> None:
     """Raise Problem if posting `body` to `topic` would publish that site's password. It quotes no value."""
-    if topic == "user" and _keys(body[:RAW_BYTES_MAX]) >= _FIELDS:
+    if topic == "user" and is_old_login(body):
         raise Problem(
             "bad-request",
-            "a body with user_name and pwd is the login of the old video site; this node has no accounts,"
-            " and nothing was stored; leave out the login, and send a token if the node needs one",
+            "a body with user_name and pwd is the login of the old video site, and nothing was stored;"
+            " to log in, send it with POST to /user/NAME",
         )
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
+from api.access.browser import is_page
 from api.access.rules import ADMIN_PATHS_PREFIX, OPEN_PATHS, Credentials, is_writing
 from api.errors import PROBLEM_JSON, STATUS_BY_CODE, TITLE_BY_CODE, NtfyProblemView, ProblemView
 from api.openapi.declare import ACCESS, ANYWHERE, JSON, PLAIN, TEXT, Operation, ResponseDoc, Shape
@@ -184,11 +185,15 @@ def _tag(route: Route) -> str:
     return "v1" if route.path.startswith("/v1") else "original" if route.operation.refusal else "node"
 
 
+def _is_public(route: Route) -> bool:
+    return route.path in OPEN_PATHS or is_page(route.method, route.path)
+
+
 def _security(route: Route, credentials: Credentials) -> list[JsonObject]:
     """An empty object in the list makes credentials optional."""
     if route.path.startswith(ADMIN_PATHS_PREFIX) and route.path not in OPEN_PATHS:
         return [{"bearer": []}]
-    if route.path in OPEN_PATHS or not (credentials.protect_writing or credentials.protect_reading):
+    if _is_public(route) or not (credentials.protect_writing or credentials.protect_reading):
         return []
     writes = is_writing(route.method, route.path)
     needed = credentials.protect_writing if writes else credentials.protect_reading
@@ -199,7 +204,7 @@ def _responses(route: Route, schemas: _Schemas) -> JsonObject:
     """A status that is both a normal response and an error gets both descriptions."""
     responses = {str(doc.status): _response(doc, schemas) for doc in route.operation.responses}
     codes = {*ANYWHERE, *route.operation.problems}
-    codes |= set() if route.path in OPEN_PATHS else {*ACCESS}
+    codes |= set() if _is_public(route) else {*ACCESS}
     codes |= set() if route.method == "GET" else {"bad-origin"}
     by_status: dict[int, list[str]] = {}
     for code in sorted(codes):

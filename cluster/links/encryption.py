@@ -153,6 +153,7 @@ class LinkSecurity:
         self._contexts: dict[bool, ssl.SSLContext] = {}  # True: connections that we dial
         self._fresh_ms = range(0)  # when the certificate need not be renewed
         self._authorities: list[Authority] = []
+        self.session_secrets: list[bytes] = []  # sign the logins of clients
         self.use(keys)
 
     @property
@@ -174,6 +175,7 @@ class LinkSecurity:
         self._issue(authorities)
         self._authorities = authorities
         self.beacons.use([key.derive("beacon", self._cluster) for key in keys])
+        self.session_secrets = [key.derive("session", self._cluster) for key in keys]
 
     def channel(self, *, dialled: bool) -> TlsChannel | None:
         """Return None in an open cluster."""

@@ -145,19 +145,16 @@ def test_the_page_asks_for_credentials_when_the_node_needs_them(open_tab: OpenTa
 
 
 def test_credentials_for_reading_are_not_enough_to_post(browser: Browser) -> None:
-    """The browser has credentials that allow only reading.
-
-    The page must ask for others, or no post would succeed.
-    """
     with single("--write-token", "sesame", "--read-token", "peep") as node:
-        page = browser.new_page(http_credentials={"username": "", "password": "peep"})
-        tab = Tab(page, node.url).open()
-        page.fill("#post-raw", "let me in")
-        page.click("#post-send")
-        for secret in ("peep", "sesame"):
-            page.fill("#sign-in-secret", secret)
-            page.press("#sign-in-secret", "Enter")
-            if secret == "peep":
-                expect(page.locator("#sign-in-why")).to_contain_text("reading only", timeout=FOLLOWS_MS)
-        expect(page.locator("#post-result")).to_contain_text("1/1 node", timeout=FOLLOWS_MS)
+        tab = Tab(page := browser.new_page(), node.url)
+        page.goto(node.url)
+        page.fill("#sign-in-secret", "peep")
+        page.press("#sign-in-secret", "Enter")
+        tab.follows()
+        expect(page.locator("#posting")).to_be_hidden()
+        page.get_by_role("button", name="Log out").click()
+        page.fill("#sign-in-secret", "sesame")
+        page.press("#sign-in-secret", "Enter")
+        tab.follows()
+        assert tab.post("let me in").startswith("1/1 node")
         tab.close()

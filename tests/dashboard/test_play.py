@@ -132,7 +132,11 @@ def test_a_film_plays_on_a_node_that_needs_a_token(browser: Browser, cinema: Cin
         put(node, "a.mp4", clip("plain.mp4"))
         wait_until(lambda: b"dash" in node.ask("GET", "/v1/videos/a.mp4", **login).body, "it is ready")
         assert node.ask("GET", "/v1/videos/a.mp4/v0.mp4").status == 401
-        with browser.new_page(http_credentials={"username": "", "password": "only-for-readers"}) as page:
+        with browser.new_page() as page:
+            page.goto(f"{node.url}/play/a.mp4")
+            page.fill("#sign-in-secret", "only-for-readers")
+            page.press("#sign-in-secret", "Enter")
+            page.get_by_role("button", name="Log out").wait_for()
             assert Viewer(page, f"{node.url}/play/a.mp4").streams
 
 

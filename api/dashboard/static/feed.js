@@ -7,6 +7,7 @@ import { count, plural } from "./format.js";
 import { numberIn } from "./plot.js";
 import { isNewer, isValue, nameOf } from "./series.js";
 import { listed } from "./summary.js";
+import { PAGE as FROM_PAGE } from "./session.js";
 
 /** How many rows to keep while new records arrive at the top. */
 const ROWS_MAX = 500;
@@ -175,7 +176,7 @@ export class Feed {
     let why = "";
     try {
       const query = new URLSearchParams({ before: this.older, limit: PAGE, prefix: this.prefix, search: this.search, newest: this.search ? 0 : 1 });
-      const answer = await fetch(`/v1/records?${query}`, { signal: request.signal });
+      const answer = await fetch(`/v1/records?${query}`, { headers: FROM_PAGE, signal: request.signal });
       const page = await answer.json();
       if (this.request !== request) return; // the list was loaded again meanwhile
       why = answer.ok ? this.#append(page) : page.detail;

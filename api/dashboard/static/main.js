@@ -1,5 +1,6 @@
 // The page. One WebSocket brings new records, a request every two seconds brings the state, and the panels show both.
 
+import { showAccess, showPanels } from "./access.js";
 import { Alerts } from "./alerts.js";
 import { Cluster } from "./cluster.js";
 import { Connection } from "./connection.js";
@@ -7,20 +8,30 @@ import { Expected } from "./expected.js";
 import { Feed } from "./feed.js";
 import { PostForm } from "./post.js";
 import { Propagation } from "./propagation.js";
+import { checkSession, enter, onSession, readsEverything, session } from "./session.js";
 import { Status } from "./status.js";
 import { acceptFiles } from "./upload.js";
 import { Videos } from "./videos.js";
 
+await enter();
+onSession(showPanels);
+if (session.kind === "account") await new Promise(() => {}); // it may use nothing below
+const mayRead = session.read.length > 0;
+
 const cluster = new Cluster();
 const propagation = new Propagation();
 const status = new Status((nodes, others) => {
-  cluster.show(nodes);
-  cluster.others(others);
+  showAccess(status.node.access);
+  if (readsEverything()) {
+    cluster.show(nodes);
+    cluster.others(others);
+  }
   alerts.named(nodes[0].name);
-  videos.refresh();
+  if (mayRead) videos.refresh();
 });
+status.follows = mayRead;
 const videos = new Videos(status);
-const expected = new Expected(status);
+const expected = mayRead ? new Expected(status) : null;
 const alerts = new Alerts(status.now);
 const feed = new Feed(status, (records) => alerts.add(records));
 const post = new PostForm(
@@ -31,13 +42,14 @@ acceptFiles();
 
 await status.refresh();
 post.commands();
-new Connection({
+const listener = {
   up: () => {
     status.connection(true);
     expected.tick();
   },
   down: (refused) => {
     status.connection(false, refused);
+    checkSession();
     expected.tick();
   },
   subscribed: (again) => feed.subscribed(again),
@@ -52,4 +64,5 @@ new Connection({
     else if (event.event === "superseded") feed.remove(event.loser);
     else if (event.event === "peer") status.refresh();
   },
-});
+};
+if (mayRead) new Connection(listener);

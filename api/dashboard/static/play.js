@@ -2,6 +2,7 @@
 
 import { bytes, clock, duration, visible } from "./format.js";
 import { jobWords, qualityName, sentence } from "./job.js";
+import { PAGE, checkSession, enter } from "./session.js";
 import { Stream, canStream } from "./stream.js";
 
 const ASK_MS = 2000;
@@ -22,17 +23,19 @@ video.addEventListener("pause", () => (wantsToPlay &&= Boolean(video.error)));
 for (const name of ["loadedmetadata", "error", "resize"]) video.addEventListener(name, show);
 $("quality").addEventListener("change", () => stream.choose(Number($("quality").value)));
 
+await enter();
 for (;;) {
   const answer = await ask();
   if (answer?.state) await follow(answer);
-  else if ([400, 404, 410, 415].includes(answer?.status)) await end(answer);
+  else if (answer?.status === 401) await checkSession();
+  else if ([400, 403, 404, 410, 415].includes(answer?.status)) await end(answer);
   else if (stream?.failed) stream.retry(); // this node is gone, but another one may be back
   await new Promise((resolve) => setTimeout(resolve, ASK_MS));
 }
 
 async function ask() {
   try {
-    const answer = await (await fetch(location.origin + path, { signal: AbortSignal.timeout(ASK_TIMEOUT_MS) })).json();
+    const answer = await (await fetch(location.origin + path, { headers: PAGE, signal: AbortSignal.timeout(ASK_TIMEOUT_MS) })).json();
     // A node that has just restarted may not know the video yet.
     return info && answer.status === 404 && Date.now() < info.expires_at ? null : answer;
   } catch {

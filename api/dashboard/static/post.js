@@ -1,7 +1,7 @@
 // The form for posting, the same post as command lines, and the result.
 
-import { send } from "./credentials.js";
 import { caveats, count, plural, shellWord, visible } from "./format.js";
+import { send, session } from "./session.js";
 
 const TIMEOUT = "5s";
 const $ = (id) => document.getElementById(id);
@@ -34,10 +34,11 @@ export class PostForm {
     const { raw, id, wait } = formValues();
     const query = wait ? "?wait=all" : "";
     const body = shellWord(raw || "hello");
-    const login = this.needsCredentials() ? " -u USER:PASSWORD" : "";
+    const [curlLogin, cliLogin] = session.kind === "token" ? [" -u :TOKEN", "--token TOKEN"] : [" -u USER:PASSWORD", "--user USER:PASSWORD"];
+    const login = this.needsCredentials() ? curlLogin : "";
     const target = id ? `-X PUT --data-raw ${body} ${shellWord(`${location.origin}/v1/records/${encodeURIComponent(id)}${query}`)}` : `--data-raw ${body} ${shellWord(`${location.origin}/v1/records${query}`)}`;
     $("post-curl").textContent = visible(`curl${login} ${target}`);
-    const options = [wait && "--wait all", id && `--id ${shellWord(id)}`, login && "--user USER:PASSWORD"].filter(Boolean);
+    const options = [wait && "--wait all", id && `--id ${shellWord(id)}`, login && cliLogin].filter(Boolean);
     const words = ["dayfly post", ...options, `--node ${shellWord(location.origin)}`, body.startsWith("-") ? "--" : "", body];
     $("post-cli").textContent = visible(words.filter(Boolean).join(" "));
   }

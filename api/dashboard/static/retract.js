@@ -1,6 +1,6 @@
 // Retracts a record, after one confirmation.
 
-import { send } from "./credentials.js";
+import { send } from "./session.js";
 import { caveats, count, plural, visible } from "./format.js";
 
 const TIMEOUT = "5s";

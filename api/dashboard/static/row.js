@@ -4,6 +4,7 @@
 import { fileView, linkView, manifestIn } from "./file.js";
 import { bytes, clock, duration, measured, payload, priorityName, visible } from "./format.js";
 import { retract } from "./retract.js";
+import { offers } from "./session.js";
 import { isValue, nameOf } from "./series.js";
 import { Summary } from "./summary.js";
 
@@ -42,6 +43,7 @@ export class RowView {
     part(".label").replaceChildren(...label(record.attributes));
     part(".label").hidden = !part(".label").hasChildNodes();
     part(".retract").setAttribute("aria-label", `Take back ${name === record.id ? "" : "this value of "}${visible(name)}`);
+    part(".retract").hidden = !offers("retract", record.id);
     this.file = manifestIn(record);
     this.attached?.remove();
     this.attached = this.file ? fileView(record.id, this.file) : linkView(record.attributes);

@@ -2,6 +2,7 @@
 
 import { ask } from "./ask.js";
 import { count, duration, plural, visible } from "./format.js";
+import { readsEverything } from "./session.js";
 
 const EVERY_MS = 2000;
 
@@ -12,6 +13,8 @@ const SMALL_BYTES = 1024;
 const CLOCKS_MAX = 8;
 
 const NO_WEBSOCKET = ["lost", "No live updates: the node answers, but its WebSocket fails. A proxy must pass on Upgrade, Connection and Host."];
+
+const NO_PEERS = { peers: [], other_clusters: [], heard_in_vain: {} };
 
 const $ = (id) => document.getElementById(id);
 
@@ -24,6 +27,7 @@ export class Status {
     this.nodes = []; // this node first, then by name
     this.heard = 0; // nodes that announce themselves and cannot be reached
     this.connected = false;
+    this.follows = true; // false if the page may not read, and so has no WebSocket
     this.refusals = 0; // failed WebSocket handshakes since a plain request last failed
     this.offsetMs = 0; // the node's clock minus the browser's
     this.clocks = [];
@@ -59,13 +63,15 @@ export class Status {
       const node = await ask("/v1/node");
       const end = Date.now();
       this.#clock(node.wall_ms - (start + end) / 2, end - start);
-      const { peers, other_clusters: others, heard_in_vain: heard } = await ask("/v1/peers");
+      const { peers, other_clusters: others, heard_in_vain: heard } = readsEverything() ? await ask("/v1/peers") : NO_PEERS;
       this.node = node;
+      this.connected ||= !this.follows;
       this.heard = Object.keys(heard).length;
       this.#remember(node, peers);
       this.onNodes(this.nodes, others);
     } catch { /* if the node is gone, the WebSocket notices */
       this.refusals = 0;
+      this.connected &&= this.follows;
     } finally {
       this.refreshing = false;
     }
@@ -95,7 +101,7 @@ export class Status {
 
   #header() {
     const node = this.node;
-    const [state, words] = this.refusals > 2 ? NO_WEBSOCKET : health(this.connected, node, this.nodes, this.heard);
+    const [state, words] = this.refusals > 2 ? NO_WEBSOCKET : (readsEverything() ? health : limitedHealth)(this.connected, node, this.nodes, this.heard);
     if ($("health").dataset.state !== state || $("health-words").textContent !== words) {
       $("health").dataset.state = state;
       $("health").querySelector("use").setAttribute("href", `#mark-${state}`);
@@ -103,8 +109,9 @@ export class Status {
     }
     if (!node) return;
     $("node-name").textContent = node.name;
-    $("cluster-name").textContent = node.cluster;
+    $("cluster-name").textContent = node.cluster ?? "";
     $("node-version").textContent = `dayfly ${node.version}`;
+    if (!readsEverything()) return;
     const others = this.nodes.filter(({ state: s }) => s !== "stopped" && s !== "self");
     const reached = others.filter(({ state: s }) => s !== "lost").length;
     $("fact-peers").textContent = `${count(reached)}/${count(Math.max(others.length + this.heard, node.members - 1))}`;
@@ -136,6 +143,11 @@ export function health(connected, node, nodes, heard = 0) {
   const vias = nodes.filter(({ state, via }) => state === "member" && via).map(({ via }) => via);
   if (vias.length) return ["up", `Healthy: ${node.members} nodes, ${vias.length} through ${new Set(vias).size === 1 ? vias[0] : "others"}`];
   return ["up", `Healthy: all ${node.members} nodes hold the same records`];
+}
+
+/** A limited token is told nothing about the cluster, so the page must not call it healthy. */
+function limitedHealth(connected, node) {
+  return connected && node?.ready ? ["up", "Connected to this node"] : health(connected, node && { ready: false, peers_up: 1 }, []);
 }
 
 /** Make the control characters in the texts of a peer visible. */

@@ -1,6 +1,6 @@
 // Uploads one file with tus 1.0. After a break, the upload continues where it stopped.
 
-import { send } from "./credentials.js";
+import { inReach, send } from "./session.js";
 
 /** `fetch` reports no upload progress. So the file goes in slices, and each should take about this long. */
 const SLICE_MS = 500;
@@ -21,7 +21,7 @@ export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
  */
 export async function upload(file, signal, onProgress) {
   try {
-    return await uploadAs({ id: file.name.replace(/^\.+/, "") }, file, signal, onProgress);
+    return await uploadAs({ id: inReach(file.name.replace(/^\.+/, "")) }, file, signal, onProgress);
   } catch (error) {
     if (!["id-conflict", "retracted", "bad-id"].includes(error.cause)) throw error;
     return uploadAs({}, file, signal, onProgress);
@@ -63,7 +63,7 @@ async function sendSlices(file, path, signal, onProgress) {
 
 async function ask(method, path, headers = {}, options = {}) {
   const sent = await send(path, { method, headers: { "tus-resumable": "1.0.0", ...headers }, ...options }, () => {});
-  if (!sent) throw new Refusal("Sign in to send files.");
+  if (!sent) throw new Refusal("Log in to send files.");
   const { answer, receipt } = sent;
   if (answer.ok) return answer.headers;
   const mayPass = method !== "POST" && ([408, 429, 502, 503, 504].includes(answer.status) || receipt.code === "upload-offset");

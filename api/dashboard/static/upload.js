@@ -1,6 +1,7 @@
 // The panel for files. The user drops or chooses files, and sees a bar for the upload, then one for each node.
 
 import { bytes, plural, visible } from "./format.js";
+import { PAGE, may, offers } from "./session.js";
 import { Refusal, pause, upload } from "./tus.js";
 
 /** The interval of polls for the file's availability. It backs off while nothing changes. */
@@ -28,7 +29,7 @@ export function acceptFiles() {
   });
   for (const type of ["dragover", "dragleave", "drop"]) {
     addEventListener(type, (event) => {
-      if (!event.dataTransfer.types.includes("Files")) return;
+      if (!event.dataTransfer.types.includes("Files") || !offers("post")) return;
       event.preventDefault();
       document.body.classList.toggle("dropping", type === "dragover" || event.relatedTarget !== null);
       if (type === "drop") add(event.dataTransfer.files);
@@ -68,10 +69,12 @@ class UploadView {
   }
 
   async #follow(path) {
+    const id = decodeURIComponent(new URL(path, location.href).pathname.slice("/v1/files/".length));
+    if (!may("read", id)) return this.#say("good", `Stored on this node as ${visible(id)}.`);
     let [ms, before] = [POLL_MS.first, -1];
     while (!this.stop.signal.aborted) {
       try {
-        const answer = await fetch(`${path}?spread`);
+        const answer = await fetch(`${path}?spread`, { headers: PAGE });
         if ([404, 410].includes(answer.status)) return this.#say("partial", "The file has expired, or was taken back.");
         const file = await answer.json();
         if (this.#showAvailability(file)) break;

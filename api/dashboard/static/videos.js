@@ -1,11 +1,11 @@
 // The panel of videos: how far each job is, a link to play it, and a button to retry or cancel it.
 
-import { send } from "./credentials.js";
+import { ask } from "./ask.js";
 import { count, duration, visible } from "./format.js";
 import { jobWords, sentence } from "./job.js";
+import { offers, send } from "./session.js";
 
 const SHOWN_MAX = 20;
-const TIMEOUT_MS = 5000;
 const ACTIONS = { waiting: "Cancel", encoding: "Cancel", dead: "Retry", cancelled: "Retry" };
 
 const $ = (id) => document.getElementById(id);
@@ -18,11 +18,12 @@ export class Videos {
 
   /** Load the jobs. While the cluster has no videos, this sends no request. */
   async refresh() {
-    const total = Object.values(this.status.node.media.states).reduce((sum, n) => sum + n, 0);
+    const { media } = this.status.node; // a limited token is not told the number
+    const total = media ? Object.values(media.states).reduce((sum, n) => sum + n, 0) : null;
     try {
-      const { jobs, more } = total ? await (await fetch(`/v1/jobs?limit=${SHOWN_MAX}`, { signal: AbortSignal.timeout(TIMEOUT_MS) })).json() : { jobs: [] };
+      const { jobs, more } = total !== 0 ? await ask(`/v1/jobs?limit=${SHOWN_MAX}`) : { jobs: [] };
       this.#show(jobs);
-      $("videos-count").textContent = more ? `The newest ${SHOWN_MAX} of ${count(total)}` : "";
+      $("videos-count").textContent = more ? `The newest ${SHOWN_MAX}${total ? ` of ${count(total)}` : ""}` : "";
     } catch { /* if the node is gone, the WebSocket notices */ }
   }
 
@@ -42,7 +43,7 @@ export class Videos {
     row.dataset.state = job.state;
     Object.assign(link, { href: job.play, textContent: name });
     Object.assign(bar, { hidden: job.progress === undefined, value: job.progress ?? 0, ariaLabel: `Encoding of ${name}` });
-    Object.assign(button, { hidden: !action, textContent: action, ariaLabel: `${action} ${name}`, onclick: () => this.#act(action, job.key) });
+    Object.assign(button, { hidden: !action || !offers(action === "Retry" ? "post" : "retract"), textContent: action, ariaLabel: `${action} ${name}`, onclick: () => this.#act(action, job.key) });
     left.textContent = `expires in ${duration(job.expires_at - this.status.now())}`;
     words.textContent = jobWords(job);
     return row;

@@ -45,14 +45,19 @@ def record(id):
 
 ROWS = (
     *(Row("public", f"GET {path}") for path in ("/healthz", "/readyz", "/status", "/", "/static/main.js")),
-    Row("public", "GET /static/vendor/shaka-player.js"),
+    *(
+        Row("public", f"GET {path}")
+        for path in ("/static/vendor/shaka-player.js", "/testpage", "/play/out/a")
+    ),
+    *(Row("public", f"{method} /v1/session") for method in ("GET", "DELETE")),
+    Row("public", "POST /v1/session", 400),
     Row("public", "GET /v1/admin/proof", 404),  # a node in the test process has no administrator's file
     *(Row("admin", f"POST /v1/admin/{verb}", 404) for verb in ("reload", "stop")),
     Row("admin", "POST /v1/admin/tokens", 200, b'{"name": "new", "read": ["new/"]}', (JSON,)),
     Row("admin", "GET /v1/admin/tokens"),
     Row("admin", "DELETE /v1/admin/tokens/new"),
     *(Row("any", f"GET {path}") for path in ("/v1/node", "/v1/health", "/v1/account", "/in?up=1")),
-    *(Row("any", f"GET {path}") for path in ("/docs", "/openapi.json", "/testpage")),
+    *(Row("any", f"GET {path}") for path in ("/docs", "/openapi.json")),
     Row("any", "POST /v1/account/token"),
     *(Row("everything", f"GET {path}") for path in ("/metrics", "/v1/peers", "/v1/stats")),
     Row("retract everything", "DELETE /v1/peers/nobody", 404),
@@ -61,7 +66,7 @@ ROWS = (
     *(Row("read", f"GET {path}") for path in ("/v1/series/in/value?history=1", "/v1/plots/in/value")),
     *(Row("read", f"GET /v1/files/in/{rest}") for rest in ("file", "file?spread", "file?exact=1", "named")),
     *(Row("read", f"GET {path}") for path in ("/videos/in/file", "/file/in/file.bin", "/file/in/text.txt")),
-    *(Row("read", f"GET {path}") for path in ("/v1/videos/in/film.mp4", "/play/in/film.mp4")),
+    Row("read", "GET /v1/videos/in/film.mp4"),
     Row("read", "GET /v1/videos/in/film.mp4/manifest.mpd", 404),  # not encoded; see test_traps.py
     Row("read", "GET /v1/files/in/file", 206, headers=("Range: bytes=0-7",)),
     Row("read", "GET /v1/files/in/file", 304, headers=("If-None-Match: *",)),

@@ -198,7 +198,7 @@ def test_credentials_are_ignored_if_the_node_has_none() -> None:
 def test_two_credentials_in_one_request_are_wrong() -> None:
     """A proxy may have checked the other header, so two Authorization headers are refused."""
     headers = [(b"host", b"127.0.0.1"), *[(b"authorization", b"Bearer pen")] * 2]
-    problem = Access(credentials=FULL).check(headers, "GET", "/", "10.0.0.9", 0.0, is_websocket=False)
+    problem = Access(credentials=FULL).check(headers, "GET", "/v1/node", "10.0.0.9", 0.0, is_websocket=False)
     assert problem is not None
     assert problem.code == "auth-required"
 

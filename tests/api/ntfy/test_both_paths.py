@@ -86,7 +86,6 @@ async def test_messages_and_errors(on_both):
         request("PUT /?title=a", body=b'{"topic":"t"}'),
         request("POST /", body=b'{"topic":"v1"}'),
         request("POST /t?title=%81%00%ff"),
-        request("POST /user", body=b'{"user_name":"a","pwd":"b"}'),
         request("POST /t", b"Origin: https://other.example"),
         request("POST /t", b"Host: other.example"),
     ]

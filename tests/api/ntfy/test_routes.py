@@ -286,7 +286,8 @@ async def test_the_login_of_the_old_video_site_is_not_published() -> None:
                     ("POST", "/user/ann", "application/x-www-form-urlencoded"),
                 ):
                     answer = await ask(node, method, target, f"Content-Type: {kind}", body=body)
-                    assert (answer.status, b"old video site" in answer.body) == (400, True), body
+                    assert answer.status in (400, 401), body
+                    assert (b"old video site" if method == "PUT" else b"error_code") in answer.body
                     assert b"hunter2" not in answer.body
         assert (len(node.node), "hunter2" in str(logged)) == (0, False)
         for target, text in (

@@ -1,0 +1,42 @@
+// Says who may read and post, and hides what the session may not use.
+
+import { visible } from "./format.js";
+import { offers, prefixWords, readsEverything, session } from "./session.js";
+
+const $ = (id) => document.getElementById(id);
+
+export function showPanels() {
+  const isAccount = session.kind === "account";
+  $("account").hidden = !isAccount;
+  $("health").hidden = isAccount;
+  if (isAccount) $("cluster-name").textContent = "";
+  $("posting").hidden = $("files").hidden = !offers("post");
+  $("cluster").hidden = $("facts").hidden = !readsEverything();
+  $("feed").hidden = document.querySelector(".skip").hidden = isAccount || !session.read.length;
+  const [first] = session.post;
+  $("post-id").placeholder = first ? `Begins with ${visible(first)}, or is empty` : "The node makes one if this is empty";
+  const rights = [["read", "read"], ["post", "post"], ["retract", "take back"]].filter(([right]) => session[right].length);
+  $("access-own").textContent = session.kind ? `You may ${rights.map(([right, verb]) => `${verb} ${prefixWords(session[right])}`).join("; ") || "do nothing"}.` : "";
+}
+
+/** @param {object} access as in `/v1/node` */
+export function showAccess(access) {
+  if (!access) return;
+  const [node, peers] = accessWords(access);
+  [$("access-node").textContent, $("access-peers").textContent, $("access").hidden] = [node, peers, false];
+}
+
+/** Return a sentence about this node, and a warning about the others. Pure. */
+export function accessWords({ reading, writing, open_peers: open = [], unknown_peers: unknown = [], anonymous = {} }) {
+  const node = {
+    "open open": "Anybody who reaches this node may read and post.",
+    "open protected": "Anybody who reaches this node may read. Posting needs a token or password.",
+    "protected open": "Anybody who reaches this node may post. Reading needs a token.",
+    "protected protected": "Reading and posting need a token on this node.",
+  }[`${reading} ${writing}`];
+  const names = (list) => list.map(visible).join(", ");
+  const warnings = [open.length && `Open without a token: ${names(open)}.`, unknown.length && `Not known to be closed: ${names(unknown)}.`];
+  const shared = Object.entries(anonymous).filter(([, prefixes]) => prefixes.length);
+  const except = shared.map(([right, prefixes]) => ` Anybody may ${right} ${names(prefixes)}.`).join("");
+  return [(node ?? "") + except, warnings.filter(Boolean).join(" ")];
+}

@@ -1,0 +1,88 @@
+// The login dialog. It is built here because three pages need it.
+
+import { sentence } from "./job.js";
+
+/** Lines break only between these parts. */
+const COMMAND = ["dayfly token add browser", "--read '*'", "--post '*'"];
+
+let pending = null;
+
+export function element(name, properties = {}, ...children) {
+  const made = Object.assign(document.createElement(name), properties);
+  made.append(...children);
+  return made;
+}
+
+/**
+ * Ask until the node accepts the login. Resolves to the session, or to null if the user cancels.
+ * @param {{why: string, required: boolean, namedTokens: boolean}} options `required`: the page is of no use without a login
+ * @param {(fields: object) => Promise<Response>} submit
+ */
+export function askLogin(options, submit) {
+  pending ??= new Promise((resolve) => show(options, submit, resolve)).finally(() => (pending = null));
+  return pending;
+}
+
+function show({ why, required, namedTokens }, submit, resolve) {
+  const muted = (text) => element("span", { className: "muted" }, text);
+  const words = element("p", { id: "sign-in-why", role: "alert" }, why);
+  const secret = element("input", { id: "sign-in-secret", type: "password", autocomplete: "current-password", required: true, autofocus: true });
+  const user = element("input", { id: "sign-in-user", type: "text", autocomplete: "username", autocapitalize: "none", spellcheck: false });
+  const remember = element("input", { id: "sign-in-remember", type: "checkbox" });
+  const cancel = element("button", { type: "button", className: "quiet", hidden: required, onclick: () => dialog.close() }, "Cancel");
+  const form = element(
+    "form",
+    {},
+    element(required ? "h1" : "h2", { id: "sign-in-title" }, "Log in to Dayfly"),
+    words,
+    element("label", { htmlFor: user.id }, "User ", muted("leave empty for a token")),
+    user,
+    element("label", { htmlFor: secret.id }, "Token or password"),
+    secret,
+    element("label", { className: "remember" }, remember, "Remember this device for 30 days"),
+    element("div", { className: "line" }, cancel, element("button", { className: "strong" }, "Log in")),
+    element("div", { id: "sign-in-help", className: "muted" }, ...help(namedTokens)),
+  );
+  const dialog = element("dialog", { id: "sign-in" }, form);
+  dialog.setAttribute("aria-labelledby", "sign-in-title");
+  const { title } = document;
+  let [view, busy] = [null, false];
+  form.addEventListener("submit", async (event) => {
+    event.preventDefault();
+    if (busy) return;
+    [busy, words.textContent] = [true, ""];
+    try {
+      const answer = await submit({ user: user.value, secret: secret.value, remember: remember.checked });
+      const body = await answer.json();
+      if (answer.ok) {
+        view = body;
+        dialog.close();
+      } else {
+        words.textContent = sentence(body.detail);
+        secret.select();
+      }
+    } catch {
+      words.textContent = "The node did not answer. Try again.";
+    }
+    busy = false;
+  });
+  dialog.addEventListener("close", () => {
+    if (required && !view) return dialog.showModal(); // Escape cannot be prevented reliably
+    dialog.remove();
+    if (required) document.title = title;
+    document.body.classList.remove("locked");
+    resolve(view);
+  });
+  document.body.classList.toggle("locked", required);
+  if (required) document.title = `Log in · ${title}`; // a tab in the background gets no more alerts
+  document.body.append(dialog);
+  dialog.showModal();
+}
+
+function help(namedTokens) {
+  const lines = namedTokens
+    ? [element("p", {}, "No token yet? Run this on the node's machine, and paste what it prints:"), element("code", {}, ...COMMAND.flatMap((part) => [" ", element("span", {}, part)]).slice(1))]
+    : [element("p", {}, "Use the token or password that this node was started with. After ", element("code", {}, "dayfly init"), ", you can make more with ", element("code", {}, "dayfly token add"), ".")];
+  if (!isSecureContext) lines.push(element("p", { className: "warning" }, "This page is not encrypted: others on the network can read what you send. Use https:// if the node has it."));
+  return lines;
+}

@@ -1,0 +1,241 @@
+"""The pages' cookie, and the accounts of the legacy video site."""
+
+import json
+from contextlib import asynccontextmanager
+from hashlib import sha256
+
+import pytest
+import trio
+
+from api.access.rules import Access, Credentials
+from api.login import passwords
+from cluster.keys.cluster_key import ClusterKey
+from cluster.tokens.entry import Entry, key_of
+from node import node as node_module
+from tests.api.live import live, post
+from tests.api.ntfy.test_routes import ask
+
+KEY = ClusterKey(b"k" * 32).line
+TOKEN = "tk_" + "a" * 29
+ADMIN = "Authorization: Bearer root"
+FORM = "Content-Type: multipart/form-data; boundary=b"
+
+
+def digest(text):
+    return sha256(text.encode()).digest()
+
+
+@pytest.fixture
+def skip(monkeypatch):
+    """Return a function that moves the node's wall clock forward."""
+    real, ahead = node_module._wall_ms, []
+    monkeypatch.setattr(node_module, "_wall_ms", lambda: real() + 1000 * sum(ahead))
+    return ahead.append
+
+
+@pytest.fixture(autouse=True)
+def cheap_hashes(monkeypatch):
+    monkeypatch.setattr(passwords, "MEMORY_KIB", 64)
+
+
+@asynccontextmanager
+async def closed(write="sesame", **settings):
+    known = Credentials("ann", digest("pw"), digest(write), digest("peep"), digest("root"), private=True)
+    async with live(access=Access(credentials=known), fast=True, **(settings or {"key": KEY})) as node:
+        node.node.tokens.set_local([Entry(key_of(TOKEN), "oncall", ("a/",), ("a/",))])
+        yield node
+
+
+async def log_in(node, secret, *headers, **more):
+    return await ask(
+        node, "POST", "/v1/session", *headers, body=json.dumps({"secret": secret, **more}).encode()
+    )
+
+
+def cookie(answer):
+    return "Cookie: other=1; " + answer.headers["set-cookie"].partition(";")[0]
+
+
+async def status(node, *request, **body):
+    return (await ask(node, *request, **body)).status
+
+
+async def who(node, jar):
+    view = json.loads((await ask(node, "GET", "/v1/session", jar)).body)
+    return view["kind"] or view["ended"]
+
+
+async def site(node, path, name, password, *headers):
+    body = json.dumps({"user_name": name, "pwd": password}).encode()
+    answer = await ask(node, "POST", path, *headers, body=body)
+    fields = json.loads(answer.body)
+    return answer.status, fields.get("error_code") or fields["session_id"]
+
+
+def form(name, kind="video/mp4"):
+    head = f'Content-Disposition: form-data; name="file"; filename="{name}"\r\nContent-Type: {kind}'
+    return f"--b\r\n{head}\r\n\r\nbytes\r\n--b--\r\n".encode()
+
+
+async def test_a_cookie_has_the_rights_of_its_secret():
+    async with closed() as node:
+        post(node.node, "x", "b/1")
+        for secret, user, reads, posts in (
+            (TOKEN, "", 403, 403),
+            (f" {TOKEN}\n", "anybody", 403, 403),
+            ("peep", "", 200, 403),
+            ("sesame", "", 200, 201),
+            ("pw", "ann", 200, 201),
+            ("root", "", 200, 201),
+        ):
+            jar = cookie(await log_in(node, secret, user=user))
+            assert await status(node, "GET", "/v1/records/b/1", jar) == reads
+            assert await status(node, "PUT", f"/v1/records/b/{secret.strip()}", jar, body=b"y") == posts
+            assert await status(node, "POST", "/v1/admin/stop", jar) == 401
+        for secret, user in (("pw", ""), ("pw", "bob"), ("", ""), ("wrong", "")):
+            refused = await log_in(node, secret, user=user)
+            assert (refused.status, "set-cookie" in refused.headers) == (401, False)
+        limited = cookie(await log_in(node, TOKEN))
+        for forged in (limited.replace(".b.", ".r."), limited.replace(key_of(TOKEN).hex(), "write_token")):
+            assert await status(node, "GET", "/v1/node", forged) == 401
+        assert (await log_in(node, "x" * 5000)).status == 413
+
+
+async def test_the_pages_are_public_and_get_no_basic_challenge():
+    async with closed() as node:
+        for path in ("/", "/static/main.js", "/testpage", "/play/a.mp4", "/v1/session"):
+            assert await status(node, "GET", path) == 200
+        assert await status(node, "POST", "/", body=b'{"topic": "a"}') == 401
+        for header, prompts in (
+            ("X-Requested-With: dayfly", 0),
+            ("Cookie: dayfly=old", 0),
+            ("Cookie: a=b", 1),
+        ):
+            for method in ("GET", "POST"):
+                refused = await ask(node, method, "/v1/records", header)
+                assert refused.headers["www-authenticate"].count("Basic") == prompts
+
+
+async def test_other_sites_and_ports_cannot_use_the_cookie():
+    async with closed() as node:
+        answer = await log_in(node, "sesame")
+        assert answer.headers["set-cookie"].endswith("; Path=/; HttpOnly; SameSite=Strict")
+        jar, other = cookie(answer), "Origin: http://127.0.0.1:81"
+        assert await status(node, "POST", "/a", jar, other) == 403
+        assert (await log_in(node, "sesame", other)).status == 403
+        assert await status(node, "DELETE", "/v1/session", jar, other) == 403
+        for path in ("/a/publish", "/a/send", "//a/trigger"):
+            assert await status(node, "GET", path, jar, "Sec-Fetch-Site: same-origin") == 401
+        for header in (other, "Sec-Fetch-Site: same-site"):
+            assert await status(node, "GET", "/v1/records", jar, header) == 401
+        assert await status(node, "GET", "/v1/records", jar.replace("dayfly=", "dayfly-81=")) == 401
+        assert len(node.node) == 0
+        assert await status(node, "POST", "/a", jar, "Origin: http://127.0.0.1") == 200
+        secure = (await log_in(node, "sesame", "Origin: https://127.0.0.1")).headers["set-cookie"]
+        assert (secure.startswith("__Host-dayfly="), secure.endswith("; Secure")) == (True, True)
+
+
+@pytest.mark.heavy
+async def test_a_session_ends_when_idle_or_old(skip):
+    async with closed() as node:
+        idle = used = cookie(await log_in(node, TOKEN))
+        kept = await log_in(node, TOKEN, remember=True)
+        assert kept.headers["set-cookie"].endswith(("Max-Age=2592000", "Max-Age=2591999"))
+        for _ in range(24):
+            skip(29 * 60)
+            used = cookie(await ask(node, "GET", "/v1/session", used))
+        assert [await who(node, jar) for jar in (idle, used)] == ["expired", "token"]
+        feed = await node.websocket("/v1/ws", cookie(await log_in(node, "sesame")))
+        skip(25 * 60)
+        assert [await who(node, jar) for jar in (used, cookie(kept))] == ["expired", "token"]
+        skip(30 * 86_400)
+        assert await who(node, cookie(kept)) == "expired"
+        assert (await feed.closed())[0] == 1008
+
+
+@pytest.mark.heavy
+async def test_a_session_outlives_the_node_but_not_its_secret(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.data.saved_secret.state_folder", lambda: tmp_path)
+    for settings in ({"key": KEY}, {"name": "keyless"}):
+        async with closed(**settings) as node:
+            named, flag = cookie(await log_in(node, TOKEN)), cookie(await log_in(node, "sesame"))
+        async with closed(**settings) as node:
+            assert [await who(node, jar) for jar in (named, flag)] == ["token", "setting"]
+        async with closed("replaced", **settings) as node:
+            node.node.tokens.set_local([])
+            assert [await who(node, jar) for jar in (named, flag)] == ["revoked", "revoked"]
+    async with closed(key=ClusterKey(b"n" * 32).line) as node:
+        assert await who(node, named) == "expired"
+
+
+@pytest.mark.heavy
+async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip, nursery):
+    async with closed(key=KEY, cluster="accounts") as node:
+        await nursery.start(node.node.run)
+        for headers in ((), ("Authorization: Bearer sesame",), ("Authorization: Bearer wrong",)):
+            assert await site(node, "/user", "bob", "hunter2", *headers) == (401, "002")
+        for name, password in (("", "x"), ("bob", ""), ("bob", 7), ("a/b", "x"), ("b" * 65, "x")):
+            assert await site(node, "/user", name, password, ADMIN) == (400, "001")
+        for _ in range(2):
+            assert (await site(node, "/user", "bob", "hunter2", ADMIN))[0] == 201
+        assert await site(node, "/user", "bob", "other", ADMIN) == (400, "001")
+        for path, name, password in (
+            ("bob", "bob", "no"),
+            ("eve", "eve", "hunter2"),
+            ("eve", "bob", "hunter2"),
+        ):
+            assert await site(node, f"/user/{path}", name, password) == (401, "002")
+        (entry,) = node.node.tokens.named("bob")
+        assert (entry.password_hash.startswith("$argon2id$"), len(node.node)) == (True, 0)
+        code, id = await site(node, "/user/bob", "bob", "hunter2")
+        session = f"X-Session-Id: {id}"
+        assert (code, await status(node, "POST", "/upload/film", session, FORM, body=form("f"))) == (200, 201)
+        assert (await ask(node, "GET", "/videos/film", session)).body == b"bytes"
+        for name, kind in (
+            ("a.txt", "text/plain"),
+            ("a.key", "application/octet-stream"),
+            ("a/b", "video/mp4"),
+        ):
+            assert await status(node, "POST", f"/upload/{name}", ADMIN, FORM, body=form(name, kind)) == 201
+            assert await status(node, "GET", f"/videos/{name}", session) == 403
+        jar = cookie(await log_in(node, "hunter2", user="bob"))
+        for request in (
+            "GET /v1/records",
+            "GET /v1/files",
+            "POST /a",
+            "POST /upload/a/c",
+            "DELETE /v1/files/film",
+        ):
+            assert [await status(node, *request.split(), sent) for sent in (session, jar)] == [403, 403]
+        assert await status(node, "GET", "/videos/film", f"Cookie: dayfly={id}") == 401
+        skip(30 * 60)
+        late = await ask(node, "GET", "/videos/film", session)
+        assert (late.status, json.loads(late.body)["error_code"]) == (401, "002")
+        session = f"X-Session-Id: {(await site(node, '/user/bob', 'bob', 'hunter2'))[1]}"
+        await node.node.tokens.revoke("bob")
+        assert await status(node, "GET", "/videos/film", session) == 401
+
+
+async def test_other_posts_to_the_topic_user_need_their_right():
+    async with closed(name="keyless") as node:
+        assert await site(node, "/user", "bob", "hunter2", ADMIN) == (500, "003")
+        for token, expected in (("", 401), ("wrong", 401), ("peep", 403), (TOKEN, 403), ("sesame", 200)):
+            headers = [f"Authorization: Bearer {token}"] * bool(token)
+            assert await status(node, "POST", "/user/bob", *headers, body=b"hello") == expected
+        assert len(node.node) == 1
+
+
+@pytest.mark.heavy
+async def test_parallel_guesses_of_a_password_are_limited():
+    seen = []
+
+    async def guess(node):
+        seen.append((await site(node, "/user/bob", "bob", "guess"))[0])
+
+    async with closed() as node:
+        async with trio.open_nursery() as nursery:
+            for _ in range(30):
+                nursery.start_soon(guess, node)
+        assert (await log_in(node, TOKEN)).status == 200
+    assert 10 <= seen.count(401) <= 12
+    assert set(seen) - {503} == {401, 429}

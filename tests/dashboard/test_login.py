@@ -1,0 +1,135 @@
+"""The login, in Chromium."""
+
+import json
+
+import pytest
+from playwright.sync_api import expect
+
+from cluster.keys.cluster_key import ClusterKey
+from node.client.local import running_nodes
+from tests.clips import clip, needs_ffmpeg
+from tests.dashboard.conftest import single
+from tests.dashboard.tab import FOLLOWS_MS, Tab
+from tests.dashboard.test_page import violations
+from tests.processes import cluster
+
+pytestmark = pytest.mark.heavy
+
+
+@pytest.fixture(scope="module")
+def node(browser, tmp_path_factory):
+    """A private node, linked with an open one."""
+    key = tmp_path_factory.mktemp("login") / "key"
+    key.touch(0o600)
+    key.write_text(ClusterKey(b"k" * 32).line)
+    with cluster("--key-file", str(key)) as nodes:
+        door = nodes.add("--name", "door").wait_ready()
+        closed = nodes.add("--private", "--name", "closed").wait_ready()
+        door.post("for the pager", "alerts/1")
+        door.post("not for it", "secret/1")
+        yield closed
+
+
+@pytest.fixture
+def tab(browser, node):
+    with browser.new_context() as context:
+        tab = Tab(context.new_page(), node.url)
+        yield tab
+    assert tab.troubles == []
+
+
+def admin(node, method, path, **body):
+    token = next(local.token for local in running_nodes() if local.url.endswith(f":{node.port}"))
+    headers = {"authorization": f"Bearer {token}", "content_type": "application/json"}
+    answer = node.ask(method, path, json.dumps(body) if body else None, **headers)
+    assert answer.status < 300, answer.body
+    return answer.json()
+
+
+def log_in(page, secret, user=""):
+    page.fill("#sign-in-user", user)
+    page.fill("#sign-in-secret", secret)
+    page.press("#sign-in-secret", "Enter")
+
+
+def shows(page, selector, text):
+    expect(page.locator(selector)).to_contain_text(text, timeout=FOLLOWS_MS)
+
+
+def test_a_new_user_learns_how_to_get_in_and_stays_in_until_the_logout(node, tab):
+    page = tab.page
+    page.goto(node.url)
+    shows(page, "#sign-in-help", "dayfly token add")
+    page.keyboard.press("Escape")
+    expect(page.locator("#sign-in")).to_be_visible()
+    assert violations(tab) == []
+    page.check("#sign-in-remember")
+    log_in(page, admin(node, "POST", "/v1/admin/tokens", name="all", read=["*"], post=["*"])["token"])
+    tab.wait_rows("secret/1", 1)
+    assert page.context.cookies()[0]["expires"] > 0
+    tab.open()
+    shows(page, "#access", "Reading and posting need a token")
+    shows(page, "#access", "Open without a token: door.")
+    assert tab.post("hello").startswith("2/2 nodes")
+    assert violations(tab) == []
+    page.get_by_role("button", name="Log out").click()
+    shows(page, "#sign-in-help", "dayfly token add")
+    assert (page.context.cookies(), page.locator(".row").count()) == ([], 0)
+
+
+def test_a_limited_token_shows_its_part_without_errors_until_it_is_revoked(node, tab):
+    page = tab.page
+    page.goto(node.url)
+    log_in(page, admin(node, "POST", "/v1/admin/tokens", name="oncall", read=["alerts/"])["token"])
+    tab.wait_rows("alerts/1", 1)
+    shows(page, "#access", "You may read alerts/.")
+    assert page.locator(".row").count() == 1
+    assert page.locator("#posting:visible, #files:visible, #cluster:visible, .retract:visible").count() == 0
+    assert (violations(tab), tab.troubles) == ([], [])
+    tab.refusals = tab.node_goes = True
+    admin(node, "DELETE", "/v1/admin/tokens/oncall")
+    shows(page, "#sign-in-why", "revoked")
+    assert page.locator(".row").count() == 0
+
+
+def test_a_token_that_only_posts_can_use_the_forms(node, tab):
+    page = tab.page
+    page.goto(node.url)
+    log_in(page, admin(node, "POST", "/v1/admin/tokens", name="backup", post=["backups/"])["token"])
+    tab.follows()
+    assert tab.post("done").startswith("2/2 nodes")
+    page.set_input_files("#files-input", {"name": "a.bin", "mimeType": "", "buffer": b"abc"})
+    shows(page, "#uploads", "Stored on this node as backups/a.bin")
+    expect(page.locator("#feed")).to_be_hidden()
+    assert violations(tab) == []
+
+
+@needs_ffmpeg
+def test_an_account_uploads_and_plays_a_video(node, tab):
+    page = tab.page
+    admin(node, "POST", "/user", user_name="bob", pwd="hunter2")
+    page.goto(node.url)
+    log_in(page, "hunter2", "bob")
+    page.get_by_role("link", name="upload videos").click()
+    shows(page, "#session", "Logged in as bob")
+    page.set_input_files(
+        "input[type=file]", {"name": "a.mp4", "mimeType": "video/mp4", "buffer": clip("plain.mp4")}
+    )
+    page.get_by_role("button", name="Upload").click()
+    page.wait_for_function("() => document.querySelector('video')?.videoWidth > 0")
+
+
+def test_nodes_on_two_ports_keep_their_own_logins(node, tab):
+    page, other = tab.page, tab.page.context.new_page()
+    page.goto(node.url)
+    log_in(page, admin(node, "POST", "/v1/admin/tokens", name="two", read=["*"])["token"])
+    tab.follows()
+    with single("--read-token", "peep") as second:
+        other.goto(second.url)
+        log_in(other, "peep")
+        shows(other, "#session", "Logged in")
+        tab.open()
+        other.get_by_role("button", name="Log out").click()
+        shows(other, "#sign-in-help", "started with")
+        tab.open()
+        other.close()
