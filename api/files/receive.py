@@ -42,7 +42,7 @@ from node.new_id import new_id
 from node.node import Node
 from node.reach import Reach
 from validator.label import CONTROL
-from validator.manifest import CHARSET, FILE_NAME_BYTES_MAX, MEDIA_TYPE
+from validator.manifest import CHARSET, FILE_NAME_BYTES_MAX, MEDIA_TYPE, parse_manifest
 from validator.series import member, name_in
 
 FORM: Final = "multipart/form-data"
@@ -178,13 +178,28 @@ class Receiver:
 
     def _submit(self, posted: PostedFile, manifest: PostedRecord) -> Submission:
         """Store the manifest and cancel its job in one step, so that no interruption leaves the job open."""
-        node, may_encode = self.node, current_grant().encode
+        node, parsed = self.node, parse_manifest(manifest.raw)
+        is_barred = not current_grant().encode and node.config.validator != "ed25519"  # that has no jobs
+        if is_barred and parsed and is_video(parsed) and node.get(manifest.id or "") is None:
+            return self._submit_barred(manifest)
         submission = node.submit_many((manifest,))[0]
-        record = submission.record if submission.result is PostResult.STORED else None
-        if record is None or (posted.encode and may_encode) or node.videos.forbid(record) or may_encode:
-            return submission
-        node.retract(record.id)
-        raise FileError("store-full", "the node has no room to note that this video must not be encoded")
+        if submission.result is PostResult.STORED and submission.record and not posted.encode:
+            node.videos.forbid(submission.record)
+        return submission
+
+    def _submit_barred(self, manifest: PostedRecord) -> Submission:
+        """Cancel the job first: a peer that has the bytes under another id would start ffmpeg at once."""
+        admission, wall_ms = self.node.admission, self.node.wall_ms()
+        made = admission.rehearse(manifest, wall_ms)
+        if isinstance(made, Submission):
+            return made
+        if not self.node.videos.forbid(made):
+            raise FileError("store-full", "the node has no room to note that this video must not be encoded")
+        # The job is named by the record's digest, so the time stamp must stay.
+        submission = admission.store_own(made.id, made.raw, made.label, made.time_stamp, wall_ms)
+        if submission.result is PostResult.STORED and submission.record:
+            self.node.videos.forbid(submission.record)  # the same job, unless the signature differs
+        return submission
 
     async def wait_for_nodes(self, file: File, wait: Wait) -> tuple[Reach, bool]:
         """Wait until other nodes have the whole file. Return how many do, and whether that meets `wait`."""

@@ -139,7 +139,8 @@ class Videos:
     def forbid(self, record: Record) -> bool:
         """Keep all nodes from encoding a new upload. Return False if the store has refused the order.
 
-        Call this after storing its record with no `await` in between, or a node could claim the job first.
+        Call this before or after storing its record, with no `await` in between, or a node could claim the
+        job first.
         """
         job = None if self._is_off else self._job_index.note(record)
         return job is None or self._scheduler.cancel(job, self._clock())

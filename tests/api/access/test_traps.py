@@ -12,6 +12,7 @@ import trio
 import trio.testing
 
 from api.redis.resp import array
+from eventbus import RecordStored
 from tests.api.access.doors import ADMIN, ALL, FORM, PATCH, TUS, bearer, command, form, private_node, request
 from tests.api.rawhttp import eventually, frame
 from tests.clips import clip
@@ -85,6 +86,25 @@ async def test_only_a_token_with_the_extra_right_reaches_ffmpeg(doors):
         assert (await doors.ask(line, token, body, JSON)).status == 403, line
     await doors.json("PUT /v1/files/in/allowed.mp4", await doors.token(post=IN, encode=True), b"5")
     assert (await doors.json("GET /v1/videos/in/allowed.mp4", token))["state"] == "waiting"
+
+
+async def test_the_order_not_to_encode_precedes_the_video(doors):
+    """A peer that already has the bytes, under another id, starts ffmpeg as soon as it sees a manifest."""
+    stored = []
+    doors.node.bus.listen(
+        lambda events: stored.extend(e.record.id for e in events if type(e) is RecordStored)
+    )
+    await doors.json("PUT /v1/files/in/a.mp4", await doors.token(post=IN), b"1")
+    key = (await doors.json("GET /v1/videos/in/a.mp4", ADMIN))["key"]
+    assert stored == [f".media/{key}/stop/0", "in/a.mp4"]
+
+
+async def test_versions_of_a_video_keep_their_order_without_the_right_to_encode(doors):
+    token = await doors.token(read=IN, post=IN)
+    for body, status in ((b"1", 201), (b"2", 201), (b"3", 201), (b"3", 200)):
+        assert (await doors.ask("PUT /v1/files/in/a.mp4?version=1", token, body)).status == status
+        assert (await doors.ask("GET /v1/files/in/a.mp4", token)).body == body
+    assert [job["state"] for job in (await doors.json("GET /v1/jobs", token))["jobs"]] == ["cancelled"] * 3
 
 
 async def test_a_video_is_not_kept_if_its_job_cannot_be_cancelled(doors, monkeypatch):
