@@ -82,6 +82,11 @@ def system_clock() -> Now:
     return Now(trio.current_time(), _wall_ms())
 
 
+def system_wall_ms() -> int:
+    """For commands: `system_clock` needs an event loop."""
+    return _wall_ms()
+
+
 def _wall_ms() -> int:
     return time.time_ns() // 1_000_000
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 import ifaddr
 
 from cluster.keys.cluster_key import ClusterKey
-from node.node import system_clock
+from node.node import system_wall_ms
 from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
 from node.settings.config import Config, load
 from node.settings.folders import config_folder, data_folder
@@ -91,7 +91,7 @@ def write_setup(
         for name, content in {
             KEY_FILE: "".join(f"{key.line}\n" for key in keys).encode(),
             PRIVATE_KEY_FILE: private_key,
-            CERTIFICATE_FILE: self_signed(private_key, own_hosts(config), system_clock().wall_ms),
+            CERTIFICATE_FILE: self_signed(private_key, own_hosts(config), system_wall_ms()),
             **{extra[key]: content for key, content in (files or {}).items()},
         }.items():
             replace_file(draft / name, content)
@@ -141,7 +141,7 @@ def renew_certificate(file: Path) -> Path:
     with _changing(file.parent):
         try:
             with open_secret(key) as opened:
-                renewed = self_signed(opened.read(PEM_BYTES_MAX), own_hosts(config), system_clock().wall_ms)
+                renewed = self_signed(opened.read(PEM_BYTES_MAX), own_hosts(config), system_wall_ms())
         except KeyFileError as error:
             raise SetupError(str(error)) from None
         except (ValueError, TypeError):
