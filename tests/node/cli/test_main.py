@@ -23,7 +23,20 @@ def test_help_names_every_command() -> None:
     assert shown.code == 0
     commands = re.findall(r"^  (\w+) +[A-Z]", shown.out, re.MULTILINE)
     assert commands == [
-        *("demo", "up", "service", "post", "set", "expect", "send", "retract", "get", "list", "watch"),
+        *(
+            "demo",
+            "init",
+            "up",
+            "service",
+            "post",
+            "set",
+            "expect",
+            "send",
+            "retract",
+            "get",
+            "list",
+            "watch",
+        ),
         *(
             "bridge",
             "jobs",

@@ -37,6 +37,8 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "open": ("false", "false", "true", True),
     "private": ("false", "false", "true", True),
     "open_retract": ("false", "false", "true", True),
+    "http_plain": ("false", "false", "true", True),
+    "refuse_plain_tokens": ("false", "false", "true", True),
     "multicast": ("224.0.0.9:1", "224.0.0.9:2", "239.0.0.9:3", ("239.0.0.9", 3)),
     "name": ("ash", "birch", "cedar", "cedar"),
     "http_host": ("a.example", "b.example", "C.example", frozenset({"c.example"})),
