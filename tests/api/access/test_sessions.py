@@ -14,6 +14,7 @@ from cluster.tokens.entry import Entry, key_of
 from node import node as node_module
 from tests.api.live import live, post
 from tests.api.ntfy.test_routes import ask
+from tests.api.rawhttp import eventually
 
 KEY = ClusterKey(b"k" * 32).line
 TOKEN = "tk_" + "a" * 29
@@ -34,16 +35,24 @@ def skip(monkeypatch):
 
 
 @pytest.fixture(autouse=True)
-def cheap_hashes(monkeypatch):
+def quick(monkeypatch):
+    monkeypatch.setattr("cluster.engine.readiness.ALONE_GRACE_S", 0)
     monkeypatch.setattr(passwords, "MEMORY_KIB", 64)
 
 
 @asynccontextmanager
 async def closed(write="sesame", **settings):
     known = Credentials("ann", digest("pw"), digest(write), digest("peep"), digest("root"), private=True)
-    async with live(access=Access(credentials=known), fast=True, **(settings or {"key": KEY})) as node:
+    settings = {"cluster": "sessions", **(settings or {"key": KEY})}
+    async with (
+        live(access=Access(credentials=known), fast=True, **settings) as node,
+        trio.open_nursery() as tasks,
+    ):
+        await tasks.start(node.node.run)
+        await eventually(lambda: node.node.tokens.is_ready, 10)
         node.node.tokens.set_local([Entry(key_of(TOKEN), "oncall", ("a/",), ("a/",))])
         yield node
+        tasks.cancel_scope.cancel()
 
 
 async def log_in(node, secret, *headers, **more):
@@ -169,9 +178,8 @@ async def test_a_session_outlives_the_node_but_not_its_secret(tmp_path, monkeypa
 
 
 @pytest.mark.heavy
-async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip, nursery):
-    async with closed(key=KEY, cluster="accounts") as node:
-        await nursery.start(node.node.run)
+async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip):
+    async with closed() as node:
         for headers in ((), ("Authorization: Bearer sesame",), ("Authorization: Bearer wrong",)):
             assert await site(node, "/user", "bob", "hunter2", *headers) == (401, "002")
         for name, password in (("", "x"), ("bob", ""), ("bob", 7), ("a/b", "x"), ("b" * 65, "x")):
