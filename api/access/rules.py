@@ -205,6 +205,8 @@ class Access:
             return self.anonymous  # a sender of UnifiedPush asks this before it posts
         grant = self._identify(headers, writes, address, now_s, method, path)
         if isinstance(grant, Problem):
+            if method == "GET" and not (query or is_websocket) and self._opens_dashboard(headers, path):
+                return _UNCHECKED
             may_log_in = method == "POST" and ACCOUNT_PATH.fullmatch(path) and has_small_body(headers)
             return Undecided(is_limited=True, is_anonymous=True, problem=grant) if may_log_in else grant
         if method == "DELETE" or is_websocket:
@@ -314,6 +316,11 @@ class Access:
         return Problem(
             "forbidden", "this token allows reading only; posting needs a write token or a password"
         )
+
+    def _opens_dashboard(self, headers: Headers, path: str) -> bool:
+        """`/TOPIC` only redirects a browser to the dashboard. A 401 would open the browser's own dialog."""
+        is_topic = is_name(path[1:]) and path in self.ntfy_paths
+        return is_topic and dict(headers).get(b"accept", b"").startswith(b"text/html")
 
     def _refuse_anonymous(self, writes: bool) -> Problem:
         table = self.named.table if self.named is not None else None

@@ -114,6 +114,8 @@ async def test_the_pages_are_public_and_get_no_basic_challenge():
     async with closed() as node:
         for path in ("/", "/static/main.js", "/testpage", "/play/a.mp4", "/v1/session"):
             assert await status(node, "GET", path) == 200
+        for path, expected in (("/alerts", 302), ("/alerts/json", 401), ("/metrics", 401), ("/docs", 401)):
+            assert await status(node, "GET", path, "Accept: text/html") == expected
         assert await status(node, "POST", "/", body=b'{"topic": "a"}') == 401
         for header, prompts in (
             ("X-Requested-With: dayfly", 0),
