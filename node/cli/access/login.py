@@ -160,8 +160,8 @@ def _check(new: Login) -> None:
 def _ask(new: Login, token: str) -> None:
     address = NodeAddress(new.url, token=token)
     with closing(login_connection(new, TIMEOUT_S)) as connection:
-        # The one route that takes any token, whatever its rights.
-        response = NodeResponse(address, send(address, connection, "GET", "/v1/account", None, {}))
+        # This route takes any token, whatever its rights.
+        response = NodeResponse(address, send(address, connection, "GET", "/v1/node", None, {}))
         if response.status != 200:
             raise NodeRefused(response.status)
         response.decode(dict[str, object])

@@ -93,12 +93,27 @@ def test_a_watch_survives_a_restart_with_a_new_token(tmp_path):
                 watch.kill()
 
 
+def test_a_token_that_may_only_post_logs_in(tmp_path, monkeypatch):
+    made = run("token", "hash", "backup", "--post", "backups/")
+    (tokens := tmp_path / "tokens").write_text(made.stdout)
+    tokens.chmod(0o644)
+    with lone_node("--private", "--tokens-file", str(tokens)) as node:
+        node.wait_ready()
+        monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "laptop"))
+        assert run("login", node.url, stdin=made.stderr.split()[-1]).exit_code == 0
+        assert run("post", "done", "--id", "backups/1").exit_code == 0
+        assert "may not read" in run("list").stderr
+        plain = run("post", "done")
+        assert plain.exit_code == 0, plain.output
+        assert json.loads(plain.stdout)["id"].startswith("backups/")
+
+
 def test_login_checks_remembers_and_pins(tmp_path, monkeypatch):
     flags = ("--private", "--write-token", "right", "--http-cert", certificate(tmp_path))
     with lone_node(*flags, tls=True) as node, lone_node() as open_node:
         monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "laptop"))
         address = f"127.0.0.1:{node.port}"
-        assert run("login", address, stdin="wrong\n").exit_code == 1
+        assert "token is wrong" in run("login", address, stdin="wrong\n").stderr
         assert run("login", address, "--fingerprint", "00", stdin="right\n").exit_code == 1
         assert "checks no tokens" in run("login", open_node.url, "--token", "any").stderr
         assert not logins_path().exists()
