@@ -1,0 +1,157 @@
+"""`dayfly token`, `--tokens-file`, and reloading secrets."""
+
+import signal
+import subprocess
+import zipfile
+from contextlib import contextmanager
+
+import pytest
+
+from cluster.tokens.entry import is_token, key_of
+from node.settings.key_files import KeyFileError
+from node.settings.tokens_file import format_line, make_entry, read_tokens_file
+from tests.api.nodes import lone_node
+from tests.node.commands import COMMAND, ENVIRONMENT, dayfly
+from tests.processes import ROOT, cluster, wait_until
+
+HASH = "sha256:" + "ab" * 32
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", state := str(tmp_path / "state"))
+    return lambda *arguments: dayfly(*arguments, XDG_STATE_HOME=state)
+
+
+@pytest.fixture
+def key(tmp_path):
+    file = str(tmp_path / "cluster.key")
+    assert dayfly("keygen", "-o", file).code == 0
+    return file
+
+
+def status(node, token, method="GET", path="/v1/records", body=None):
+    return node.ask(method, path, body, authorization=f"Bearer {token}").status
+
+
+@contextmanager
+def watching(node, token):
+    """Yield a `dayfly watch` that has printed a record."""
+    command = [*COMMAND, "watch", "--since", "all", "--node", node.url, "--token", token]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with subprocess.Popen(command, cwd=ROOT, env=ENVIRONMENT, text=True, **pipes) as watch:
+        try:
+            assert watch.stdout.readline(), watch.stderr.read()
+            yield watch
+        finally:
+            watch.kill()
+
+
+def test_a_line_is_read_as_it_was_written(tmp_path):
+    rights = {"read": ["*"], "post": ["it's #1/", "up*"], "retract": []}
+    entry = make_entry(key_of("t"), "night job", rights, encode=True, expires_ms=1_900_000_000_000)
+    (file := tmp_path / "tokens").write_bytes(
+        f"\ufeff# it's ours\r\n\r\n{format_line(entry)} # why\r\n".encode()
+    )
+    file.chmod(0o644)
+    assert read_tokens_file(file) == [entry]
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("tk_secret", "begin with v1"),
+        ("v1 a tk_secret read=*", "sha256:HEX"),
+        (f"v1 a {HASH}", "no right"),
+        (f"v1 a {HASH} read=alerts", "must end with / or *"),
+        (f"v1 a {HASH} read=* tk_secret", "word 5"),
+        (f"v1 a {HASH} read=* expires=90d", "not a time"),
+        (f"v1 a {HASH} 'read=*", "quotation"),
+        (f"v1 b sha256:{'0' * 64} post=*", "the same token"),
+    ],
+)
+def test_a_bad_line_is_named_and_shows_no_token(tmp_path, line, said):
+    (file := tmp_path / "tokens").write_text(f"v1 b sha256:{'0' * 64} read=*\n{line}\n")
+    file.chmod(0o644)
+    with pytest.raises(KeyFileError, match="line 2") as caught:
+        read_tokens_file(file)
+    assert said in str(caught.value)
+    assert "tk_secret" not in str(caught.value)
+
+
+@pytest.mark.heavy
+def test_a_token_revoked_on_one_node_ends_on_the_other(tmp_path, key, run):
+    with cluster("--key-file", key, "--private") as c:
+        ash = c.add("--name", "ash", "--data-dir", str(tmp_path / "data")).wait_ready()
+        elm = c.add("--name", "elm").wait_ready()
+        wait_until(lambda: any(p["state"] == "up" for p in run("peers", "--node", ash.url).lines), "linked")
+        added = run("token", "add", "on/call", "--read", "alerts/", "--expires", "90d", "--node", "ash")
+        token = added.out.removesuffix("\n")
+        assert (added.code, added.err, is_token(token)) == (0, "", True)
+        (listed,) = run("token", "list", "--node", "elm").lines
+        assert listed["expires_at"] - listed["created_at"] == 90 * 86_400_000
+        assert status(elm, token, "GET", "/v1/admin/tokens") == 401
+        assert run("post", "fire", "--id", "alerts/1", "--node", elm.url).code == 0
+        with watching(elm, token) as watch:
+            assert run("token", "revoke", "on/call", "--node", "ash").code == 0
+            assert status(elm, token) == 401
+            assert (watch.wait(20), "'on/call' was revoked" in watch.stderr.read()) == (1, True)
+        assert run("token", "revoke", "typo", "--node", "ash").code == 1
+
+        added = run("token", "add", "push", "--post", "up*", "--anonymous", "--node", "ash")
+        assert (added.code, added.out) == (0, "")
+        assert [elm.ask("PUT", f"/v1/records/{id}", "x").status for id in ("upA/1", "b/1")] == [201, 401]
+        elm.kill()
+        revoked = run("token", "revoke", "push", "--node", "ash")
+        assert (revoked.code, "not confirmed by elm" in revoked.err) == (4, True)
+
+
+@pytest.mark.heavy
+def test_add_names_old_and_open_nodes_and_the_missing_disk(tmp_path, key, run):
+    zipfile.ZipFile(ROOT / "tests/releases/code/1ab1b01.whl").extractall(tmp_path / "old")
+    with cluster("--key-file", key) as c:
+        c.add("--name", "ash")
+        c.code = tmp_path / "old"
+        c.add("--name", "oak")
+        c.wait_linked()
+        said = " ".join(run("token", "add", "a", "--post", "a/").err.split())
+        assert "unable to check tokens, because the release is too old: oak;" in said
+        assert "open to clients without a token: ash" in said
+        assert "no disk has saved" in said
+        assert run("token", "revoke", "a").code == 4
+
+
+@pytest.mark.heavy
+def test_reload_ends_the_secrets_that_are_gone(tmp_path, run):
+    made = run("token", "hash", "phone", "--read", "*")
+    token, tokens, secret = made.err.split()[-1], tmp_path / "tokens", tmp_path / "secret"
+    assert token not in made.out
+    for file, text in ((tokens, made.out), (secret, "old")):
+        file.write_text(text)
+        file.chmod(0o600)
+    assert "also set --private" in run("up", "--tokens-file", str(tokens), "--print-config").err
+    with lone_node("--private", "--tokens-file", str(tokens), "--write-token", f"file:{secret}") as node:
+        node.wait_ready()
+        assert [status(node, t, "POST", body="hi") for t in ("old", token)] == [201, 403]
+        for arguments, code, said in (
+            (("add", "a"), 2, "no right"),
+            (("add", "a", "--post", "a"), 2, "write 'a/'"),
+            (("add", "a", "--post", "a/"), 1, "need a cluster key"),
+            (("revoke", "phone"), 1, "delete its line"),
+        ):
+            done = run("token", *arguments)
+            assert (done.code, done.out, said in done.err) == (code, "", True), done.err
+        with watching(node, "old") as by_flag, watching(node, token) as by_file:
+            secret.write_text("new")
+            tokens.write_text("junk")
+            done = run("reload")
+            assert (done.code, "line 1" in done.err, "--write-token has changed" in done.err) == (
+                1,
+                True,
+                True,
+            )
+            assert [status(node, t) for t in ("old", "new", token)] == [401, 200, 200]
+            assert (by_flag.wait(20), by_file.poll()) == (1, None)
+            tokens.write_text("")
+            node.signal(signal.SIGHUP)
+            assert (by_file.wait(20), status(node, token)) == (1, 401)
