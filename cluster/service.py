@@ -25,6 +25,7 @@ from cluster.links.connector import Connector
 from cluster.links.encryption import LinkSecurity
 from cluster.links.flow_control import Backpressure
 from cluster.links.intake import Intake
+from cluster.links.invitations import Invitations
 from cluster.links.link import Link
 from cluster.links.link_log import LinkLog, log_gaps
 from cluster.links.transport import LAN_PORT, LinkError, listen, resolve
@@ -102,7 +103,8 @@ class ClusterService:
         self._other_logged = False
         self._leaving = False
         self.security = LinkSecurity(config.cluster, config.keys, lambda: clock().wall_ms)
-        self._connector = Connector(self._replica, self._hello, self._judge, self._run_link, self.security)
+        self.invitations = Invitations(clock)
+        self._connector = Connector(self._replica, self._hello, self._judge, self._run_link, self.security, self.invitations)
         self.clock_disputes = ClockDisputes(self.engine.membership.peers, clock().s)
         self._connector.on_clock_refusal = self._clock_refused
         self.data_connections = DataConnections(
@@ -191,7 +193,10 @@ class ClusterService:
 
     def use_keys(self, keys: Sequence[ClusterKey]) -> None:
         """Replace the cluster keys, and close links that use a removed one. On OSError the old keys stay."""
+        before = self.security.accepted
         self.security.use(keys)
+        if self.security.accepted != before:
+            self.invitations.withdraw("the cluster key has changed since this invitation was made")
         for link in self.links.values():
             if link.key not in self.security.accepted:
                 link.close(

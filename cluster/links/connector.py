@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from cluster.address import counted_address, format_address
 from cluster.links.encryption import LinkSecurity, blames_clock
 from cluster.links.frames import FrameStream
-from cluster.links.handshake import HANDSHAKE_TIMEOUT_S, Refused, shake_hands
+from cluster.links.handshake import HANDSHAKE_TIMEOUT_S, Invited, Refused, shake_hands
+from cluster.links.invitations import Invitations
 from cluster.links.link import Link
 from cluster.links.transport import LinkError, PortClosed, dial, remote_host, socket_ends
 from cluster.protocol.engine_io import DialFailed
@@ -52,12 +53,14 @@ class Connector:
         judge: Callable[[Hello, Hello, bool], tuple[str, str] | None],
         run_link: Callable[[Link], Awaitable[None]],
         security: LinkSecurity,
+        invitations: Invitations | None = None,
     ) -> None:
         self._replica = replica
         self._hello = hello
         self._judge = judge
         self._run_link = run_link
         self._security = security
+        self._invitations = invitations
         self._handshakes: Counter[str] = Counter()  # by `counted_address` of the peer
         self.refused_total = 0
         self.on_clock_refusal: Callable[[str, str, Hello | None, int | None, bool], None] = lambda *_: None
@@ -100,6 +103,10 @@ class Connector:
             self._handshakes[counted] += 1
             try:
                 link = await self._introduce(stream, host, dialled=False)
+            except Invited as invited:
+                if self._invitations is not None:
+                    await self._invitations.serve(stream, invited, host)
+                return
             finally:
                 self._handshakes[counted] -= 1
                 self._handshakes += Counter()  # removes addresses with a count of 0

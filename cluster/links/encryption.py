@@ -43,6 +43,7 @@ _REFUSED_BY_PEER = {
     "BAD_CERTIFICATE": ("certificate", f"the peer says that our certificate is not valid yet; {_CLOCK}"),
     "CERTIFICATE_REQUIRED": ("key", f"the peer got no certificate from this node; {_SAME_KEY}"),
     "DID_NOT_RETURN_A_CERTIFICATE": ("key", f"the peer showed no certificate; {_SAME_KEY}"),
+    "UNRECOGNIZED_NAME": ("invitation", "the peer does not know this server name"),
     "PROTOCOL_VERSION": _OLD_TLS,
     "UNSUPPORTED_PROTOCOL": _OLD_TLS,
 }
@@ -69,9 +70,9 @@ class TlsChannel:
     (docs/decisions/0009-tls-without-a-stream.md).
     """
 
-    def __init__(self, context: ssl.SSLContext, *, dialled: bool) -> None:
+    def __init__(self, context: ssl.SSLContext, *, dialled: bool, server_name: str | None = None) -> None:
         self._arrived, self._to_send = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._arrived, self._to_send, server_side=not dialled)
+        self._tls = context.wrap_bio(self._arrived, self._to_send, not dialled, server_name)
         self._over = False
 
     @property

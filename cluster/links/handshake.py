@@ -7,6 +7,7 @@
 """
 
 import contextlib
+import re
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -36,6 +37,12 @@ WE_ARE_OPEN = Bye("open", "this node has no cluster key")
 _TIME_MARK = b"dayfly-time-1"
 TIME_WAIT_S = 1.0
 
+INVITE_SUFFIX = ".invite"
+
+# A server name after its length, as in the first bytes of a ClientHello (RFC 6066, section 3). An
+# `sni_callback` would print a traceback for each stranger whose server name is not ASCII.
+_INVITE_NAME = re.compile(rb"\x00\x17([0-9a-f]{16})" + re.escape(INVITE_SUFFIX.encode()))
+
 Kind = TypeVar("Kind", Hello, Ready)
 
 
@@ -58,6 +65,15 @@ class Refused(Exception):
         self.wall_ms = wall_ms if theirs is None else theirs.wall_ms
 
 
+class Invited(Exception):
+    """The peer wants no link: `arrived` begins a TLS handshake for the invitation `name`."""
+
+    def __init__(self, name: str, arrived: bytes) -> None:
+        super().__init__(name)
+        self.name = name
+        self.arrived = arrived
+
+
 def goodbye(refusal: tuple[str, str], ours: Hello) -> Bye:
     code, reason = refusal
     # With our node id, the peer knows which node is at this address, and does not connect again and again.
@@ -74,7 +90,7 @@ async def shake_hands(
     *,
     dialled: bool,
 ) -> Hello:
-    """Return the peer's `Hello`, or raise Refused; the caller must then close the connection.
+    """Return the peer's `Hello`, or raise Refused or Invited; the caller must then close the connection.
 
     `judge` returns (code, reason) to refuse the peer, or None.
     """
@@ -146,6 +162,8 @@ async def _start_tls(connection: FrameStream, tls: TlsChannel, *, dialled: bool)
         if first and arrived[0] not in _TLS_FIRST_BYTES:
             await _send_last(connection, b"" if dialled else encode(WE_ENCRYPT))
             raise _not_encrypted(arrived)
+        if first and not dialled and (invite := _INVITE_NAME.search(arrived)):
+            raise Invited(invite[1].decode(), arrived)
         first = False
 
 

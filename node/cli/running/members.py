@@ -1,0 +1,230 @@
+"""Invite machines, and shut one out by changing the cluster key.
+
+A removed machine knows the old key, so the new one travels only by invitation. Until a node has the new key,
+the removed machine can add tokens to its table. So each node revokes for itself, when it changes its key.
+"""
+
+import os
+import secrets
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+from pathlib import Path
+
+import structlog
+import trio
+
+from api.routes.admin import InviteError, InviteRequest, InviteView, RekeyRequest, RekeyView
+from cluster.address import WILDCARD_HOSTS, format_address, is_ip, is_loopback, parse_address
+from cluster.discovery.multicast import own_addresses
+from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey, parse_cluster_keys
+from cluster.keys.invitation import (
+    ADDRESSES_MAX,
+    INVITATION_S_MAX,
+    INVITATIONS_MAX,
+    Invitation,
+    is_invitation_address,
+    parse_invitation,
+)
+from cluster.links.invitations import (
+    VERSION,
+    Guest,
+    InvitationRefused,
+    InviterUnreachable,
+    Reply,
+    Welcome,
+    accept_invitation,
+)
+from cluster.tokens.entry import Entry
+from node.node import Node
+from node.settings.key_files import KeyFileError, read_key_text
+from storage.system import replace_file
+from validator.signing_keys import KEY_FILE_BYTES_MAX
+
+_log = structlog.get_logger("dayfly.node")
+
+# For closed links to end, and for the first new one.
+LINK_S_MAX = 2.0
+
+
+class Members:
+    """The methods raise InviteError."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._removed: list[str] = []
+        self._changing = trio.Lock()
+
+    def invite(self, request: InviteRequest) -> InviteView:
+        addresses = self._addresses(request.addresses)
+        (line,) = self._lines(addresses, 1, request.expires_in, rekey=request.rekey)
+        return InviteView(line, request.expires_in, all(map(is_loopback, addresses)))
+
+    async def rekey(self, request: RekeyRequest) -> RekeyView:
+        async with self._changing:
+            path = self._writable_key_file()
+            if request.invitation:
+                return await self._take_key(path, request.invitation)
+            return await self._make_key(path, request)
+
+    async def _make_key(self, path: Path, request: RekeyRequest) -> RekeyView:
+        addresses, peers = self._addresses(request.addresses), self._node.cluster.status().peers
+        for name in request.remove:
+            if name == self._node.name:
+                raise InviteError(f"{name} is this node; run the command on a machine that stays")
+            if not any(peer.is_called(name) for peer in peers):
+                known = ", ".join(peer.name or peer.address for peer in peers) or "none"
+                raise InviteError(
+                    f"no peer is called {name!r} (known: {known}); if it is long gone, leave out its name"
+                )
+        staying = [p.name or p.address for p in peers if not any(map(p.is_called, request.remove))]
+        kept, count = self._kept(request.keep), min(len(staying), INVITATIONS_MAX)
+        if request.dry_run:
+            return RekeyView("", self._names_besides(kept), staying)
+        self._signing_keys()  # fail before the key has changed
+        key = ClusterKey(secrets.token_bytes(SECRET_BYTES))
+        view = await self._change_key(path, [key], kept, request.remove)
+        view.staying, view.lines = staying, self._lines(addresses, count, INVITATION_S_MAX, rekey=True)
+        return view
+
+    async def _take_key(self, path: Path, line: str) -> RekeyView:
+        node = self._node
+        try:
+            guest = Guest(VERSION, node.name, self._member_of())
+            welcome, address = await accept_invitation(parse_invitation(line), guest, node.wall_ms())
+            keys = parse_cluster_keys("\n".join(welcome.keys))
+        except (ValueError, InvitationRefused, InviterUnreachable) as error:
+            raise InviteError(str(error)) from None
+        if [key.fingerprint for key in keys] == node.cluster.security.accepted:
+            raise InviteError(f"this node has the key of {welcome.name} already; nothing was changed")
+        view = await self._change_key(path, keys, set(welcome.tokens), welcome.removed)
+        node.cluster.dial_now(address)
+        await _until(lambda: bool(node.cluster.links))
+        view.linked = [peer.name for peer in node.cluster.linked()]
+        return view
+
+    async def _change_key(
+        self, path: Path, keys: Sequence[ClusterKey], kept: Collection[bytes], removed: Sequence[str]
+    ) -> RekeyView:
+        node, cluster = self._node, self._node.cluster
+        # A command that is interrupted must not leave the new key with the old tokens.
+        with trio.CancelScope(shield=True):
+            # First before the key is saved: after a crash, the same procedure then still has work to do.
+            revoked = await self._revoke_besides(kept)
+            try:
+                replace_file(path, "".join(f"{key.line}\n" for key in keys).encode())
+                node.rekey()
+            except (OSError, KeyFileError) as error:
+                raise InviteError(f"the tokens are revoked, but the old key stays in use: {error}") from None
+            accepted = cluster.security.accepted
+            await _until(lambda: all(link.key in accepted for link in cluster.links.values()))
+            revoked += await self._revoke_besides(kept)  # what came over the old links meanwhile
+        self._removed = list(removed)
+        for name in removed:
+            cluster.forget_departed(name)
+        _log.info("cluster key changed", key=cluster.security.fingerprint, revoked=len(revoked))
+        secrets_left = [
+            key for key in ("auth_password", "write_token", "read_token") if getattr(node.config, key)
+        ]
+        if any(node.tokens.is_local(entry.key) for entry in node.tokens.entries()):
+            secrets_left.append("tokens_file")
+        return RekeyView(cluster.security.fingerprint, sorted(set(revoked)), unchanged=secrets_left)
+
+    def _shared_entries(self) -> list[Entry]:
+        tokens = self._node.tokens
+        return [entry for entry in tokens.entries() if not tokens.is_local(entry.key)]
+
+    def _kept(self, names: Sequence[str]) -> set[bytes]:
+        """A name must be unambiguous, since the removed machine can revoke a token and reuse its name."""
+        kept: set[bytes] = set()
+        for name in names:
+            named = [entry for entry in self._shared_entries() if entry.name == name]
+            if all(entry.revoked for entry in named):
+                raise InviteError(f"there is no token {name!r} to keep; see: dayfly token list")
+            if len(named) > 1:
+                raise InviteError(
+                    f"cannot keep {name!r}: {len(named)} tokens have had this name, and the removed machine "
+                    "may have added one; add it again afterwards"
+                )
+            kept.add(named[0].key)
+        return kept
+
+    def _names_besides(self, kept: Collection[bytes]) -> list[str]:
+        return sorted({e.name for e in self._shared_entries() if not e.revoked and e.key not in kept})
+
+    async def _revoke_besides(self, kept: Collection[bytes]) -> list[str]:
+        names = self._names_besides(kept)
+        async with trio.open_nursery() as nursery:
+            for name in names:
+                nursery.start_soon(self._node.tokens.revoke, name)
+        return names
+
+    def _writable_key_file(self) -> Path:
+        if self._node.config.key_file is None:
+            raise InviteError("this node has no --key-file, so it cannot change its key while it runs")
+        path = self._node.config.key_file.resolve()
+        if not os.access(path.parent, os.W_OK):
+            raise InviteError(f"the node cannot write in {path.parent}, so it cannot replace {path.name}")
+        return path
+
+    def _addresses(self, given: Sequence[str]) -> tuple[str, ...]:
+        host, port = self._node.config.peer[0], self._node.cluster.port
+        hosts = [host]
+        if host in WILDCARD_HOSTS:
+            hosts = [a for a in own_addresses() if ":" not in a or host == "::"] or ["127.0.0.1"]
+        found = [
+            text if is_invitation_address(text) else format_address(text.strip("[]"), port)
+            for text in given or hosts
+        ]
+        if wrong := [text for text in found if not is_invitation_address(text) or not _has_one_port(text)]:
+            raise InviteError(f"{wrong[0][:80]!r} is no address; write --address HOST or HOST:PORT")
+        return tuple(dict.fromkeys(found))[:ADDRESSES_MAX]
+
+    def _lines(self, addresses: tuple[str, ...], count: int, life_s: float, *, rekey: bool) -> list[str]:
+        cluster = self._node.cluster
+        if not cluster.security.keys:
+            raise InviteError("this node has no cluster key; stop it, then run: dayfly init, dayfly up")
+        welcome = partial(self._welcome, self._signing_keys())
+        return [Invitation(addresses, key, rekey).line for key in cluster.invitations.issue(count, life_s, welcome)]
+
+    def _signing_keys(self) -> str:
+        path = self._node.config.validator_key_file
+        try:
+            return "" if path is None else read_key_text(path, KEY_FILE_BYTES_MAX, "", public=True)
+        except KeyFileError as error:
+            raise InviteError(str(error)) from None
+
+    def _member_of(self) -> str:
+        return f"{self._node.config.cluster!r} with {self._node.rules}"
+
+    def _welcome(self, signing_keys: str, guest: Guest) -> Reply:
+        node, config = self._node, self._node.config
+        keys = [key.line for key in node.cluster.security.keys]
+        if not guest.member_of:
+            settings = {
+                "cluster": config.cluster,
+                "ttl": f"{config.ttl_ms / 1000:.10g}s",
+                "validator": config.validator,
+                "mesh_max": str(config.mesh_max),
+                "video_max": f"{config.video_max_s:.10g}s",
+                "multicast": format_address(*config.multicast) if config.multicast else "off",
+            }
+            peers = [address for address in node.cluster.addresses() if not is_loopback(address)]
+            return Reply(welcome=Welcome(node.name, keys, settings, signing_keys, peers))
+        if guest.member_of != self._member_of():
+            return Reply(
+                f"{node.name} is in the cluster {self._member_of()}, and this node in {guest.member_of}; "
+                "to change clusters, stop this node and use --force instead of --rekey"
+            )
+        valid = [entry.key for entry in self._shared_entries() if not entry.revoked]
+        return Reply(welcome=Welcome(node.name, keys, {}, tokens=valid, removed=self._removed))
+
+
+def _has_one_port(address: str) -> bool:
+    """False for `[host:99999]:7946`, which a wrong port becomes."""
+    return not address.startswith("[") or is_ip(parse_address(address)[0])
+
+
+async def _until(is_done: Callable[[], bool]) -> None:
+    with trio.move_on_after(LINK_S_MAX):
+        while not is_done():  # noqa: ASYNC110
+            await trio.sleep(0.02)
