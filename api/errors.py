@@ -38,6 +38,7 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "cannot-forget": (409, "The node is running, or `--join` names it"),
     "cannot-reload": (409, "The node has not reloaded everything"),
     "cannot-change-tokens": (409, "The node has no table of tokens, or it is full"),
+    "cannot-invite": (409, "The node cannot invite, or change its key"),
     "upload-offset": (409, "The upload is at another position"),
     "retracted": (410, "The text with this id was taken back"),
     "changed": (412, "The file is not the one that you expect"),

@@ -104,7 +104,9 @@ class ClusterService:
         self._leaving = False
         self.security = LinkSecurity(config.cluster, config.keys, lambda: clock().wall_ms)
         self.invitations = Invitations(clock)
-        self._connector = Connector(self._replica, self._hello, self._judge, self._run_link, self.security, self.invitations)
+        self._connector = Connector(
+            self._replica, self._hello, self._judge, self._run_link, self.security, self.invitations
+        )
         self.clock_disputes = ClockDisputes(self.engine.membership.peers, clock().s)
         self._connector.on_clock_refusal = self._clock_refused
         self.data_connections = DataConnections(
@@ -203,6 +205,11 @@ class ClusterService:
                     "key", "link closed: its key was removed from a key file; give both nodes the same file"
                 )
 
+    def dial_now(self, address: str) -> None:
+        """Try an address once, whatever its backoff."""
+        if not self._leaving:
+            self._start(self._dial, address)
+
     @property
     def old_peer(self) -> str:
         return self.engine.old_peer
@@ -210,8 +217,7 @@ class ClusterService:
     def clock_jumped(self, by_ms: int) -> None:
         """Note that the wall clock was set, and at once try again the peers that refused the old time."""
         for address in self.clock_disputes.jumped(by_ms, self._clock()):
-            if not self._leaving:
-                self._start(self._dial, address)
+            self.dial_now(address)
 
     def _clock_refused(
         self, address: str, reason: str, theirs: Hello | None, their_ms: int | None, dialled: bool

@@ -1,6 +1,7 @@
-"""`/v1/admin/`: reload and stop the node. `api/access` admits only the administrator's token."""
+"""`/v1/admin/`: reload, stop, invite and rekey. `api/access` admits only the administrator's token."""
 
-from typing import Protocol
+from collections.abc import Callable
+from typing import Protocol, TypeVar
 
 import msgspec
 from quart import Blueprint, Response, request
@@ -9,6 +10,9 @@ from api.access.rules import ADMIN_PATHS_PREFIX, PROOF_PATH
 from api.errors import Problem
 from api.http.reply import json_response
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
+from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
+
+_T = TypeVar("_T")
 
 _HEADERS = {"content-type": JSON, "cache-control": "no-store"}
 _CHALLENGE = Parameter("challenge", "query", "A random text.", TEXT)
@@ -16,6 +20,10 @@ _CHALLENGE = Parameter("challenge", "query", "A random text.", TEXT)
 
 class ReloadError(Exception):
     """Something was not reloaded. The message says what and why."""
+
+
+class InviteError(Exception):
+    """The message names the cause and the fix."""
 
 
 class Process(Protocol):
@@ -27,6 +35,12 @@ class Process(Protocol):
         """Return what is in use now. Raises ReloadError."""
 
     def stop(self) -> None: ...
+
+    def invite(self, asked: InviteRequest) -> InviteView:
+        """Raises InviteError."""
+
+    async def rekey(self, asked: RekeyRequest) -> RekeyView:
+        """Raises InviteError."""
 
 
 class ProofView(msgspec.Struct, frozen=True):
@@ -84,4 +98,44 @@ def make_blueprint(process: Process | None) -> Blueprint:
         own().stop()
         return json_response(DoneView("stopping"), _HEADERS)
 
+    _add_member_routes(blueprint, own)
     return blueprint
+
+
+def _add_member_routes(blueprint: Blueprint, own: Callable[[], Process]) -> None:
+    problems = ("bad-json", "cannot-invite", "not-found")
+
+    @blueprint.post(f"{ADMIN_PATHS_PREFIX}invite")
+    @operation(
+        ResponseDoc(200, "The invitation.", {JSON: InviteView}), problems=problems, body={JSON: InviteRequest}
+    )
+    async def invite() -> Response:
+        """Invite one machine into the cluster. Needs the administrator's token.
+
+        The line works once, and replaces this node's earlier ones. `dayfly invite` calls this route.
+        """
+        try:
+            return json_response(own().invite(await _body(InviteRequest)), _HEADERS)
+        except InviteError as error:
+            raise Problem("cannot-invite", str(error)) from None
+
+    @blueprint.post(f"{ADMIN_PATHS_PREFIX}rekey")
+    @operation(
+        ResponseDoc(200, "The new key.", {JSON: RekeyView}), problems=problems, body={JSON: RekeyRequest}
+    )
+    async def rekey() -> Response:
+        """Replace the cluster key, and revoke the named tokens. Needs the administrator's token.
+
+        `dayfly rekey` and `dayfly join --rekey` call this route.
+        """
+        try:
+            return json_response(await own().rekey(await _body(RekeyRequest)), _HEADERS)
+        except InviteError as error:
+            raise Problem("cannot-invite", str(error)) from None
+
+
+async def _body(kind: type[_T]) -> _T:
+    try:
+        return msgspec.json.decode(await request.get_data(as_text=False), type=kind)
+    except (ValueError, RecursionError) as error:
+        raise Problem("bad-json", str(error)) from None

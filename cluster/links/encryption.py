@@ -155,6 +155,7 @@ class LinkSecurity:
         self._fresh_ms = range(0)  # when the certificate need not be renewed
         self._authorities: list[Authority] = []
         self.session_secrets: list[bytes] = []  # sign the logins of clients
+        self.keys: tuple[ClusterKey, ...] = ()
         self.use(keys)
 
     @property
@@ -174,7 +175,7 @@ class LinkSecurity:
 
         authorities = [Authority(key, self._cluster) for key in keys]
         self._issue(authorities)
-        self._authorities = authorities
+        self._authorities, self.keys = authorities, tuple(keys)
         self.beacons.use([key.derive("beacon", self._cluster) for key in keys])
         self.session_secrets = [key.derive("session", self._cluster) for key in keys]
 

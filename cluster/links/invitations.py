@@ -2,7 +2,7 @@
 
 The guest's TLS server name is `FINGERPRINT.invite`. Such a connection leaves the link handshake before TLS
 begins, and gets a context that trusts only the authority derived from that invitation. After mutual TLS 1.3,
-each message is a line of JSON: the host sends an empty `Reply`, the guest a `Guest`, the host the last `Reply`.
+each message is a line of JSON: the host sends an empty `Reply`, the guest a `Guest`, the host a last `Reply`.
 """
 
 import contextlib

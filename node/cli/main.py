@@ -13,6 +13,8 @@ import click
 
 from cluster.address import format_address
 from node.cli.access.init import init
+from node.cli.access.invite import invite, rekey
+from node.cli.access.join import join
 from node.cli.access.login import login, logout
 from node.cli.access.token import token
 from node.cli.bridge import bridge
@@ -212,6 +214,8 @@ def health(flags: dict[str, Sequence[str]], file: Path | None, ready: bool) -> N
 for _command in (
     demo,
     init,
+    invite,
+    join,
     up,
     service,
     post,
@@ -232,6 +236,7 @@ for _command in (
     login,
     logout,
     keygen,
+    rekey,
     reload,
 ):
     cli.add_command(_command)

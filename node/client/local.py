@@ -199,11 +199,18 @@ def _post(node: LocalNode, path: str) -> str:
     return ask_as_admin(node, "POST", path, dict[str, str])["detail"]
 
 
-def ask_as_admin(node: LocalNode, method: str, path: str, type: type[_T], body: object = None) -> _T:
+def ask_as_admin(
+    node: LocalNode,
+    method: str,
+    path: str,
+    type: type[_T],
+    body: object = None,
+    timeout_s: float = RESPONSE_S_MAX,
+) -> _T:
     """Send `body` as JSON, and decode the response. Raises NodeRefused or NodeUnreachable."""
     data, headers = (None, {}) if body is None else (msgspec.json.encode(body), {"content-type": JSON})
     address = NodeAddress(node.url, token=node.token)
-    with closing(proved_connection(node)) as connection:
+    with closing(proved_connection(node, timeout_s)) as connection:
         response = NodeResponse(address, send(address, connection, method, path, data, headers))
         return response.decode(type)
 

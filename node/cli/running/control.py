@@ -16,6 +16,8 @@ import trio
 from api.routes.admin import ReloadError
 from cluster.address import format_address
 from node.cli.health import WILDCARDS
+from node.cli.running.members import Members
+from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.client.local import VERSION, LocalNode, proof, registered
 from node.node import Node
 from node.settings.config import Config, is_stream
@@ -43,6 +45,7 @@ class Control:
         self.on_secrets: list[Callable[[Config], None]] = []
         if node.config.tokens_file is not None:
             node.tokens.set_local(read_tokens_file(node.config.tokens_file))
+        self._members = Members(node)
 
     def prove(self, challenge: str, host: str, port: int) -> str:
         return proof(self.token, challenge, host, port)
@@ -96,6 +99,12 @@ class Control:
             listener(self.config)
         _log.info("secret reloaded", setting=flag, result=result)
         return f"{flag} {result}"
+
+    def invite(self, asked: InviteRequest) -> InviteView:
+        return self._members.invite(asked)
+
+    async def rekey(self, asked: RekeyRequest) -> RekeyView:
+        return await self._members.rekey(asked)
 
     def stop(self) -> None:
         if not self._stopping.is_set():

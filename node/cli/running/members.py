@@ -13,7 +13,7 @@ from pathlib import Path
 import structlog
 import trio
 
-from api.routes.admin import InviteError, InviteRequest, InviteView, RekeyRequest, RekeyView
+from api.routes.admin import InviteError
 from cluster.address import WILDCARD_HOSTS, format_address, is_ip, is_loopback, parse_address
 from cluster.discovery.multicast import own_addresses
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey, parse_cluster_keys
@@ -35,9 +35,10 @@ from cluster.links.invitations import (
     accept_invitation,
 )
 from cluster.tokens.entry import Entry
+from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.node import Node
 from node.settings.key_files import KeyFileError, read_key_text
-from storage.system import replace_file
+from storage.data_dir import replace_file
 from validator.signing_keys import KEY_FILE_BYTES_MAX
 
 _log = structlog.get_logger("dayfly.node")
@@ -63,6 +64,8 @@ class Members:
         async with self._changing:
             path = self._writable_key_file()
             if request.invitation:
+                if request != RekeyRequest(invitation=request.invitation):
+                    raise InviteError("give `invitation` without other fields")
                 return await self._take_key(path, request.invitation)
             return await self._make_key(path, request)
 
@@ -108,7 +111,7 @@ class Members:
         node, cluster = self._node, self._node.cluster
         # A command that is interrupted must not leave the new key with the old tokens.
         with trio.CancelScope(shield=True):
-            # First before the key is saved: after a crash, the same procedure then still has work to do.
+            # Before the key is saved, so that a crash cannot do that either.
             revoked = await self._revoke_besides(kept)
             try:
                 replace_file(path, "".join(f"{key.line}\n" for key in keys).encode())
@@ -184,7 +187,10 @@ class Members:
         if not cluster.security.keys:
             raise InviteError("this node has no cluster key; stop it, then run: dayfly init, dayfly up")
         welcome = partial(self._welcome, self._signing_keys())
-        return [Invitation(addresses, key, rekey).line for key in cluster.invitations.issue(count, life_s, welcome)]
+        return [
+            Invitation(addresses, key, rekey).line
+            for key in cluster.invitations.issue(count, life_s, welcome)
+        ]
 
     def _signing_keys(self) -> str:
         path = self._node.config.validator_key_file

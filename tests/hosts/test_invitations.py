@@ -1,0 +1,162 @@
+"""From nothing to a closed cluster with the README's lines, and removing a machine from it."""
+
+import http.client
+import json
+import os
+import shlex
+import stat
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, closing
+
+import pytest
+
+from tests.hosts.network import network
+from tests.processes import ROOT, wait_until
+
+pytestmark = pytest.mark.heavy
+
+
+class Machine:
+    """A host with a name and an empty home of its own."""
+
+    def __init__(self, host, folder, stack):
+        self.host, self.name, self.stack = host, f"host{host.number}", stack
+        self.home, self.log = folder / self.name, folder / f"{self.name}.log"
+        self.home.mkdir()
+
+    def start(self, line, **streams):
+        program, *words = shlex.split(line)
+        assert program == "dayfly"
+        env = {k: v for k, v in os.environ.items() if not k.startswith(("DAYFLY_", "XDG_"))}
+        named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name]
+        command = ["setpriv", "--pdeathsig", "KILL", *named, sys.executable, "-m", "node", *words]
+        env |= {"HOME": str(self.home), "PYTHONPATH": str(ROOT)}
+        with self.host.space.entered():
+            return subprocess.Popen(command, cwd=self.home, env=env, text=True, **streams)
+
+    def run(self, line, code=0, stdin=""):
+        pipe = subprocess.PIPE
+        process = self.start(line, stdin=pipe, stdout=pipe, stderr=pipe)
+        out, err = process.communicate(stdin, timeout=60)
+        assert process.returncode == code, (line, out, err)
+        return " ".join(err.split()) if code else out
+
+    def up(self):
+        with self.log.open("a") as log:
+            process = self.start("dayfly up", stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.stack.callback(process.wait)
+        self.stack.callback(process.kill)
+        wait_until(lambda: '"node up"' in self.log.read_text(), f"{self.name} is up", 60)
+
+    def ask(self, target, path, token="", body=None):
+        headers = {"content-type": "application/json"} | (
+            {"authorization": f"Bearer {token}"} if token else {}
+        )
+        with (
+            self.host.space.entered(),
+            closing(http.client.HTTPConnection(target.host.address, 8080, 20)) as to,
+        ):
+            to.request("POST" if body else "GET", path, body and json.dumps(body), headers)
+            response = to.getresponse()
+            return response.status, response.read()
+
+    def admin(self, path, body=None):
+        (file,) = self.home.rglob("running/*.json")
+        status, answer = self.ask(self, path, json.loads(file.read_text())["token"], body)
+        assert status < 300, answer
+        return json.loads(answer)
+
+    def linked(self):
+        return sorted(peer["name"] for peer in self.admin("/v1/peers")["peers"] if peer["state"] == "up")
+
+    def has(self, text):
+        return text in json.dumps(self.admin("/v1/records"))
+
+    def token(self, name):
+        return self.admin("/v1/admin/tokens", {"name": name, "read": ["*"]})["token"]
+
+
+def wait_linked(*machines):
+    for each in machines:
+        others = [other.name for other in machines if other is not each]
+        wait_until(lambda e=each, o=others: e.linked() == o, f"{each.name} is linked with {others}", 60)
+
+
+@pytest.fixture(scope="module")
+def machines(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("homes")
+    with network(4) as net, ExitStack() as stack:
+        first, second, third, stranger = (Machine(host, folder, stack) for host in net.hosts)
+        # Its first address is one that the others cannot reach, like that of a container bridge.
+        first.host.space.run("ip", "addr", "add", "172.17.0.1/16", "dev", "lo")
+        first.run("dayfly init --ttl 2h --cluster home")
+        assert "dayfly up" in first.run("dayfly invite", 3)
+        first.up()
+        (line,) = first.run("dayfly invite").splitlines()
+        assert line.startswith("dayfly join 172.17.0.1:7946,10.77.0.1:7946/")
+        assert "already set up" in first.run(line, 1)
+        (second.home / ".local").touch()
+        assert "cannot write" in second.run(line, 1)
+        (second.home / ".local").unlink()
+        said = second.run(line)
+        assert "dayfly up" in said
+        assert "dayfly service install" in said
+        second.up()
+        third.run("dayfly join", stdin=second.run("dayfly invite"))
+        third.up()
+        wait_linked(first, second, third)
+        yield first, second, third, stranger, line
+
+
+def test_the_cluster_is_closed_and_a_stranger_learns_why(machines):
+    first, second, third, stranger, used = machines
+    first.run("dayfly post hello")
+    wait_until(lambda: third.has("hello"), "the record arrives")
+    assert [stranger.ask(each, "/v1/records")[0] for each in (first, second, third)] == [401] * 3
+    assert {stat.S_IMODE(path.stat().st_mode) for path in third.home.rglob("*.key")} == {0o600}
+    (joined,) = [line for line in first.log.read_text().splitlines() if "a machine joined" in line]
+    assert json.loads(joined).items() >= {"name": "host2", "address": "10.77.0.2"}.items()
+
+    assert "dayfly invite" in stranger.run("dayfly join 10.77.0.1:7946", 2)
+    assert "already used, by host2 at 10.77.0.2" in stranger.run(used, 1)
+    expired = first.run("dayfly invite --expires 1s")
+    time.sleep(1)
+    assert "has expired" in stranger.run(expired, 1)
+    start, secret = first.run("dayfly invite").split("/")
+    assert "altered" in stranger.run(f"{start}/{'AB'[secret[0] == 'A']}{secret[1:]}", 1)
+    assert list(stranger.home.iterdir()) == []
+    assert first.linked() == ["host2", "host3"]
+
+
+def test_a_removed_machine_can_neither_link_nor_read(machines):
+    first, second, third, stranger, _ = machines
+    kept, held = first.token("kept"), third.token("held")
+    assert third.ask(second, "/v1/records", held)[0] == 200
+    assert "no peer is called 'host9'" in first.run("dayfly rekey --remove host9 --yes", 1)
+    assert "Tokens to revoke: held, kept" in first.run("dayfly rekey --remove host3", 2)
+
+    (line,) = first.run("dayfly rekey --remove host3 --keep kept --yes").splitlines()
+    late = third.token("late")
+    assert third.ask(second, "/v1/records", late)[0] == 200
+    pending = second.run("dayfly invite")
+    second.run(line)
+
+    wait_linked(first, second)
+    assert "key has changed" in stranger.run(pending, 1)
+    assert "already used" in third.run(line, 1)
+    for each in (first, second):
+        statuses = [third.ask(each, "/v1/records", token)[0] for token in ("", held, late, kept)]
+        assert statuses == [401, 401, 401, 200]
+    first.run("dayfly post afterwards")
+    wait_until(lambda: second.has("afterwards"), "the record arrives")
+
+    def refused():
+        return [peer.get("code") for peer in third.admin("/v1/peers")["peers"]].count("key") == 2
+
+    wait_until(refused, "both nodes refuse the old key", 60)
+    assert third.linked() == []
+    assert not third.has("afterwards")
+    keys = [next(each.home.rglob("cluster.key")).read_text() for each in (first, second, third)]
+    assert keys[0] == keys[1] != keys[2]
