@@ -42,11 +42,14 @@ _T = TypeVar("_T")
 
 
 class Guest(msgspec.Struct, frozen=True):
-    """`member_of` is the cluster name and rules of a running node that wants only the key."""
+    """A running node that wants only the key also gives its cluster name and rules as `member_of`, and the
+    fingerprints of its `key` and of those that it has `retired`."""
 
     version: int
     name: str
     member_of: str = ""
+    key: str = ""
+    retired: list[str] = []
 
 
 class Welcome(msgspec.Struct, frozen=True):

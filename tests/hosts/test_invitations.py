@@ -141,11 +141,13 @@ def test_a_removed_machine_can_neither_link_nor_read(machines):
     late = third.token("late")
     assert third.ask(second, "/v1/records", late)[0] == 200
     pending = second.run("dayfly invite")
+    assert "not used up" in first.run(line, 1)
     second.run(line)
 
     wait_linked(first, second)
     assert "key has changed" in stranger.run(pending, 1)
     assert "already used" in third.run(line, 1)
+    assert "has retired" in second.run(third.run("dayfly invite --rekey"), 1)
     for each in (first, second):
         statuses = [third.ask(each, "/v1/records", token)[0] for token in ("", held, late, kept)]
         assert statuses == [401, 401, 401, 200]

@@ -9,7 +9,7 @@ import click
 from cluster.keys.invitation import INVITATION_S_MAX
 from node.cli.reload import choose
 from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
-from node.client.request import BadOption
+from node.client.request import BadOption, NodeUnreachable
 from node.inputs.duration import duration_s
 from node.inputs.names import plain
 from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
@@ -57,7 +57,7 @@ def invite(addresses: tuple[str, ...], expires: str, for_member: bool, wanted: s
     if not 1 <= life_s <= INVITATION_S_MAX:
         raise BadOption(f"--expires: an invitation lives from 1s to 10m, not {expires}")
     request = InviteRequest(list(addresses), round(life_s), for_member)
-    view = ask(choose(wanted.strip()), "invite", request, InviteView)
+    view = ask(own_node(wanted), "invite", request, InviteView)
     life = "ten minutes" if view.expires_in == INVITATION_S_MAX else f"{view.expires_in} s"
     hint(f"Paste this line on the other machine. It works once, for {life}.")
     click.echo(view.line)
@@ -85,7 +85,7 @@ def rekey(
     settings are kept, and no node restarts. All named tokens and accounts are revoked, because the removed
     machine may have added or seen any of them.
     """
-    node = choose(wanted.strip())
+    node = own_node(wanted)
     lists = list(remove), list(keep), list(addresses)
     if not yes:
         plan = ask(node, "rekey", RekeyRequest(*lists, dry_run=True), RekeyView)
@@ -104,6 +104,18 @@ def rekey(
             "these lines on each, within ten minutes. Later, get a line with: dayfly invite --rekey"
         )
         click.echo("\n".join(view.lines))
+
+
+def own_node(wanted: str) -> "LocalNode":
+    from node.client.local import running_nodes
+
+    if not running_nodes():
+        raise NodeUnreachable(
+            "this needs a running node, and this user has none on this machine\n"
+            "Start it with `dayfly up` (for a new cluster, after `dayfly init`), then repeat\n"
+            "the command in another terminal, as the same user and in the same container."
+        )
+    return choose(wanted.strip())
 
 
 def report_key(node: "LocalNode", view: RekeyView) -> None:

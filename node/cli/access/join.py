@@ -14,8 +14,7 @@ import click
 from cluster.keys.cluster_key import KeyTextError, parse_cluster_keys
 from cluster.keys.invitation import Invitation, parse_invitation
 from node.cli.access.init import report
-from node.cli.access.invite import ask, hint, node_option, report_key
-from node.cli.reload import choose
+from node.cli.access.invite import ask, hint, node_option, own_node, report_key
 from node.client.admin_messages import RekeyRequest, RekeyView
 from node.client.request import BadOption
 from node.inputs.text import decode
@@ -62,7 +61,7 @@ def join(words: tuple[str, ...], force: bool, rekey: bool, wanted: str, **given:
     elif force or settings:
         raise BadOption("--rekey keeps the set-up; leave out --force, --name, --http and --peer")
     else:
-        _take_key(invitation, wanted.strip())
+        _take_key(invitation, wanted)
 
 
 def _read_line() -> str:
@@ -75,7 +74,7 @@ def _read_line() -> str:
 
 
 def _take_key(invitation: Invitation, wanted: str) -> None:
-    node = choose(wanted)
+    node = own_node(wanted)
     view = ask(node, "rekey", RekeyRequest(invitation=invitation.line), RekeyView)
     report_key(node, view)
     if not view.linked:

@@ -5,6 +5,7 @@ the removed machine can add tokens to its table. So each node revokes for itself
 """
 
 import os
+import re
 import secrets
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
@@ -45,6 +46,9 @@ _log = structlog.get_logger("dayfly.node")
 
 # For closed links to end, and for the first new one.
 LINK_S_MAX = 2.0
+
+# Comments in the key file, so that a line from a node with an old key cannot let a removed machine in again.
+_RETIRED, RETIRED_MAX = "# retired: ", 64
 
 
 class Members:
@@ -92,13 +96,13 @@ class Members:
     async def _take_key(self, path: Path, line: str) -> RekeyView:
         node = self._node
         try:
-            guest = Guest(VERSION, node.name, self._member_of())
+            guest = Guest(
+                VERSION, node.name, self._member_of(), node.cluster.security.fingerprint, _retired(path)
+            )
             welcome, address = await accept_invitation(parse_invitation(line), guest, node.wall_ms())
             keys = parse_cluster_keys("\n".join(welcome.keys))
         except (ValueError, InvitationRefused, InviterUnreachable) as error:
             raise InviteError(str(error)) from None
-        if [key.fingerprint for key in keys] == node.cluster.security.accepted:
-            raise InviteError(f"this node has the key of {welcome.name} already; nothing was changed")
         view = await self._change_key(path, keys, set(welcome.tokens), welcome.removed)
         node.cluster.dial_now(address)
         await _until(lambda: bool(node.cluster.links))
@@ -113,8 +117,10 @@ class Members:
         with trio.CancelScope(shield=True):
             # Before the key is saved, so that a crash cannot do that either.
             revoked = await self._revoke_besides(kept)
+            retired = [*_retired(path), *cluster.security.accepted][-RETIRED_MAX:]
+            lines = [*(key.line for key in keys), *(_RETIRED + old for old in retired)]
             try:
-                replace_file(path, "".join(f"{key.line}\n" for key in keys).encode())
+                replace_file(path, "".join(f"{line}\n" for line in lines).encode())
                 node.rekey()
             except (OSError, KeyFileError) as error:
                 raise InviteError(f"the tokens are revoked, but the old key stays in use: {error}") from None
@@ -178,8 +184,9 @@ class Members:
             text if is_invitation_address(text) else format_address(text.strip("[]"), port)
             for text in given or hosts
         ]
-        if wrong := [text for text in found if not is_invitation_address(text) or not _has_one_port(text)]:
-            raise InviteError(f"{wrong[0][:80]!r} is no address; write --address HOST or HOST:PORT")
+        for text, address in zip(given or hosts, found, strict=True):
+            if not (is_invitation_address(address) and _has_one_port(address)):
+                raise InviteError(f"{text[:80]!r} is no address; write --address HOST or HOST:PORT")
         return tuple(dict.fromkeys(found))[:ADDRESSES_MAX]
 
     def _lines(self, addresses: tuple[str, ...], count: int, life_s: float, *, rekey: bool) -> list[str]:
@@ -221,8 +228,21 @@ class Members:
                 f"{node.name} is in the cluster {self._member_of()}, and this node in {guest.member_of}; "
                 "to change clusters, stop this node and use --force instead of --rekey"
             )
+        if set(guest.retired) & set(node.cluster.security.accepted):
+            return Reply(
+                f"{node.name} has a key that this node has retired; invite from here, and paste there"
+            )
+        if guest.key == node.cluster.security.fingerprint:
+            return Reply(f"this node has the key of {node.name} already; the invitation is not used up")
         valid = [entry.key for entry in self._shared_entries() if not entry.revoked]
         return Reply(welcome=Welcome(node.name, keys, {}, tokens=valid, removed=self._removed))
+
+
+def _retired(path: Path) -> list[str]:
+    try:
+        return re.findall(f"{_RETIRED}([0-9a-f]{{16}})", path.read_text(errors="replace"))[-RETIRED_MAX:]
+    except OSError:
+        return []
 
 
 def _has_one_port(address: str) -> bool:
