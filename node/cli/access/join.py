@@ -4,7 +4,6 @@ import os
 import socket
 import sys
 import tempfile
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -121,10 +120,15 @@ def _fetch(invitation: Invitation, name: str) -> "tuple[Welcome, str]":
     import trio
 
     from cluster.links import invitations
+    from node.node import system_clock
 
     guest = invitations.Guest(invitations.VERSION, name)
+
+    async def accept() -> "tuple[Welcome, str]":
+        return await invitations.accept_invitation(invitation, guest, system_clock().wall_ms)
+
     try:
-        return trio.run(invitations.accept_invitation, invitation, guest, time.time_ns() // 1_000_000)
+        return trio.run(accept)
     except invitations.InvitationRefused as error:
         end(str(error), EXIT_REFUSED)
     except invitations.InviterUnreachable as error:

@@ -240,7 +240,9 @@ class Members:
 
 def _retired(path: Path) -> list[str]:
     try:
-        return re.findall(f"{_RETIRED}([0-9a-f]{{16}})", path.read_text(errors="replace"))[-RETIRED_MAX:]
+        return re.findall(f"{_RETIRED}([0-9a-f]{{16}})", path.read_text(encoding="utf-8", errors="replace"))[
+            -RETIRED_MAX:
+        ]
     except OSError:
         return []
 
