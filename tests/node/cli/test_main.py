@@ -26,6 +26,8 @@ def test_help_names_every_command() -> None:
         *(
             "demo",
             "init",
+            "invite",
+            "join",
             "up",
             "service",
             "post",
@@ -48,6 +50,7 @@ def test_help_names_every_command() -> None:
             "login",
             "logout",
             "keygen",
+            "rekey",
             "reload",
         ),
     ]
