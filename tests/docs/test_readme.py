@@ -1,5 +1,6 @@
 """The README's examples work as printed."""
 
+import json
 import re
 import shutil
 import subprocess
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.installed import Installed
-from tests.processes import ROOT, Cluster, cluster, wait_until
+from tests.processes import ROOT, Cluster, cluster, free_port, wait_until
 
 README = (ROOT / "README.md").read_text()
 
@@ -76,9 +77,28 @@ def test_the_python_lines_work_when_run_twice(nodes: Cluster, installed: Install
         assert installed.run("python", "-c", code, folder=tmp_path) == "open\n"
 
 
-def test_a_key_is_made_and_a_node_starts_with_it(installed: Installed, tmp_path: Path) -> None:
-    keygen, up = commands("test -e cluster.key")[0], commands("dayfly up --lan")[0]
-    for _ in range(2):
-        installed.run("/bin/sh", "-c", keygen, folder=tmp_path)
-    shown = installed.run(*up.partition("#")[0].split(), "--print-config", folder=tmp_path)
-    assert "cluster.key" in shown
+@pytest.mark.heavy
+def test_a_node_is_set_up_and_a_token_posts_until_it_is_revoked(installed: Installed, tmp_path: Path) -> None:
+    """`tests/hosts/test_invitations.py` types the lines for the other machines."""
+    port = free_port()
+    home = {name: str(tmp_path) for name in ("HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME")}
+
+    def type_in(lines: str) -> str:
+        return installed.run("/bin/sh", "-ec", lines.replace(":8080", f":{port}"), folder=tmp_path, **home)
+
+    init, up, invite = (commands(f"dayfly {word}")[0].partition("#")[0] for word in ("init", "up", "invite"))
+    type_in(f"{init} --http 127.0.0.1:8080 --peer 127.0.0.1:{free_port()}")
+    env, log = installed.environment | home | {"DAYFLY_MULTICAST": "off"}, tmp_path / "log"
+    with log.open("w") as file, subprocess.Popen(up.split(), env=env, cwd=tmp_path, stderr=file) as node:
+        try:
+            wait_until(lambda: '"node up"' in log.read_text(), "the node is up")
+            wait_until(lambda: type_in("curl -s 127.0.0.1:8080/readyz") == "ready\n", "the node is ready")
+            assert type_in(invite).startswith("dayfly join ")
+            (block,) = [block for block in blocks("sh") if block.startswith("token=")]
+            for _ in range(2):
+                output = type_in(block + block.splitlines()[1])
+                assert (output.count('"message":"done"'), '"http":401' in output) == (1, True), output
+            found = map(json.loads, type_in("dayfly doctor --no-multicast").splitlines())
+            assert [f for f in found if f["level"] != "good" and f["check"] != "loop lag"] == []
+        finally:
+            node.terminate()
