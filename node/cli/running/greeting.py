@@ -125,7 +125,7 @@ def log_start(node: Node) -> None:
 
 async def name_open_peers(node: Node) -> None:
     """Complete the greeting as peers appear. Runs until it is cancelled."""
-    config, linked, named = node.config, trio.Event(), set[str]()
+    config, linked, named = node.config, trio.Event(), set[tuple[str, NodeAccess | None]]()
     if config.access == NodeAccess() and not _is_watched(config):
         return
 
@@ -138,9 +138,9 @@ async def name_open_peers(node: Node) -> None:
         linked = trio.Event()
         views = [view for view in node.cluster.status().peers if view.is_running]
         new = msgspec.convert(
-            [view for view in views if view.id not in named], list[Peer], from_attributes=True
+            [view for view in views if (view.id, view.access) not in named], list[Peer], from_attributes=True
         )
-        named = {view.id for view in views}
+        named = {(view.id, view.access) for view in views}
         leaks = [peer for peer in new if peer.access and peer.access.undercuts(config.access)]
         for sentence in open_peers(leaks):
             _warn(config, f"{sentence}, which opens the whole cluster; set --private there")
