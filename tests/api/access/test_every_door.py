@@ -53,6 +53,7 @@ ROWS = (
     Row("public", "POST /v1/session", 400),
     Row("public", "GET /v1/admin/proof", 404),  # a node in the test process has no administrator's file
     *(Row("admin", f"POST /v1/admin/{verb}", 404) for verb in ("reload", "stop")),
+    *(Row("admin", f"POST /v1/admin/{verb}", 404, b"{}", (JSON,)) for verb in ("invite", "rekey")),
     Row("admin", "POST /v1/admin/tokens", 200, b'{"name": "new", "read": ["new/"]}', (JSON,)),
     Row("admin", "GET /v1/admin/tokens"),
     Row("admin", "DELETE /v1/admin/tokens/new"),
