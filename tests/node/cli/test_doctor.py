@@ -190,13 +190,14 @@ def test_without_a_node_doctor_checks_whether_one_could_start(tmp_path: Path, an
 def test_a_node_with_https_is_found_there(tmp_path: Path) -> None:
     """Doctor finds the node by its settings.
 
-    Without the certificate, it says that the node is not trusted.
+    The node's user needs no `--ca`. Another user is told that the node is not trusted.
     """
     certificate, key = make_certificate(tmp_path)
     https = ("--http-cert", str(certificate), "--http-key", str(key))
     with lone_node(*https, tls=True) as node:
         assert dayfly("doctor", "--quiet", *node.arguments, "--ca", str(certificate)).code == 0
-        stranger = doctor(node)
+        assert doctor(node, "--quiet").code == 0
+        stranger = dayfly("doctor", *node.arguments, HOME=str(tmp_path), XDG_STATE_HOME=str(tmp_path))
         assert (stranger.code, "is not trusted" in stranger.lines[0]["found"]) == (3, True)
 
 
