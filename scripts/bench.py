@@ -58,8 +58,10 @@ from scripts.benches.posts import (
     POSTS_COMPARED,
     POSTS_REQUIRED,
     SAVED_POSTS_REQUIRED,
+    TOKEN_REQUIRED,
     measure_bare,
     measure_node,
+    measure_token,
 )
 from scripts.benches.receipts import RECEIPTS_REQUIRED, measure_receipts
 from scripts.benches.reconcile import RECONCILE_REQUIRED, measure_reconcile
@@ -273,6 +275,14 @@ def http(connections: int, posts: int, durable: bool, **report: Any) -> None:
         measure = partial(measure_node, 3, connections, posts, data_dir=True)
         cases.append(Case("node, 2 peers, --data-dir", measure, SAVED_POSTS_REQUIRED))
     run_cases("http", cases, compared=POSTS_COMPARED, **report)
+
+
+@bench.command()
+@click.option("--posts", default=20_000, show_default=True, type=click.IntRange(500, 200_000))
+@reported
+def token(posts: int, **report: Any) -> None:
+    """Measure the CPU time of a post with a named token, relative to one on an open node."""
+    run_cases("token", [Case("dayfly", partial(measure_token, posts), TOKEN_REQUIRED)], **report)
 
 
 @bench.command()

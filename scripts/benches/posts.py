@@ -7,11 +7,16 @@ and sends them to its peers. At the end all nodes must hold every record.
 """
 
 import json
+import secrets
 import subprocess
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
+from pathlib import Path
 
+from cluster.tokens.entry import Entry, key_of, new_token
+from node.settings.tokens_file import format_line
 from scripts.benches.load import Connection, requests
 from scripts.benches.machine import exact_cpu_s
 from scripts.benches.nodes import bench_cluster, listening
@@ -28,6 +33,8 @@ POSTS_REQUIRED = {"cpu_us_per_request_ratio": 3.8, "p99_to_p50": 3.0, "first_ans
 SAVED_POSTS_REQUIRED = {"cpu_us_per_request_ratio": 1.25 * 3.8, "p99_to_p50": 3.0}
 # Ratios are CPU time relative to the bare server.
 LONE_POSTS_REQUIRED = POSTS_REQUIRED | {"hot_cpu_us_ratio": 2.0, "cold_cpu_us_ratio": 1.6}
+TOKEN_REQUIRED = {"token_to_plain": 1.15}
+TOKEN_CONNECTIONS, TOKEN_TURN_POSTS = 50, 500
 
 
 def measure_bare(connections: int, posts: int, step: Step) -> Figures:
@@ -49,6 +56,47 @@ def measure_node(count: int, connections: int, posts: int, step: Step, *, data_d
         held = WARM_UP_POSTS + posts
         wait_until(lambda: all(n.records == held for n in nodes), f"every node holds {held} records")
         return {**figures, **_single_posts(nodes[0].port, posts, nodes[0].pid)}
+
+
+def measure_token(posts: int, step: Step) -> Figures:
+    """Post to an open node, and with a named token to a private one.
+
+    They take short turns, so that other load on the machine affects both alike.
+    """
+    token = new_token(secrets.SystemRandom())
+    headers = (b"", f"\r\nauthorization: Bearer {token}".encode())
+    with tempfile.TemporaryDirectory(prefix="dayfly-bench-") as folder, ExitStack() as stack:
+        step("starting", 0.0)
+        file = Path(folder, "tokens")
+        file.write_text(format_line(Entry(key_of(token), "bench", post=("bench/",))) + "\n")
+        nodes = [
+            stack.enter_context(bench_cluster()).add(*options, multicast=False).wait_ready()
+            for options in ((), ("--private", "--tokens-file", str(file)))
+        ]
+        opened = [[Connection(node.port) for _ in range(TOKEN_CONNECTIONS)] for node in nodes]
+        for connection in (*opened[0], *opened[1]):
+            stack.enter_context(connection.socket)
+        used_s, turns = [0.0, 0.0], max(posts // TOKEN_TURN_POSTS, 1)
+        for turn in range(-WARM_UP_POSTS // TOKEN_TURN_POSTS, turns):
+            step("posting", max(turn, 0) / turns)
+            plain = list(requests(f"bench/{turn}", TOKEN_TURN_POSTS))
+            for n in (0, 1) if turn % 2 else (1, 0):
+                sent = [request.replace(b"\r\n", headers[n] + b"\r\n", 1) for request in plain]
+                before_s = exact_cpu_s(nodes[n].pid)
+                _post_in_waves(opened[n], sent)
+                used_s[n] += exact_cpu_s(nodes[n].pid) - before_s if turn >= 0 else 0.0
+    plain_us, token_us = (s * 1e6 / (turns * TOKEN_TURN_POSTS) for s in used_s)
+    return {"plain_cpu_us": plain_us, "token_cpu_us": token_us, "token_to_plain": token_us / plain_us}
+
+
+def _post_in_waves(connections: list[Connection], sent: list[bytes]) -> None:
+    for start in range(0, len(sent), len(connections)):
+        wave = list(zip(connections, sent[start:], strict=False))
+        for connection, request in wave:
+            connection.send(request)
+        for connection, _ in wave:
+            while connection.receive() is None:
+                pass
 
 
 def load_posts(port: int, connections: int, posts: int, pid: int) -> Figures:

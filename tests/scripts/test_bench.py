@@ -63,6 +63,12 @@ def test_start_tells_when_a_node_listens() -> None:
 
 
 @pytest.mark.heavy
+def test_token_compares_a_private_node_with_an_open_one() -> None:
+    figures = summary(bench("token", "--posts", "500", "--json"), 2)["median"]
+    assert figures["token_to_plain"] == pytest.approx(figures["token_cpu_us"] / figures["plain_cpu_us"], 0.01)
+
+
+@pytest.mark.heavy
 def test_receipts_tell_what_waiting_for_all_nodes_costs() -> None:
     """With two real nodes. The measurement fails unless every answer says that both nodes hold the record."""
     figures = summary(

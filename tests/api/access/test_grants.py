@@ -91,7 +91,7 @@ async def site(credentials=PRIVATE, *, fast=True, prepare=lambda app: None, **se
         node.close()
 
 
-def test_every_route_declares_its_right():
+async def test_every_route_declares_its_right():
     node = make_node()
     app = create_app(Feeds(node), HttpLimits(), ServerStatistics())
     sockets = app.asgi_websocket_class.args[0]
