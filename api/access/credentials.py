@@ -72,6 +72,8 @@ class Credentials:
 
 def secret_in(authorization: bytes) -> bytes:
     """Return the Bearer token or the Basic password; empty for any other scheme."""
+    if authorization.startswith(b"Bearer "):
+        return authorization[7:].strip()
     scheme, _, given = authorization.strip().partition(b" ")
     scheme = scheme.lower()
     if scheme == b"bearer":

@@ -296,9 +296,8 @@ class Access:
         if self._is_open and len(given) != 1:
             return self._by_flags
         grant: Grant | Problem | None = None
-        public = self.anonymous
-        is_public = bool(public.post or public.retract if writes else public.read)
-        if given and is_public:  # senders of Web Push sign with the scheme `vapid`, which is no login
+        # Senders of Web Push sign with the scheme `vapid`, which is no login.
+        if given and not (len(given) == 1 and given[0].startswith(b"Bearer ")) and self._is_public(writes):
             given = [value for value in given if value.lstrip().lower().startswith((b"basic", b"bearer"))]
         # Wrong credentials are refused even where none are needed, so that a user notices a typing error at
         # once.
@@ -308,7 +307,7 @@ class Access:
         if grant is None and given:
             grant = self.authenticate(given[0] if len(given) == 1 else b"", address, now_s)
         if grant is None:
-            return public if is_public else self._refuse_anonymous(writes)
+            return self.anonymous if self._is_public(writes) else self._refuse_anonymous(writes)
         if isinstance(grant, Problem) or not writes or grant.post or grant.retract:
             return grant
         if grant.name:
@@ -321,6 +320,10 @@ class Access:
         """`/TOPIC` only redirects a browser to the dashboard. A 401 would open the browser's own dialog."""
         is_topic = is_name(path[1:]) and path in self.ntfy_paths
         return is_topic and dict(headers).get(b"accept", b"").startswith(b"text/html")
+
+    def _is_public(self, writes: bool) -> bool:
+        public = self.anonymous
+        return bool(public.post or public.retract if writes else public.read)
 
     def _refuse_anonymous(self, writes: bool) -> Problem:
         table = self.named.table if self.named is not None else None
