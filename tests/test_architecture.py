@@ -60,7 +60,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "node/series": ("driver",),
     "node/media": ("programs", "confine", "process", "encoder", "worker", "videos"),
     "node/cli/service": ("command", "managers", "node_service", "presence"),
-    "api/access": (),
+    "api/access": ("ties",),
     "api/feeds": ("hub",),
     "api/ntfy": ("upstream", "routes", "publishing", "reading", "series", "resume"),
     "api/openapi": (),

@@ -6,6 +6,7 @@ from typing import Protocol, TypeVar
 import msgspec
 from quart import Blueprint, Response, request
 
+from api.access.grant import Need, needs
 from api.access.rules import ADMIN_PATHS_PREFIX, PROOF_PATH
 from api.errors import Problem
 from api.http.reply import json_response
@@ -66,6 +67,7 @@ def make_blueprint(process: Process | None) -> Blueprint:
         return process
 
     @blueprint.get(PROOF_PATH)
+    @needs(Need.PUBLIC)
     @operation(
         ResponseDoc(200, "The proof.", {JSON: ProofView}), problems=("not-found",), parameters=(_CHALLENGE,)
     )
@@ -80,6 +82,7 @@ def make_blueprint(process: Process | None) -> Blueprint:
         )
 
     @blueprint.post(f"{ADMIN_PATHS_PREFIX}reload")
+    @needs(Need.ADMIN)
     @operation(ResponseDoc(200, "Reloaded.", {JSON: DoneView}), problems=("cannot-reload", "not-found"))
     async def reload() -> Response:
         """Read the files with keys and tokens again, as on SIGHUP. Needs the administrator's token.
@@ -92,6 +95,7 @@ def make_blueprint(process: Process | None) -> Blueprint:
             raise Problem("cannot-reload", str(error)) from None
 
     @blueprint.post(f"{ADMIN_PATHS_PREFIX}stop")
+    @needs(Need.ADMIN)
     @operation(ResponseDoc(200, "The node is stopping.", {JSON: DoneView}), problems=("not-found",))
     async def stop() -> Response:
         """Stop the node, as on SIGTERM. Needs the administrator's token."""
@@ -106,6 +110,7 @@ def _add_member_routes(blueprint: Blueprint, own: Callable[[], Process]) -> None
     problems = ("bad-json", "cannot-invite", "not-found")
 
     @blueprint.post(f"{ADMIN_PATHS_PREFIX}invite")
+    @needs(Need.ADMIN)
     @operation(
         ResponseDoc(200, "The invitation.", {JSON: InviteView}), problems=problems, body={JSON: InviteRequest}
     )
@@ -120,6 +125,7 @@ def _add_member_routes(blueprint: Blueprint, own: Callable[[], Process]) -> None
             raise Problem("cannot-invite", str(error)) from None
 
     @blueprint.post(f"{ADMIN_PATHS_PREFIX}rekey")
+    @needs(Need.ADMIN)
     @operation(
         ResponseDoc(200, "The new key.", {JSON: RekeyView}), problems=problems, body={JSON: RekeyRequest}
     )
