@@ -170,9 +170,9 @@ def test_a_node_answers_as_its_document_says(
     described = methods.get(method.lower(), methods.get("get"))["responses"][str(status)]
     content = described["content"][answer.headers["content-type"].partition(";")[0]]
     assert all(name.lower() in answer.headers for name in described.get("headers", {}))
-    (ref,) = set(every(content, "$ref"))
-    schema = document["components"]["schemas"][ref.rpartition("/")[2]]
-    assert set(schema["required"]) <= answer.json().keys() <= schema["properties"].keys()
+    refs = set(every(content, "$ref"))
+    schemas = [document["components"]["schemas"][ref.rpartition("/")[2]] for ref in refs]
+    assert sum(set(s["required"]) <= answer.json().keys() <= s["properties"].keys() for s in schemas) == 1
     if status >= 400:
         assert answer.json()["code"] in [code for codes in every(content, "enum") for code in codes]
 
