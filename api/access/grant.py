@@ -37,6 +37,7 @@ class Grant:
         encode: whether its uploads may be given to ffmpeg.
         default_prefix: goes before the ids that the node makes.
         name, key: of the token's entry; empty for a secret from a flag, and for no token.
+        is_account: of the legacy video site. Its prefixes are everything, and `Sessions` limits its paths.
         is_limited: the rights come from the table, so only the route can check them. Those from flags
             are all or nothing, and `Access.admit` has checked them.
         is_anonymous: the client sent no credentials, so a refusal is 401.
@@ -51,6 +52,7 @@ class Grant:
     name: str = ""
     key: bytes = b""
     is_admin: bool = False
+    is_account: bool = False
     is_limited: bool = False
     is_anonymous: bool = False
     is_valid: Callable[[], bool] | None = field(default=None, compare=False, repr=False)

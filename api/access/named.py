@@ -55,6 +55,7 @@ class NamedTokens:
             default_prefix=posts[0] if posts and (key or not base.post) else base.default_prefix,
             name=entries[0].name if key else "",
             key=key,
+            is_account=any(entry.password_hash for entry in entries),
             is_limited=True,
             is_anonymous=not key,
             is_valid=partial(self._hold, entries, base),

@@ -16,7 +16,7 @@ from api.access.browser import cookie_in, may_use_cookie
 from api.access.credentials import Headers, Right
 from api.access.grant import Grant
 from api.access.named import not_ready
-from api.access.rules import Access
+from api.access.rules import Access, is_writing
 from api.errors import Problem, SiteProblem
 from cluster.tokens.service import Tokens
 
@@ -139,7 +139,8 @@ class Sessions:
         found: Login | Ended | Problem | None = None
         if b"x-session-id" in names and b"authorization" not in names:
             found = self.open(names[b"x-session-id"].decode("latin-1"), (Term.VIDEO_SITE,))
-            if isinstance(found, str):
+            # The site's clients also send the ids of its own server, which need not stop a public request.
+            if isinstance(found, str) and not self._is_public(method, path):
                 return SiteProblem("002", "the session is unknown or has ended; log in at POST /user/NAME")
         elif b"cookie" in names:
             found = self.of_cookie(headers, method, path)
@@ -151,6 +152,10 @@ class Sessions:
         if public.read or public.post:
             return None
         return Problem("forbidden", "an account may only upload and watch videos whose id has no slash")
+
+    def _is_public(self, method: str, path: str) -> bool:
+        public = self.access.anonymous
+        return public.may_post("") if is_writing(method, path) else public.reads_everything
 
     def _is_for_accounts(self, method: str, path: str) -> bool:
         if method == "POST":

@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 import trio
 from msgspec.structs import replace
-from quart import request
+from quart import Response, request
 
 from api.access.grant import current_grant
 from api.errors import Problem
@@ -65,6 +65,7 @@ class ReceivedFile(NamedTuple):
 
     file: File
     is_new: bool
+    warning: str = ""
 
 
 class Receiver:
@@ -162,7 +163,7 @@ class Receiver:
         file = self.node.files.get(record.id)
         if file is None or file.record.raw != record.raw:
             raise Problem("id-conflict", "another record has just taken this id; use another id")
-        return ReceivedFile(file, is_new)
+        return ReceivedFile(file, is_new, encode_warning(self.node, file) if upload.posted.encode else "")
 
     def _permitted(self, posted: PostedFile) -> PostedFile:
         """Give it an id under the grant's prefix if it needs one. Check that, and the name of its series."""
@@ -173,6 +174,8 @@ class Receiver:
         if posted.version:
             grant.require_post(member(id, "")[0])
         elif series := (posted.attributes or {}).get("series"):
+            if grant.is_account:  # the attribute can have a slash, and so name a value in any topic
+                raise grant.refusal("set the attribute series")
             grant.require_post(name_in(id, series))
         return posted
 
@@ -222,6 +225,23 @@ def require_encode() -> None:
         raise grant.refusal("have videos encoded", "encode")
 
 
+def encode_warning(node: Node, file: File) -> str:
+    """Return why the video is not encoded if the current client may post it but lacks that right."""
+    grant = current_grant()
+    if grant.encode or not grant.may_post(file.record.id):
+        return ""
+    job = node.videos.job_of(file)
+    if job is None or node.videos.state(job) != "cancelled":
+        return ""
+    return "the video is stored and plays as it is; to have it encoded, use a token made with --encode"
+
+
+def with_warning(response: Response, warning: str) -> Response:
+    if warning:
+        response.headers.add("warning", f'299 - "{warning}"')
+    return response
+
+
 async def copy(read: Read, upload: Upload) -> None:
     while data := await read():
         await upload.write(data)
@@ -238,7 +258,7 @@ def naming_stored(received: Sequence[ReceivedFile]) -> Generator[None]:
         which = "the first file is" if len(received) == 1 else f"the first {len(received)} files are"
         headers = error.headers if isinstance(error, Problem) else {}
         problem = Problem(error.code, f"{error.detail}; {which} stored", headers)
-        problem.stored = tuple(file.record.id for file, _ in received)
+        problem.stored = tuple(file.record.id for file, *_ in received)
         problem.expires_at = error.expires_at if isinstance(error, Problem) else 0
         raise problem from None
 

@@ -25,10 +25,12 @@ from api.files.receive import (
     OCTETS,
     VERSION_PROBLEMS,
     Receiver,
+    encode_warning,
     file_path,
     file_view,
     is_set,
     naming_stored,
+    with_warning,
 )
 from api.http.params import ATTRIBUTE, TIMEOUT, TTL, WAIT_FOR_NODES
 from api.http.reply import json_response
@@ -211,18 +213,19 @@ def _add_blobs(routes: Blueprint, node: Node, downloads: Downloads) -> None:
 async def _answer_upload(receiver: Receiver, id: str | None) -> Response:
     wait = requested_wait(FILE_TIMEOUT_DEFAULT)
     received = await receiver.receive(id)
-    status = 201 if any(is_new for _, is_new in received) else 200
+    status = 201 if any(each.is_new for each in received) else 200
     views, began_s = list[FileView](), trio.current_time()
-    for file, _ in received:
+    for file, _, warning in received:
         reach = None
         if wait is not None:
             left = Wait(wait.nodes, max(began_s + wait.timeout_s - trio.current_time(), 0))
             with naming_stored(received):
                 reach, is_enough = await receiver.wait_for_nodes(file, left)
             status = status if is_enough else 202
-        views.append(replace(file_view(receiver.node, file), reach=reach))
+        views.append(replace(file_view(receiver.node, file), reach=reach, warning=warning))
     headers = {"location": file_path(views[0].id), "content-type": JSON if len(views) == 1 else NDJSON}
-    return Response(msgspec.json.Encoder().encode_lines(views), status, headers)
+    response = Response(msgspec.json.Encoder().encode_lines(views), status, headers)
+    return with_warning(response, max(view.warning for view in views))
 
 
 async def _retract_name(node: Node, name: str) -> Response:
@@ -248,6 +251,7 @@ async def _retract_versions(node: Node, name: str) -> Response:
 def _answer_availability(node: Node, file: File) -> Response:
     view = replace(
         file_view(node, file),
+        warning=encode_warning(node, file),
         nodes=Visitor.of(request.scope, node.config.public_url).copies(node, file),
         nodes_unlisted=node.cluster.census.unnamed,
         nodes_lost=node.cluster.lost,

@@ -23,6 +23,7 @@ from api.files.receive import (
     declared_digest,
     file_path,
     posted_file,
+    with_warning,
 )
 from api.files.routes import NEW_ID, UPLOAD_PARAMETERS
 from api.http.params import parse_nodes
@@ -225,7 +226,7 @@ class _Tus:
             if record := node.get(upload.published):  # the last request may have ended too early
                 await wait_until_saved(node, record)
         elif upload.offset == upload.length:
-            file, _ = await self._receiver.publish(upload)
+            file, _, upload.details["warning"] = await self._receiver.publish(upload)
             if "wait" in upload.details:
                 wait = Wait(parse_nodes(upload.details["wait"]), float(upload.details["timeout_s"]))
                 await self._receiver.wait_for_nodes(file, wait)
@@ -266,7 +267,8 @@ def _answer(status: int, upload: Upload) -> Response:
         "upload-metadata": upload.details["metadata"],
         "content-location": upload.published and file_path(upload.published),
     }
-    return Response(b"", status, {name: value for name, value in headers.items() if value})
+    response = Response(b"", status, {name: value for name, value in headers.items() if value})
+    return with_warning(response, upload.details.get("warning", ""))
 
 
 def _number(header: str) -> int:

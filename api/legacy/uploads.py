@@ -12,7 +12,16 @@ from api.access.grant import Need, needs
 from api.dashboard.page import FOLDER, TYPES, StaticFile, answer_file
 from api.errors import Problem
 from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, newest_file
-from api.files.receive import FORM, OCTETS, UPLOAD_PROBLEMS, ReceivedFile, Receiver, file_path, require_encode
+from api.files.receive import (
+    FORM,
+    OCTETS,
+    UPLOAD_PROBLEMS,
+    ReceivedFile,
+    Receiver,
+    file_path,
+    require_encode,
+    with_warning,
+)
 from api.files.routes import FORM_BODY
 from api.files.slots import Slots
 from api.http.body import client_address
@@ -82,13 +91,14 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
 
         The file is stored under the id in the path.
         """
-        file, is_new = (await _receive_form(receiver, id))[0]
+        file, is_new, warning = (await _receive_form(receiver, id))[0]
         # Clients of the old site often send neither a type nor a useful name.
         if is_new and file.manifest.type == OCTETS and request.args.get("encode") != "no":
             with suppress(FileError, Problem):
                 require_encode()
                 receiver.node.videos.encode(file)
-        return Response("Uploaded successfully", 201, {"location": file_path(id)}, mimetype=PLAIN)
+        response = Response("Uploaded successfully", 201, {"location": file_path(id)}, mimetype=PLAIN)
+        return with_warning(response, warning)
 
     @routes.get("/videos/<any_id:id>")
     @needs(Need.READ)

@@ -161,6 +161,8 @@ def _send_one(client: Client, path: Path, options: dict[str, Any]) -> FileView:
 def _print_sent(file: FileView, as_json: bool) -> None:
     assert file.reach is not None
     tell_lost(file.reach, "may not get the file")
+    if file.warning:
+        tell(f"warning: {plain(file.warning)}")
     url = file.nodes[0].http + file_path(file.id)
     if wants_json(as_json):
         click.echo(json.dumps({**msgspec.to_builtins(file), "url": url}))

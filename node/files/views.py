@@ -69,6 +69,7 @@ class FileView(msgspec.Struct, frozen=True, omit_defaults=True):
         nodes_unlisted: only with `?spread`. How many nodes are missing from `nodes`. 1 on a node that should
             have peers and has none.
         nodes_lost: only with `?spread`. The names of nodes that left without a goodbye.
+        warning: only after an upload, and with `?spread`. Says if the token may not have this video encoded.
     """
 
     id: str
@@ -88,6 +89,7 @@ class FileView(msgspec.Struct, frozen=True, omit_defaults=True):
     video: str = ""
     nodes_unlisted: int = 0
     nodes_lost: list[str] = []
+    warning: str = ""
 
 
 class FilesView(msgspec.Struct, frozen=True):

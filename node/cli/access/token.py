@@ -127,6 +127,8 @@ def revoke(name: str, wanted: str, as_json: bool) -> None:
 
     The exit code is 4 if a node has not confirmed, or if no disk has saved the change. Repeat the command to
     ask again.
+
+    Messages that the token has scheduled are still sent. `dayfly list --waiting` shows all plans.
     """
     if not name:
         raise BadOption("NAME is empty; `dayfly token list` shows the names")

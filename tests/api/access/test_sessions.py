@@ -226,6 +226,46 @@ async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip):
         assert await status(node, "GET", "/videos/film", session) == 401
 
 
+async def account(node):
+    return f"X-Session-Id: {(await site(node, '/user', 'bob', 'hunter2', ADMIN))[1]}"
+
+
+async def test_an_account_watches_its_upload_on_the_same_connection():
+    async with closed() as node:
+        head = f"HTTP/1.1\r\nHost: 127.0.0.1\r\n{await account(node)}\r\n"
+        client = await node.server.client()
+        for id in ("film", "film.m2ts"):
+            body = form("blob", "application/octet-stream")  # as Go's CreateFormFile sends it
+            upload = f"POST /upload/{id} {head}{FORM}\r\nContent-Length: {len(body)}\r\n\r\n"
+            assert (await client.ask(upload.encode() + body)).status == 201
+            part = await client.ask(f"GET /videos/{id} {head}Range: bytes=1-\r\n\r\n".encode())
+            assert (part.status, part.body) == (206, b"ytes")
+
+
+async def test_an_account_gets_no_other_file_as_the_newest_version_of_a_name():
+    async with closed() as node:
+        for id, kind in (("notes", "text/plain"), ("film", "video/mp4")):
+            sent = ADMIN, f"Dayfly-Series: {id}", f"Content-Type: {kind}"
+            assert await status(node, "PUT", f"/v1/files/{id}~2", *sent, body=b"x") == 201
+        session = await account(node)
+        assert [await status(node, "GET", f"/videos/{id}", session) for id in ("notes", "film")] == [403, 200]
+
+
+async def test_an_account_cannot_set_the_value_of_a_name():
+    async with closed() as node:
+        sent = await account(node), FORM, "Dayfly-Series: alerts/door"
+        assert await status(node, "POST", "/upload/film", *sent, body=form("f")) == 403
+        assert len(node.node) == 0
+
+
+async def test_a_foreign_session_id_is_ignored_where_no_login_is_needed():
+    foreign = "X-Session-Id: 6ba7b810-9dad-11d1-80b4-00c04fd430c8"
+    for known, expected in (("write_token", [200, 401]), ("read_token", [401, 201])):
+        async with live(access=Access(credentials=Credentials(**{known: digest("x")}))) as node:
+            reads = await status(node, "GET", "/v1/records", foreign)
+            assert [reads, await status(node, "PUT", "/v1/records/a", foreign, body=b"x")] == expected
+
+
 async def test_other_posts_to_the_topic_user_need_their_right():
     async with closed(name="keyless") as node:
         assert await site(node, "/user", "bob", "hunter2", ADMIN) == (500, "003")

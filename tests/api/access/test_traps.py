@@ -88,6 +88,24 @@ async def test_only_a_token_with_the_extra_right_reaches_ffmpeg(doors):
     assert (await doors.json("GET /v1/videos/in/allowed.mp4", token))["state"] == "waiting"
 
 
+async def test_an_upload_says_that_its_video_is_not_encoded(doors):
+    for name, encode, query, warns in (
+        ("a.mp4", False, "", True),
+        ("b.mp4", False, "encode=no", False),
+        ("c.mp4", True, "", False),
+        ("d.txt", False, "", False),
+    ):
+        token = await doors.token(post=IN, encode=encode)
+        answers = [
+            await doors.ask(f"PUT /v1/files/in/{name}?{query}", token, b"1"),
+            await doors.ask(f"POST /upload/in/old-{name}?{query}", token, form(name), FORM),
+            await doors.ask(f"POST /v1/uploads?name={name}&{query}", token, b"3", *PATCH, "Upload-Length: 1"),
+        ]
+        said = [(answer.status, "--encode" in answer.headers.get("warning", "")) for answer in answers]
+        assert said == [(201, warns)] * 3, name
+        assert ("--encode" in json.loads(answers[0].body).get("warning", "")) == warns
+
+
 async def test_the_order_not_to_encode_precedes_the_video(doors):
     """A peer that already has the bytes, under another id, starts ffmpeg as soon as it sees a manifest."""
     stored = []
