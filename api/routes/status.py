@@ -97,7 +97,8 @@ class NodeView(msgspec.Struct, frozen=True):
     `withdrawals` is the number of ids that were taken back and cannot be used yet. `gaps` names the peers and
     `--join` addresses that the node gave up copying from when it started, each with the reason.
     `members` counts every node that can be reached, this one included, and `peers_up` the direct links.
-    `isolated` is true if the node should have peers and has none."""
+    `isolated` is true if the node should have peers and has none. `default_prefix` goes before the ids that
+    are made for this client: the first prefix under which its token may post."""
 
     id: str
     name: str
@@ -134,6 +135,7 @@ class NodeView(msgspec.Struct, frozen=True):
     feeds: FeedStatistics
     limits: LimitsView
     isolated: bool = False
+    default_prefix: str = ""
 
 
 class ReducedAccessView(msgspec.Struct, frozen=True):
@@ -158,6 +160,7 @@ class ReducedNodeView(msgspec.Struct, frozen=True):
     ready: bool
     limits: LimitsView
     reduced: bool
+    default_prefix: str = ""
 
 
 class PeersView(msgspec.Struct, frozen=True):
@@ -323,6 +326,7 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, a
         feeds=feeds.statistics,
         limits=_limits_view(feeds, limits),
         isolated=status.isolated,
+        default_prefix=current_grant().default_prefix,
     )
 
 
@@ -344,6 +348,7 @@ def _reduced_view(feeds: Feeds, limits: HttpLimits) -> ReducedNodeView:
         ready=node.ready,
         limits=_limits_view(feeds, limits),
         reduced=True,
+        default_prefix=current_grant().default_prefix,
     )
 
 

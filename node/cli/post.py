@@ -5,6 +5,7 @@ import os
 import re
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from io import BufferedReader
@@ -21,7 +22,8 @@ from node.cli.pasted import plain_record
 from node.cli.peer_words import ISOLATED, listed, tell_lost
 from node.cli.records import now_ms
 from node.cli.series.plans import delay_option, print_plan
-from node.client import Client, NodeRefused, Reach, Receipt
+from node.client import Client, NodeRefused, NodeUnreachable, Reach, Receipt
+from node.client.ids import default_prefix
 from node.client.request import NodeResponse
 from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
 from node.inputs.names import plain
@@ -138,7 +140,7 @@ def post(
         return
     record: dict[str, Any] = {"id": id, "raw": raw, "attributes": attributes or None, "ttl": ttl}
     if key_file is not None:
-        _signing(key_file)(record)
+        _signing(key_file, client)(record)
     with client.ask_post(query=query, **record) as response:
         response.read()
     _print_receipt(response, None, wait, as_json)
@@ -230,9 +232,13 @@ def _post_lines(
     from node.bridges.lines import post_lines
 
     ids, sign = new_ids(now_ms), key_file and _signing(key_file)
+    made_prefix = ""
+    if not common["id"]:
+        with suppress(NodeRefused, NodeUnreachable):  # the posts wait for the node, or report it
+            made_prefix = default_prefix(client.ask)
 
     def complete(own: dict[str, Any]) -> dict[str, Any]:
-        record = common | own | {"id": common["id"] + (own.get("id") or next(ids))}
+        record = common | own | {"id": common["id"] + (own.get("id") or made_prefix + next(ids))}
         record["attributes"] = common["attributes"] | own.get("attributes", {})
         if sign:
             sign(record)
@@ -401,7 +407,7 @@ def _end_partial(reach: Reach, wait: str | None, done: str) -> NoReturn:
     end(f"only {reach.ok} of {reach.of} nodes {done} so far; the others follow later", EXIT_PARTIAL)
 
 
-def _signing(key_file: Path) -> Callable[[dict[str, Any]], None]:
+def _signing(key_file: Path, client: Client | None = None) -> Callable[[dict[str, Any]], None]:
     """Return a function that signs a record in place, first giving it an id, which the signature covers."""
     from node.client.signing import KeyFileSigner, stored_attributes
 
@@ -410,7 +416,8 @@ def _signing(key_file: Path) -> Callable[[dict[str, Any]], None]:
     def sign(record: dict[str, Any]) -> None:
         attributes = stored_attributes(record["attributes"] or {}, record["ttl"])
         if record["id"] is None:
-            record["id"] = signer.prefix + new_id(now_ms())
+            prefix = default_prefix(client.ask, signer.prefix) if client else signer.prefix
+            record["id"] = prefix + new_id(now_ms())
         if not record["id"].startswith(signer.prefix):
             end(
                 f"with this key, an id must begin with {signer.prefix!r}; change --id or --prefix", EXIT_USAGE

@@ -12,6 +12,12 @@ _OTHERS = (
     "A node of another user, in a container or with a read-only home is not listed:\n"
     "send it SIGHUP (kill -HUP PID) and read its log, or restart it."
 )
+_NO_ADMINISTRATOR = (
+    "A node of another user is not listed: run the command as that user.\n"
+    "Container: start it with XDG_STATE_HOME=/data, and use `docker exec`.\n"
+    "System unit: it has no administrator's token. Use another node of the cluster,\n"
+    "or, for tokens, `dayfly token hash` and --tokens-file."
+)
 
 
 own_node_option = click.option(
@@ -35,18 +41,18 @@ def reload(wanted: str) -> None:
     and tells the result. The exit code is 0 if all was reloaded, 1 if something old stays, 2 if several nodes
     match, and 3 if none is found.
     """
-    node = choose(wanted)
+    node = choose(wanted, _OTHERS)
     click.echo(plain(f"{node.name}: {reload_node(node)}"))
 
 
-def choose(wanted: str) -> LocalNode:
+def choose(wanted: str, others: str = _NO_ADMINISTRATOR) -> LocalNode:
     """Return the one node of this user that `--node` means. Raises BadOption or NodeUnreachable."""
     nodes = running_nodes()
     if not nodes:
-        raise NodeUnreachable(f"no node of this user is running; start one with: dayfly up\n{_OTHERS}")
+        raise NodeUnreachable(f"no node of this user is running; start one with: dayfly up\n{others}")
     matching = [node for node in nodes if not wanted or _matches(node, wanted)]
     if not matching:
-        raise NodeUnreachable(f"{wanted!r} is none of this user's nodes:\n{_lines(nodes)}\n{_OTHERS}")
+        raise NodeUnreachable(f"{wanted!r} is none of this user's nodes:\n{_lines(nodes)}\n{others}")
     if len(matching) > 1:
         matching = [node for node in matching if not is_elsewhere(node)] or matching
     if len(matching) > 1:

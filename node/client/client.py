@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from node.client.download import destination, save_file, write_file
 from node.client.encoding import decoded_text, record_path, wait_query, with_query, without_none
 from node.client.failover import ask_any
+from node.client.ids import LearnedPrefix
 from node.client.progress import ReceivedRecord, RecordPage, WatchState
 from node.client.request import (
     JSON,
@@ -67,6 +68,7 @@ class Client:
             NodeAddress(node_url(node), user, token, ca) for node in nodes
         ]
         self._timeout_s = RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s
+        self._prefix = LearnedPrefix()
 
     @property
     def _series(self) -> SeriesRequests:
@@ -99,12 +101,14 @@ class Client:
             UnicodeDecodeError: `raw` is no text. Without `signature`, `attributes` and `ttl`, the node
                 refuses it instead.
         """
-        id = new_id(_now_ms()) if id is None else id
         waiting = wait_query(wait, wait_s)
-        with self.ask_post(
-            raw, waiting, id=id, signature=signature, attributes=attributes, ttl=ttl
-        ) as response:
-            return response.decode(Receipt)
+
+        def post(id: str) -> Receipt:
+            asked = self.ask_post(raw, waiting, id=id, signature=signature, attributes=attributes, ttl=ttl)
+            with asked as response:
+                return response.decode(Receipt)
+
+        return self._prefix.use(self.ask, new_id(_now_ms()), post) if id is None else post(id)
 
     def retract(
         self,
@@ -242,7 +246,12 @@ class Client:
             name: a later plan or value of this name replaces the plan; None to create a new name.
             attributes, ttl: as for `post`. The TTL counts from the due time.
         """
-        return self._series.schedule(name, raw, due_query(delay, at), attributes, ttl)
+
+        def plan(name: str) -> Plan:
+            return self._series.schedule(name, raw, due_query(delay, at), attributes, ttl)
+
+        # The name is made here, so that after a failover the second plan replaces the first.
+        return self._prefix.use(self.ask, new_id(_now_ms()), plan) if name is None else plan(name)
 
     def expect(
         self,

@@ -14,7 +14,7 @@ from node.client.progress import ReceivedRecord
 from node.client.request import LISTING_LIMIT, BadOption, NodeRefused, NodeResponse
 from node.client.results import Plan, Series
 from node.inputs.duration import duration_s
-from node.new_id import new_id, new_member
+from node.new_id import new_member
 from validator.series import FAILED_TAG
 
 # The client's own error code for a node without `/v1/series`.
@@ -109,16 +109,15 @@ class SeriesRequests:
 
     def schedule(
         self,
-        name: str | None,
+        name: str,
         raw: str | bytes,
         query: Mapping[str, object],
         attributes: Mapping[str, str] | None,
         ttl: str | int | None,
     ) -> Plan:
-        """The name is made here, so that after a failover the second plan replaces the first."""
         from node.client.signing import stored_attributes  # slow import
 
-        path = with_query(series_path(new_id(self._now_ms()) if name is None else name), query)
+        path = with_query(series_path(name), query)
         with self._ask("PUT", path, _text(raw), stored_attributes(_own(attributes), ttl)) as response:
             return response.decode(Plan)
 

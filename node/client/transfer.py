@@ -62,7 +62,7 @@ class FileTransfer:
     ) -> None:
         self.address = addresses[0]
         self._addresses = addresses
-        self._timeout_s = timeout_s
+        self.timeout_s = timeout_s
         self._on_progress = on_progress
         self._reported_s = 0.0
         self._furthest = Counter[str]()  # by node; bytes that are sent again are no progress
@@ -78,7 +78,7 @@ class FileTransfer:
     def ask(
         self, method: str, path: str, body: Iterable[bytes] | None = None, headers: Mapping[str, str] = {}
     ) -> Generator[NodeResponse]:
-        with closing(self.address.connection(self._timeout_s)) as connection:
+        with closing(self.address.connection(self.timeout_s)) as connection:
             connect(self.address, connection)
             with send(self.address, connection, method, path, body, headers) as response:
                 yield NodeResponse(self.address, response)
@@ -110,7 +110,7 @@ class FileTransfer:
                             raise
                         moved, now_s = self._furthest.total() > before, time.monotonic()
                         deadline_s = now_s + STALL_S if moved else deadline_s
-                        if not moved or now_s - self._reported_s >= self._timeout_s:  # or the node hangs
+                        if not moved or now_s - self._reported_s >= self.timeout_s:  # or the node hangs
                             errors.append(error)
                             break
             refusals = [error for error in errors if isinstance(error, NodeRefused)]

@@ -24,14 +24,15 @@ from urllib.parse import quote, urlencode
 from msgspec.structs import replace
 
 from node.client.encoding import attribute_headers, record_path
+from node.client.ids import default_prefix
 from node.client.progress import ReceivedRecord
 from node.client.request import BadOption, NodeRefused
 from node.client.series import is_from_old_node, series_path
 from node.client.signing import KeyFileSigner, stored_attributes
-from node.client.transfer import BLOCK_BYTES, STALL_S, FileProgress, FileTransfer
+from node.client.transfer import BLOCK_BYTES, STALL_S, FileProgress, FileTransfer, file_path
 from node.client.tus import TusUpload
 from node.files.media_types import HEAD_BYTES, type_by_content, type_by_name
-from node.files.views import FileView
+from node.files.views import CopyView, FileView
 from node.inputs.names import base_name
 from node.inputs.text import decode
 from node.new_id import make_id
@@ -40,6 +41,8 @@ from validator.manifest import FILE_TYPE, MEDIA_TYPE, FileHasher, Manifest, pars
 from validator.series import member
 
 _POLL_S = 0.1
+# The most that a node accepts as `timeout`.
+_NODE_WAIT_S_MAX = 60.0
 # Unfinished uploads remembered on disk; the oldest go first.
 _LOCATIONS_MAX = 100
 
@@ -140,6 +143,18 @@ class FileMetadata:
             raise BadOption(f"--id: with this key, an id must begin with {prefix!r}")
         # With it, `id` and the attribute `series` can change to those of a version.
         self.series_name = self.id if version and "series" not in attributes else None
+        self._unplaced = name.lstrip(".") if id is None else None
+
+    def place(self, transfer: FileTransfer) -> None:
+        """Move a default id under the token's prefix, once."""
+        if self._unplaced is not None:
+            prefix = default_prefix(transfer.ask, "" if self._signer is None else self._signer.prefix)
+            self.id, self._unplaced = prefix + self._unplaced, None
+            self.series_name = self.series_name and self.id
+
+    @property
+    def node_may_version(self) -> bool:
+        return self.series_name == self.id and self._signer is None
 
     def follow(self, newest: ReceivedRecord, manifest: Manifest) -> None:
         """Become the version after `newest`, or `newest` itself if that has the same bytes.
@@ -228,7 +243,14 @@ class FileSender:
         The wait is part of the attempt, so if the node dies before others have the file, the next one gets
         it.
         """
-        self._choose_version()
+        self.metadata.place(self.transfer)
+        try:
+            self._choose_version()
+            is_there = self._is_there()
+        except NodeRefused as refused:
+            if refused.code != "forbidden":
+                raise
+            return self._put()
         tus = TusUpload(self._ask, self.file.manifest.size)
         query = {"id": self.metadata.id}
         if self._needs_others():
@@ -238,7 +260,7 @@ class FileSender:
         everything = repr((self.transfer.address.node, path, headers, manifest))
         key = f"{hashlib.sha256(everything.encode()).hexdigest()}.dayfly-upload"
         tus.location = self.locations.get(key)
-        if not self._is_there():
+        if not is_there:
             if (offset := tus.offset()) is None:
                 self._begin(tus, path, headers)
                 self.locations.put(key, tus.location)
@@ -251,6 +273,28 @@ class FileSender:
                 raise NodeRefused(refused.status, refused.code, why) from None
         self.locations.forget()
         return self.transfer.availability(self.metadata.id) if self.wait is None else self._wait_for_nodes()
+
+    def _put(self) -> FileView:
+        """For a token that may not read: the node chooses the version, waits, and describes the file.
+
+        The answers of tus tell neither the times nor the reach, so this upload cannot resume.
+        """
+        manifest, query = self.file.manifest, {"name": self.file.manifest.name}
+        if self.metadata.node_may_version:
+            query["version"] = "1"
+        if self.wait is not None:
+            most_s = min(_NODE_WAIT_S_MAX, self.transfer.timeout_s * 0.8)
+            wait_s = most_s if self.wait_s is None else min(self.wait_s, most_s)
+            query |= {"wait": str(self.wait), "timeout": f"{round(wait_s * 1000)}ms"}
+        headers = self.metadata.headers(manifest)
+        headers |= {"content-type": manifest.type, "content-length": str(manifest.size)}
+        path = f"{file_path(self.metadata.id)}?{urlencode(query)}"
+        with self.transfer.ask("PUT", path, self._blocks(0), headers) as response:
+            file = response.decode(FileView)
+        own = CopyView("", self.transfer.address.node.rstrip("/"), "complete", file.chunks, 0)
+        if (reach := file.reach) and reach.isolated:  # as in `_wait_for_nodes`, "all" is not this one alone
+            file = replace(file, nodes_unlisted=1, reach=replace(reach, of=max(reach.of, reach.ok + 1)))
+        return replace(file, nodes=[own])
 
     def _choose_version(self) -> None:
         """Only once: a later attempt would store the file again, after a newer version or a retraction."""

@@ -8,6 +8,8 @@ from contextlib import contextmanager
 import pytest
 
 from cluster.tokens.entry import is_token, key_of
+from node.client import Client, NodeRefused
+from node.client.local import running_nodes
 from node.settings.key_files import KeyFileError
 from node.settings.tokens_file import format_line, make_entry, read_tokens_file
 from tests.api.nodes import lone_node
@@ -155,3 +157,52 @@ def test_reload_ends_the_secrets_that_are_gone(tmp_path, run):
             tokens.write_text("")
             node.signal(signal.SIGHUP)
             assert (by_file.wait(20), status(node, token)) == (1, 401)
+
+
+@pytest.mark.heavy
+def test_commands_make_ids_under_the_first_prefix_and_need_no_right_to_read(tmp_path, key, run):
+    with lone_node("--private", "--key-file", key, "--data-dir", str(tmp_path / "data")) as node:
+        node.wait_ready()
+        for prefix, more in (("blind/", ()), ("sees/", ("--read", "*"))):
+            token = run("token", "add", "job", "--post", prefix, "--post", "a/", *more).out.strip()
+            own = {"DAYFLY_NODE": node.url, "DAYFLY_TOKEN": token, "XDG_CACHE_HOME": str(tmp_path)}
+            for words in (
+                ("post", "hi"),
+                ("post", "hi", "--wait", "all"),
+                ("post", "hi", "--in", "1h"),
+                ("set", f"{prefix}size", "1"),
+                ("expect", f"{prefix}job", "--within", "1h"),
+                ("post", "--lines"),
+            ):
+                done = dayfly(*words, stdin=b"a line\n", **own)
+                assert done.code == 0, (words, done.err)
+            assert [r["id"][: len(prefix)] for r in run("list", "--search", "a line").lines][-1] == prefix
+
+            ids = []
+            for text in ("one", "one", "two"):
+                (file := tmp_path / "db.txt").write_text(text)
+                done = dayfly("send", str(file), **own)
+                assert done.code == 0, done.err
+                ids.append(done.lines[0]["id"])
+                newest = node.ask("GET", f"/v1/files/{prefix}db.txt", authorization=admin_header())
+                assert newest.body == text.encode()
+            assert ids[0] == ids[1] == f"{prefix}db.txt" != ids[2]
+            assert dayfly("send", str(file), "--wait", "2", **own).code == 4
+            refused = dayfly("send", str(file), "--id", "b/db.txt", **own)
+            assert (refused.code, "may not post 'b/db.txt'" in refused.err) == (1, True), refused.err
+
+            client = Client(node.url, token=token)
+            assert [client.post("hi").id[: len(prefix)] for _ in range(2)] == [prefix] * 2
+            assert Client(node.url, token=token).schedule("hi", delay=60).name.startswith(prefix)
+            with pytest.raises(NodeRefused, match="may not post 'b/1'"):
+                client.post("hi", id="b/1")
+
+
+def admin_header():
+    return f"Bearer {running_nodes()[0].token}"
+
+
+def test_without_a_node_the_error_names_the_container_and_the_system_unit(run):
+    done = run("token", "list")
+    assert done.code == 3
+    assert all(word in done.err for word in ("docker exec", "XDG_STATE_HOME", "--tokens-file")), done.err
