@@ -166,6 +166,15 @@ class ClusterService:
         """Return how far each linked peer's clock is ahead of ours at least, given the error of measuring."""
         return [p.offset_ms - round((p.rtt_ms or 0) / 2) - 1 for p in self.engine.membership.peers.values()]
 
+    def joins_to(self, keys: Sequence[str]) -> set[str]:
+        """Return the `--join` entries that lead to the nodes with these names, addresses or ids."""
+        views = [view for view in self.status().peers if any(map(view.is_called, keys))]
+        nodes, addresses = {bytes.fromhex(view.id) for view in views}, {view.address for view in views}
+        return self.engine.membership.candidates.joins_to(nodes, addresses)
+
+    def drop_join(self, name: str) -> None:
+        self.engine.membership.candidates.drop_join(name)
+
     def forget_departed(self, key: str) -> None:
         """Make all nodes drop a stopped or lost node, by name, address or id. `--join` addresses stay."""
         for view in self.status().peers:
@@ -199,6 +208,7 @@ class ClusterService:
         self.security.use(keys)
         if self.security.accepted != before:
             self.invitations.withdraw("the cluster key has changed since this invitation was made")
+            self.tokens.keys_changed()
         for link in self.links.values():
             if link.key not in self.security.accepted:
                 link.close(

@@ -138,7 +138,7 @@ class Node(StoreReplica):
         self.cluster = ClusterService(self._cluster_config(), self.id, self, self.bus, clock)
         self.tokens = self.cluster.tokens
         if data_dir is not None:
-            self.tokens.use_disk(SavedTokens(data_dir))
+            self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
         self.cluster.on_link_up = self._saved_peers.linked.notify
         self.waiters = Waiters(self.cluster, clock)
         self.files = Files(config, self._store, self._blob_store, self.cluster, self.wall_ms)

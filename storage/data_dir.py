@@ -11,6 +11,7 @@ name.txt                                 the name that the node chose
 unencrypted.json                         hashes of the tokens that have come unencrypted
 tokens.jsonl                             the table of named tokens
 tokens-unreadable.jsonl                  the last such file that could not be read
+tokens-other-key.jsonl                   the last such file that was saved under another cluster key
 signature.txt                            the validator that the records have passed
 """
 

@@ -265,6 +265,7 @@ class Engine:
                 nodes = self.roster.forget(event.key)
                 self._candidates.forget(nodes, event.key)
                 self._link_state.forget(nodes)
+                self.members.dismiss(event.key)
                 effects = []
             case io.Probe():
                 effects = self._pings.probe(event.ping, self._lag_ms, now)

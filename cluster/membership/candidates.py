@@ -224,6 +224,18 @@ class Candidates:
                 else:
                     candidate.node_id, candidate.forgotten = None, candidate.join is None
 
+    def joins_to(self, nodes: Collection[bytes], addresses: Collection[str]) -> set[str]:
+        """Return the `--join` entries that lead only to these nodes or addresses."""
+        theirs = {a for a, c in self._known.items() if c.node_id in nodes or a in addresses}
+        return {n for n, join in self._join.items() if join.addresses and theirs.issuperset(join.addresses)}
+
+    def drop_join(self, name: str) -> None:
+        """Give up a `--join` entry. Its addresses become ordinary ones."""
+        self._join.pop(name, None)
+        for candidate in self._known.values():
+            if candidate.join == name:
+                candidate.join = None
+
     def beacon(self, node_id: bytes, address: str, now: Now) -> float | None:
         """Return when to dial the sender, or None."""
         if node_id == self._node_id or node_id in self._linked or self._is_own(address, now):
@@ -242,7 +254,8 @@ class Candidates:
         return None if new is None else self._due_s(new)
 
     def resolved(self, name: str, addresses: Sequence[str], reason: str, now: Now) -> None:
-        join = self._join[name]
+        if (join := self._join.get(name)) is None:  # dropped during the lookup
+            return
         found = [a for a in addresses if not self._is_own(a, now)]
         join.error, join.attempts = reason, 0 if found else join.attempts + 1
         pause_s = RESOLVE_S if found else self._backoff_s(join.attempts)

@@ -15,6 +15,8 @@ import msgspec
 from msgspec import Meta
 
 from cluster.address import format_address, is_ip, is_loopback
+from cluster.membership.candidates import MEMBER_FORGET_S
+from cluster.membership.roster import DEPARTED_MAX, is_called
 from cluster.protocol.engine_io import Now
 from cluster.protocol.items import Items
 from cluster.protocol.messages import NODE_ID_BYTES, Hello, Member, Text, WireRecord
@@ -52,6 +54,7 @@ class MemberView:
     record: Record
     listed_s: float  # until when the node is on the member list (monotonic seconds)
     kept_s: float  # until when we keep its fact
+    dismissed: bool = False  # the user does not expect it back
 
     @property
     def address(self) -> str:
@@ -65,6 +68,7 @@ class MemberList:
         self._by_digest: dict[bytes, MemberView] = {}
         self._at: dict[str, bytes] = {}  # the last node that published each address
         self._ids: list[bytes] = []  # the ids of the nodes on the list, sorted
+        self._gone: dict[bytes, MemberView] = {}  # stopped or lost, the earliest first
         self._self: Hello | None = None
         self._host = ""
         self._next_s = 0.0
@@ -81,6 +85,11 @@ class MemberList:
     def living(self) -> list[MemberView]:
         """Return the listed members, sorted by id."""
         return [self._known[i] for i in self._ids]
+
+    @property
+    def gone(self) -> list[str]:
+        """The names of the members that have stopped or were lost in the last day, and are not back."""
+        return [view.fact.name for view in self._gone.values()]
 
     def has(self, digest: bytes) -> bool:
         return digest in self._by_digest
@@ -176,8 +185,25 @@ class MemberList:
             else:
                 admitted.ignored.append(record.digest)
 
+    def dismiss(self, key: str) -> None:
+        """Stop counting the members with this name, address or beginning of an id as `gone`."""
+        for view in (*self._known.values(), *self._gone.values()):
+            if is_called(key, view.node_id.hex(), view.fact.name, view.address):
+                view.dismissed = True
+                self._gone.pop(view.node_id, None)
+
+    def _note_gone(self, view: MemberView) -> None:
+        back = any(m is not view and m.fact.name == view.fact.name for m in self.living())
+        if not (back or view.dismissed or view.node_id == self.node_id):
+            self._gone[view.node_id] = view
+        if len(self._gone) > DEPARTED_MAX:
+            del self._gone[next(iter(self._gone))]
+
     def expire(self, now_s: float) -> None:
+        self._gone = {i: v for i, v in self._gone.items() if now_s < v.kept_s + MEMBER_FORGET_S}
         for node_id, view in [(i, v) for i, v in self._known.items() if v.listed_s <= now_s]:
+            if view.listed_s > 0:
+                self._note_gone(view)
             self._unlist(node_id)
             if view.kept_s <= now_s:
                 self._forget(node_id)
@@ -200,6 +226,11 @@ class MemberList:
         self._known[node_id] = self._by_digest[record.digest] = view
         if listed:
             insort(self._ids, node_id)
+            self._gone = {
+                i: v for i, v in self._gone.items() if v.fact.name != fact.name and v.address != fact.address
+            }
+        elif not outdated:
+            self._note_gone(view)
         if not outdated:
             if other is not None:
                 self._unlist(other.node_id)  # the same node before a restart, which gave it a new id

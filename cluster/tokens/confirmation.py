@@ -1,6 +1,6 @@
 """Turn the answers to a poll into what the user is told. Silence never counts as a yes."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from cluster.membership.roster import Roster
@@ -61,8 +61,11 @@ def summarise(
     *,
     cut_off: bool,
     count: int,
+    gone: Iterable[str] = (),
 ) -> Confirmation:
-    """`views` must include this node. `cut_off`: it has reason to expect more nodes than it reaches."""
+    """`views` must include this node. `cut_off`: it has reason to expect more nodes than it reaches.
+    `gone`: the names of former members, which `views` lacks in a cluster with partial views.
+    """
     names = {node: answer.name for node, answer in answers.items()}
     access = {node: access_of(answer.access) for node, answer in answers.items()}
     unconfirmed, unable = list[str](), list[str]()
@@ -74,6 +77,7 @@ def summarise(
             names[node], access[node] = names.get(node) or name, access.get(node) or view.access
     held = {node for node, answer in answers.items() if answer.state in (SAVED, IN_MEMORY)}
     unconfirmed += [names[node] for node in answers if node not in held]
+    unconfirmed += set(gone).difference(names.values(), unconfirmed)
     if cut_off and not unconfirmed:
         unconfirmed.append(NOT_FOUND)
     return Confirmation(

@@ -191,7 +191,8 @@ class Tokens:
         cut_off = (
             self._engine.isolated or self._engine.may_miss_nodes or (self._running and not self.is_ready)
         )
-        return summarise(self._answers(numbers), *self._nodes(), cut_off=cut_off, count=count)
+        gone = self._engine.members.gone if self._engine.hyparview.partial else ()
+        return summarise(self._answers(numbers), *self._nodes(), cut_off=cut_off, count=count, gone=gone)
 
     def _nodes(self) -> tuple[list[PeerView], set[str]]:
         views = [self._own_view, *self._peers()]
@@ -213,6 +214,12 @@ class Tokens:
         if self.has_table:
             self._disk, self._anonymous = disk, None
             self._engine.tokens.restore(disk.read())
+
+    def keys_changed(self) -> None:
+        """Save the table again, since the disk notes the keys that it belongs to."""
+        if self._table:
+            self._table.version += 1
+            self._save_wanted.notify()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Save the table after each change, until cancelled."""

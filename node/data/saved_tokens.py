@@ -1,10 +1,11 @@
 """The token table in the data directory.
 
 JSON lines: a header with the format's version and the SHA-256 of the rest, then one entry a line. Without
-the checksum, a flipped bit could widen a prefix, and a lost line revive a token.
+the checksum, a flipped bit could widen a prefix, and a lost line revive a token. The header also has the
+fingerprints of the cluster keys, so that a data directory brings no tokens into another cluster.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
@@ -20,21 +21,25 @@ _log = structlog.get_logger("dayfly.node")
 
 VERSION = 1
 SET_ASIDE_NAME = "tokens-unreadable.jsonl"
+OTHER_KEY_NAME = "tokens-other-key.jsonl"
 
 
-class _Header(msgspec.Struct):
+class _Header(msgspec.Struct, omit_defaults=True):
     version: int
     sha256: str = ""
+    keys: list[str] = []
 
 
 class SavedTokens:
-    def __init__(self, data_dir: Path) -> None:
+    def __init__(self, data_dir: Path, keys: Callable[[], list[str]] = list) -> None:
+        self._keys = keys
         self.path = data_dir / TOKENS_NAME
 
     def read(self) -> list[Entry]:
         """A file that cannot be read counts as empty, and is set aside."""
         try:
-            return _decode(self.path.read_bytes())
+            data = self.path.read_bytes()
+            saved_keys, entries = _decode(data)
         except FileNotFoundError:
             return []
         except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
@@ -47,20 +52,35 @@ class SavedTokens:
                 set_aside=SET_ASIDE_NAME,
             )
             return []
+        keys = self._keys()
+        if not keys or keys == saved_keys:
+            return entries
+        if saved_keys and set(saved_keys).isdisjoint(keys):
+            _log.warning(
+                "the saved tokens belong to another cluster key; only those that peers send are valid",
+                path=str(self.path),
+                set_aside=OTHER_KEY_NAME,
+            )
+            entries = [entry for entry in entries if entry.revoked]
+            with suppress(OSError):
+                replace_file(self.path.with_name(OTHER_KEY_NAME), data)
+        with suppress(OSError):  # the journal reports a bad disk
+            self.write(entries)
+        return entries
 
     def write(self, entries: Sequence[Entry]) -> None:
         """Blocks until the file is durable. Raises OSError."""
         # One call for each entry, so that this thread lets the event loop run in between.
         body = b"".join([msgspec.json.encode(entry) + b"\n" for entry in entries])
-        header = msgspec.json.encode(_Header(VERSION, sha256(body).hexdigest()))
+        header = msgspec.json.encode(_Header(VERSION, sha256(body).hexdigest(), self._keys()))
         replace_file(self.path, header + b"\n" + body)
 
 
-def _decode(data: bytes) -> list[Entry]:
+def _decode(data: bytes) -> tuple[list[str], list[Entry]]:
     first, _, body = data.partition(b"\n")
     header = msgspec.json.decode(first, type=_Header)
     if header.version != VERSION:
         raise ValueError(f"its format is {header.version}, and this release reads only {VERSION}")
     if header.sha256 != sha256(body).hexdigest():
         raise ValueError("its checksum is wrong")
-    return msgspec.json.Decoder(Entry).decode_lines(body)
+    return header.keys, msgspec.json.Decoder(Entry).decode_lines(body)

@@ -150,6 +150,23 @@ def renew_certificate(file: Path) -> Path:
     return certificate
 
 
+def drop_inviter(address: str, key_file: Path | None) -> bool:
+    """Delete the line that `join` wrote for `address`, if the set-up is that of `key_file`'s node.
+
+    Return whether there was one. Raises SetupError.
+    """
+    if key_file is None or (file := standing_file(shared=False)) is None:
+        return False
+    _, key_line, join_line = _toml({"key_file": str(key_file), "join": [address]}).splitlines()
+    with _changing(file.parent):
+        lines = file.read_bytes().splitlines(keepends=True)
+        others = [line for line in lines if line.strip() != join_line]
+        if others == lines or key_line not in map(bytes.strip, lines):
+            return False
+        replace_file(file.resolve(), b"".join(others))
+    return True
+
+
 def own_hosts(config: Config) -> list[str]:
     """Return the names and addresses by which clients can reach this machine now."""
     ips = [ip.ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]

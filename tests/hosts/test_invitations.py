@@ -44,11 +44,19 @@ class Machine:
         return " ".join(err.split()) if code else out
 
     def up(self):
+        self.log.write_text("")
         with self.log.open("a") as log:
             process = self.start("dayfly up", stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.process = process
         self.stack.callback(process.wait)
         self.stack.callback(process.kill)
         wait_until(lambda: '"node up"' in self.log.read_text(), f"{self.name} is up", 60)
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+        for file in self.home.rglob("running/*.json"):
+            file.unlink()
 
     def ask(self, target, path, token="", body=None):
         headers = {"content-type": "application/json"} | (
@@ -162,3 +170,30 @@ def test_a_removed_machine_can_neither_link_nor_read(machines):
     assert not third.has("afterwards")
     keys = [next(each.home.rglob("cluster.key")).read_text() for each in (first, second, third)]
     assert keys[0] == keys[1] != keys[2]
+
+
+def test_changing_clusters_over_ipv6_then_removing_the_inviter_across_a_kill(tmp_path):
+    with network(3) as net, ExitStack() as stack:
+        first, second, third = (Machine(host, tmp_path, stack) for host in net.hosts)
+        for host in net.hosts:
+            host.space.run("ip", "addr", "add", f"fd00::{host.number}/64", "dev", "eth0", "nodad")
+        for each in (first, second):
+            each.run("dayfly init")
+            each.up()
+        foreign = second.token("foreign")
+        second.run(first.run("dayfly invite --address fd00::1") + " --force")
+        third.run(first.run("dayfly invite"))
+        second.kill()
+        second.up()
+        third.up()
+        wait_linked(first, second, third)
+        held = first.token("held")
+        assert [third.ask(second, "/v1/records", token)[0] for token in (foreign, held)] == [401, 200]
+
+        second.run("dayfly rekey --remove host1 --yes")
+        second.kill()
+        second.up()
+        third.run(second.run("dayfly invite --rekey"))
+        wait_linked(second, third)
+        assert [first.ask(each, "/v1/records", held)[0] for each in (second, third)] == [401, 401]
+        assert "fd00::1" not in next(second.home.rglob("dayfly.toml")).read_text()

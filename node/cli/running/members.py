@@ -39,6 +39,7 @@ from cluster.tokens.entry import Entry
 from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.node import Node
 from node.settings.key_files import KeyFileError, read_key_text
+from node.settings.setup import SetupError, drop_inviter
 from storage.data_dir import replace_file
 from validator.signing_keys import KEY_FILE_BYTES_MAX
 
@@ -113,6 +114,7 @@ class Members:
         self, path: Path, keys: Sequence[ClusterKey], kept: Collection[bytes], removed: Sequence[str]
     ) -> RekeyView:
         node, cluster = self._node, self._node.cluster
+        inviters = cluster.joins_to(removed)
         # A command that is interrupted must not leave the new key with the old tokens.
         with trio.CancelScope(shield=True):
             # Before the key is saved, so that a crash cannot do that either.
@@ -128,6 +130,8 @@ class Members:
             await _until(lambda: all(link.key in accepted for link in cluster.links.values()))
             revoked += await self._revoke_besides(kept)  # what came over the old links meanwhile
         self._removed = list(removed)
+        for address in inviters:
+            self._drop_inviter(address)
         for name in removed:
             cluster.forget_departed(name)
         _log.info("cluster key changed", key=cluster.security.fingerprint, revoked=len(revoked))
@@ -137,6 +141,16 @@ class Members:
         if any(node.tokens.is_local(entry.key) for entry in node.tokens.entries()):
             secrets_left.append("tokens_file")
         return RekeyView(cluster.security.fingerprint, sorted(set(revoked)), unchanged=secrets_left)
+
+    def _drop_inviter(self, address: str) -> None:
+        """Else it stays lost for ever, and no revocation is confirmed by all."""
+        try:
+            if drop_inviter(address, self._node.config.key_file):
+                self._node.cluster.drop_join(address)
+                return
+        except SetupError as error:
+            _log.warning("cannot change the settings", error=str(error))
+        _log.warning("--join names a removed machine; take it out and restart", address=address)
 
     def _shared_entries(self) -> list[Entry]:
         tokens = self._node.tokens

@@ -33,11 +33,11 @@ def start(tmp_path, monkeypatch):
     key_file.chmod(0o600)
 
     @contextlib.asynccontextmanager
-    async def start(name, join=None, *, disk=False, private=True, ready=True):
+    async def start(name, join=None, *, disk=False, private=True, ready=True, more=()):
         flags = [("name", name), ("key_file", str(key_file))] + [("private", "true")] * private
         flags += [("join", join.peer_address)] if join is not None else []
         flags += [("data_dir", str(tmp_path / name))] * disk
-        settings = config(*flags)
+        settings = config(*flags, *more)
         with contextlib.closing(open_store(settings.ttl_ms, None, settings.data_dir)) as store:
             node = Node(settings, store=store)
             async with trio.open_nursery() as nursery:
@@ -89,6 +89,47 @@ async def test_a_node_that_was_off_is_named_and_learns_before_it_is_ready(start)
         assert is_revoked(b)
         # It remembers only the address of the other.
         assert (await b.tokens.revoke("oncall")).unconfirmed == (a.peer_address,)
+
+
+def use_keys(folder, letters):
+    (folder / "cluster.key").write_text("\n".join(ClusterKey(bytes([n]) * 32).line for n in letters))
+
+
+async def test_saved_tokens_follow_a_rotation_but_do_not_enter_another_cluster(start, tmp_path):
+    ended = Entry(key_of("ended"), "ended", revoked=True)
+    async with start("a", disk=True) as a:
+        a.cluster.feed(io.ChangeTokens([ended]))
+        await a.tokens.add(ONCALL)
+        use_keys(tmp_path, b"l")
+        a.rekey()
+    for letters in (b"lm", b"m"):  # by restarts
+        use_keys(tmp_path, letters)
+        async with start("a", disk=True) as a:
+            assert a.tokens.entries() == [ended, ONCALL]
+    before = (tmp_path / "a/tokens.jsonl").read_bytes()
+    use_keys(tmp_path, b"x")
+    async with start("a", disk=True) as a:
+        assert a.tokens.entries() == [ended]
+    assert (tmp_path / "a/tokens-other-key.jsonl").read_bytes() == before
+
+
+@pytest.mark.heavy
+async def test_a_node_that_is_off_is_named_above_mesh_max(start):
+    start = partial(start, more=[("mesh_max", "4")])
+    async with start("a") as a, start("b", a), start("c", a), start("d", a), start("f", a):
+        engine = a.cluster.engine
+        async with start("e", a):
+            await until(lambda: len(engine.members) == 6, "all are listed")
+            assert (await a.tokens.add(ONCALL)).unconfirmed == ()
+        await until(lambda: len(engine.members) == 5, "e is unlisted")
+        assert engine.hyparview.partial
+        assert (await a.tokens.revoke("oncall")).unconfirmed == ("e",)
+        async with start("e", a):
+            await until(lambda: len(engine.members) == 6, "e is back")
+            assert (await a.tokens.revoke("oncall")).unconfirmed == ()
+        await until(lambda: len(engine.members) == 5, "e is unlisted")
+        a.cluster.forget_departed("e")
+        assert (await a.tokens.revoke("oncall")).unconfirmed == ()
 
 
 async def test_a_full_disk_does_not_confirm_until_it_has_room(start, monkeypatch):
