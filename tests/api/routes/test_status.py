@@ -87,7 +87,7 @@ def test_peers_are_listed_with_what_is_known_of_them() -> None:
         assert set(peer) == {
             *("id", "name", "address", "http", "state", "version", "in_sync", "synced_s"),
             *("rtt_ms", "offset_ms", "lag_ms", "records", "heard_s", "error", "code", "key"),
-            *("via", "left_s", "drops"),
+            *("via", "left_s", "drops", "access"),
         }
         assert peer["version"] == shown["version"]
         assert one.get("/v1/node")["peers_up"] == 1
