@@ -26,6 +26,11 @@ def _local_name(name: str) -> str:
     return windows_name(name) if WINDOWS_NAMES else name
 
 
+def part_path(path: Path, sha256: str) -> Path:
+    """With the checksum in its name, the part of one file is never continued with the bytes of another."""
+    return path.with_name(_local_name(f"{path.name[:50]}.{safe_name(sha256[:8])}.part"))
+
+
 def save_file(transfer: FileTransfer, file: FileView, path: Path, force: bool) -> None:
     """Download a file to a `.part` file, and rename that to `path` once it is complete and verified."""
     from storage import system  # importing `storage` would slow the start of every client
@@ -34,8 +39,7 @@ def save_file(transfer: FileTransfer, file: FileView, path: Path, force: bool) -
         with path.open("wb") as device:
             return write_file(transfer, file, device)
     _check_free(path, force)
-    # With the checksum in its name, the part of one file is never continued with the bytes of another.
-    part = path.with_name(_local_name(f"{path.name[:50]}.{safe_name(file.sha256[:8])}.part"))
+    part = part_path(path, file.sha256)
     with open(system.open_file(part, os.O_RDWR | os.O_CREAT, 0o666), "r+b") as stream:
         try:
             system.lock(stream.fileno())

@@ -1,0 +1,1 @@
+"""Commands that move whole folders."""

@@ -1,0 +1,134 @@
+"""Save files under a folder, at paths that other people have chosen."""
+
+import errno
+import hashlib
+import os
+import re
+import stat
+from contextlib import suppress
+from pathlib import Path
+
+from node.client import Client, FileView
+from node.client.download import part_path, save_file
+from node.client.request import RESPONSE_TIMEOUT_S
+from node.client.transfer import FileTransfer, OnFileProgress
+from node.inputs.names import NAME_BYTES_MAX, UNSAFE, windows_name
+
+# In `st_reparse_tag` on Windows: the entry stands for another one, as a junction does.
+_NAME_SURROGATE = 0x2000_0000
+
+
+class BadPath(OSError):
+    """The name is no path below a folder, whatever the folder holds. `strerror` says why."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(errno.EINVAL, why)
+
+
+def path_parts(name: str) -> list[str]:
+    """Split a name at its slashes. Raises BadPath."""
+    from storage.system import WINDOWS_NAMES  # slow import
+
+    if name.startswith("/"):
+        raise BadPath("its path is absolute")
+    if re.match("[A-Za-z]:", name):
+        raise BadPath("its path begins with a drive")
+    if UNSAFE.search(name):
+        raise BadPath("its path has a control character")
+    parts = name.split("/")
+    for part in parts:
+        if part in ("", ".", ".."):
+            raise BadPath(f"its path has the part {part!r}" if part else "its path has an empty part")
+        if len(part.encode()) > NAME_BYTES_MAX:
+            raise BadPath(f"a part of its path has more than {NAME_BYTES_MAX} bytes")
+        if WINDOWS_NAMES and windows_name(part) != part:
+            raise BadPath(f"Windows does not allow the name {part!r}")
+    return parts
+
+
+def path_under(root: Path, name: str) -> Path:
+    """Return the path of `name`, and create nothing. Only `root` itself may be a link.
+
+    Raises BadPath, or OSError if a link or a file stands where a folder is needed.
+    """
+    parts = path_parts(name)
+    for depth in range(1, len(parts)):
+        try:
+            status = root.joinpath(*parts[:depth]).lstat()
+        except FileNotFoundError:
+            break
+        if _is_link(status):
+            raise OSError(errno.ELOOP, f"{'/'.join(parts[:depth])} is a symbolic link")
+        if not stat.S_ISDIR(status.st_mode):
+            raise OSError(errno.ENOTDIR, f"{'/'.join(parts[:depth])} is a file, not a folder")
+    return root.joinpath(*parts)
+
+
+def obstacle(path: Path) -> str:
+    """Name what is at `path`, unless that is a regular file or nothing."""
+    try:
+        status = path.lstat()
+    except FileNotFoundError:
+        return ""
+    if _is_link(status):
+        return "a symbolic link"
+    if stat.S_ISDIR(status.st_mode):
+        return "a folder"
+    return "" if stat.S_ISREG(status.st_mode) else "a device, pipe or socket"
+
+
+def has_content(path: Path, size: int, sha256: str) -> bool:
+    """Whether `path` is a regular file with these bytes."""
+    from storage.system import open_file
+
+    try:
+        if obstacle(path) or path.lstat().st_size != size:
+            return False
+        with open(open_file(path, os.O_RDONLY), "rb") as stream:
+            return hashlib.file_digest(stream, "sha256").hexdigest() == sha256
+    except (FileNotFoundError, PermissionError):
+        return False
+
+
+def save_under(
+    client: Client,
+    file: FileView,
+    root: Path,
+    name: str,
+    *,
+    force: bool = False,
+    on_progress: OnFileProgress | None = None,
+) -> Path:
+    """Download exactly `file` to the path `name` below the existing folder `root`, and return its path.
+
+    The file appears once it is whole and verified. If the nodes fail, its `.part` file stays for the next
+    call. If the disk fails, nothing stays.
+
+    Raises:
+        BadPath, OSError: `strerror` is the reason. FileExistsError unless `force` is set.
+        NodeRefused, NodeUnreachable: as `Client.fetch`.
+    """
+    path = path_under(root, name)
+    if what := obstacle(path):
+        raise OSError(errno.EINVAL, f"{name} is {what}")
+    made = list[Path]()
+    try:
+        for folder in reversed(path.parents[: name.count("/")]):
+            with suppress(FileExistsError):
+                folder.mkdir()
+                made.append(folder)
+        path_under(root, name)
+        save_file(FileTransfer(client.addresses, RESPONSE_TIMEOUT_S, on_progress), file, path, force)
+    except BaseException as error:
+        if isinstance(error, OSError) and error.errno not in (None, errno.EBUSY):
+            with suppress(OSError):
+                part_path(path_under(root, name), file.sha256).unlink()
+        for folder in reversed(made):
+            with suppress(OSError):  # it is not empty
+                folder.rmdir()
+        raise
+    return path
+
+
+def _is_link(status: os.stat_result) -> bool:
+    return stat.S_ISLNK(status.st_mode) or bool(getattr(status, "st_reparse_tag", 0) & _NAME_SURROGATE)
