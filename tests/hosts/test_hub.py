@@ -4,7 +4,6 @@ import json
 import os
 import signal
 import time
-import zipfile
 from pathlib import Path
 
 import pytest
@@ -13,6 +12,7 @@ from tests.hosts.internet import PRIVATE, dayfly, internet, states
 from tests.hosts.namespaces import NotPermitted
 from tests.hosts.nodes import LONG, PEER_PORT
 from tests.processes import ROOT, wait_until
+from tests.releases.wheels import unpack
 
 pytestmark = pytest.mark.heavy  # links time out in real time
 
@@ -129,8 +129,7 @@ def test_a_file_crosses_a_server_without_a_disk_and_no_doctor_warns(net):
 def test_a_node_of_the_last_release_loses_nothing(net, old):
     code = Path(os.environ.get("DAYFLY_TEST_RELEASE", net.folder / "release"))
     if not code.exists():
-        (wheel,) = (ROOT / "tests/releases").glob("*.whl")
-        zipfile.ZipFile(wheel).extractall(code)
+        unpack(code)
     server = net.start_server(code=code if old == "server" else ROOT)
     for number in range(HOMES):
         net.start_home(number, code=code if (old, number) == ("home", 0) else ROOT)

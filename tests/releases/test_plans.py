@@ -1,17 +1,16 @@
 """A release that knows no plans shares a cluster with one that does."""
 
 import json
-import zipfile
-from pathlib import Path
 
 import pytest
 
 from tests.processes import cluster, wait_until
+from tests.releases.wheels import unpack
 
 
 @pytest.mark.heavy
 def test_an_older_node_shows_no_plan_and_shows_the_message(tmp_path):
-    zipfile.ZipFile(Path(__file__).parent / "code/1ab1b01.whl").extractall(tmp_path)
+    unpack(tmp_path, "1ab1b01")
     with cluster() as c:
         new = c.add()
         c.code = tmp_path

@@ -1,8 +1,5 @@
 """A release without named tokens shares a cluster with one that has them."""
 
-import zipfile
-from pathlib import Path
-
 import pytest
 import trio
 
@@ -10,12 +7,13 @@ from cluster.keys.cluster_key import ClusterKey
 from cluster.tokens.entry import Entry, key_of
 from tests.cluster.peer import config, running, until
 from tests.processes import cluster
+from tests.releases.wheels import unpack
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("wheel", ["code/1ab1b01.whl", "dayfly-0.1.0-py3-none-any.whl"])
-async def test_an_older_node_links_and_is_named_as_unable(wheel, tmp_path):
-    zipfile.ZipFile(Path(__file__).parent / wheel).extractall(tmp_path)
+@pytest.mark.parametrize("release", ["1ab1b01", "0.1.0"])
+async def test_an_older_node_links_and_is_named_as_unable(release, tmp_path):
+    unpack(tmp_path, release)
     key_file = tmp_path / "cluster.key"
     key_file.touch(0o600)
     key_file.write_text(ClusterKey(b"k" * 32).line)

@@ -1,11 +1,8 @@
 """Test that nodes of this version and of the last release work together, so that a running cluster can be
 upgraded without losing records.
-
-The wheel in this folder is the last release. Its nodes run with the packages of this environment.
 """
 
 import signal
-import zipfile
 from itertools import count, cycle
 from pathlib import Path
 
@@ -16,6 +13,7 @@ from cluster.keys.cluster_key import ClusterKey
 from node.client import Client, NodeRefused, NodeUnreachable
 from tests.background import Background
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
+from tests.releases.wheels import unpack
 
 NODES = 3
 POSTS_PER_S = 40
@@ -26,11 +24,7 @@ POSTS_WITHOUT_A_NODE = 20
 
 @pytest.fixture(scope="module")
 def last_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Unpack the last release, and return the folder with its code."""
-    (wheel,) = Path(__file__).parent.glob("*.whl")
-    folder = tmp_path_factory.mktemp("release")
-    zipfile.ZipFile(wheel).extractall(folder)
-    return folder
+    return unpack(tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture
@@ -146,13 +140,13 @@ def test_this_version_goes_on_where_the_last_release_stopped(
         c.wait_equal(3)
 
 
-def test_labels_wait_until_the_last_old_node_is_upgraded(last_release: Path) -> None:
-    """The last release would take a record with a title for another one. So nobody can post any beside it,
+def test_labels_wait_until_the_last_old_node_is_upgraded(tmp_path: Path) -> None:
+    """Release 0.1.0 would take a record with a title for another one. So nobody can post any beside it,
     and the error says which node to upgrade."""
     titled = '{"id": "titled", "raw": "open", "attributes": {"title": "Door"}}'
     with cluster() as c:
         new = c.add()
-        c.code = last_release
+        c.code = unpack(tmp_path, "0.1.0")
         old = c.add("--name", "attic")
         c.wait_linked()
         refusal = new.ask("POST", "/v1/records", titled, content_type="application/json")

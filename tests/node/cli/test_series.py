@@ -5,7 +5,6 @@ import signal
 import socket
 import subprocess
 import sys
-import zipfile
 from datetime import datetime, timedelta, timezone
 from io import BytesIO
 
@@ -18,7 +17,8 @@ from node.client.trio_client import TrioClient
 from node.client.upload import FileSender
 from tests.api.nodes import lone_node
 from tests.node.commands import COMMAND, ENVIRONMENT, dayfly, on_terminal
-from tests.processes import ROOT, cluster, free_port, wait_until
+from tests.processes import cluster, free_port, wait_until
+from tests.releases.wheels import unpack
 
 heavy = pytest.mark.heavy
 
@@ -331,8 +331,7 @@ def test_after_an_alarm_only_a_success_says_back(client):
 
 @heavy
 def test_an_earlier_release_gives_records_and_takes_no_delay(tmp_path):
-    (wheel,) = (ROOT / "tests/releases").glob("*.whl")
-    zipfile.ZipFile(wheel).extractall(tmp_path)
+    unpack(tmp_path, "1ab1b01")
     with cluster() as old:
         old.code = tmp_path
         (node,) = old.start(1)

@@ -2,7 +2,6 @@
 
 import signal
 import subprocess
-import zipfile
 from contextlib import contextmanager
 
 import pytest
@@ -15,6 +14,7 @@ from node.settings.tokens_file import format_line, make_entry, read_tokens_file
 from tests.api.nodes import lone_node
 from tests.node.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.processes import ROOT, cluster, wait_until
+from tests.releases.wheels import unpack
 
 HASH = "sha256:" + "ab" * 32
 
@@ -110,7 +110,7 @@ def test_a_token_revoked_on_one_node_ends_on_the_other(tmp_path, key, run):
 
 @pytest.mark.heavy
 def test_add_names_old_and_open_nodes_and_the_missing_disk(tmp_path, key, run):
-    zipfile.ZipFile(ROOT / "tests/releases/code/1ab1b01.whl").extractall(tmp_path / "old")
+    unpack(tmp_path / "old", "1ab1b01")
     with cluster("--key-file", key) as c:
         c.add("--name", "ash")
         c.code = tmp_path / "old"
