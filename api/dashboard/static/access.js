@@ -9,10 +9,10 @@ export function showPanels() {
   const isAccount = session.kind === "account";
   $("account").hidden = !isAccount;
   $("health").hidden = isAccount;
-  if (isAccount) $("cluster-name").textContent = "";
+  if (isAccount) $("subtitle").textContent = "";
   $("posting").hidden = $("files").hidden = !offers("post");
   $("cluster").hidden = $("facts").hidden = !readsEverything();
-  $("feed").hidden = document.querySelector(".skip").hidden = isAccount || !session.read.length;
+  $("feed").hidden = $("topics").hidden = document.querySelector(".skip").hidden = isAccount || !session.read.length;
   const [first] = session.post;
   $("post-id").placeholder = first ? `Begins with ${visible(first)}, or is empty` : "The node makes one if this is empty";
   const rights = [["read", "read"], ["post", "post"], ["retract", "take back"]].filter(([right]) => session[right].length);

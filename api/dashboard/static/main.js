@@ -12,9 +12,11 @@ import { checkSession, enter, onSession, readsEverything, session } from "./sess
 import { Status } from "./status.js";
 import { acceptFiles } from "./upload.js";
 import { Videos } from "./videos.js";
+import { offerViews } from "./views.js";
 
 await enter();
 onSession(showPanels);
+offerViews();
 if (session.kind === "account") await new Promise(() => {}); // it may use nothing below
 const mayRead = session.read.length > 0;
 

@@ -11,6 +11,8 @@ import { Summary } from "./summary.js";
 /** How much of a text is shown before the user opens it. */
 const BRIEF = { chars: 400, lines: 8 };
 const LATE = 0.1;
+/** JSON, tables and indented output need a fixed-width font. */
+const ALIGNED = /^\s*[[{]\s*["[{\d]|\t| {2}/;
 
 export class RowView {
   constructor(entry, node, form) {
@@ -36,10 +38,15 @@ export class RowView {
     const [{ record }, now] = [entry, this.node.now()];
     const [part, name] = [(selector) => this.element.querySelector(selector), isValue(record) ? nameOf(record) : record.id];
     this.record = record;
-    part(".id").textContent = visible(name);
+    const isSeries = entry.folded && Boolean(record.attributes.series);
+    part(".topic").textContent = visible(isSeries ? name : name.slice(0, Math.max(0, name.lastIndexOf("/"))));
+    part(".id").textContent = part(".id").title = visible(name);
+    this.element.classList.toggle("series", isSeries);
+    this.element.dataset.priority = priorityName(record.attributes.priority) ?? "default";
     part("time").dateTime = new Date(record.time_stamp).toISOString();
     part("time").textContent = clock(record.time_stamp, now);
-    part(".whence").textContent = whence(entry, this.node);
+    this.sender();
+    part(".arrived").textContent = entry.ageMs === null ? "" : `${record.source ? " · " : ""}arrived after ${measured(entry.ageMs)}`;
     part(".label").replaceChildren(...label(record.attributes));
     part(".label").hidden = !part(".label").hasChildNodes();
     part(".retract").setAttribute("aria-label", `Take back ${name === record.id ? "" : "this value of "}${visible(name)}`);
@@ -48,9 +55,9 @@ export class RowView {
     this.attached?.remove();
     this.attached = this.file ? fileView(record.id, this.file) : linkView(record.attributes);
     if (this.attached) this.text.before(this.attached);
-    if (entry.folded && record.attributes.series && !this.summary) {
+    if (isSeries && !this.summary) {
       this.summary = new Summary(name);
-      part(".life").before(this.summary.element);
+      part(".row-foot").before(this.summary.element);
     }
     this.summary?.show(record, this.file ? "version" : "value", now);
     this.show(this.form);
@@ -61,6 +68,14 @@ export class RowView {
   tick(now, ms) {
     this.drain(now, ms);
     this.summary?.tick(now);
+    this.sender();
+  }
+
+  /** A new peer's first record can arrive before its name. */
+  sender() {
+    const [{ source }, element] = [this.record, this.element.querySelector(".whence > span")];
+    const text = !source ? "" : source === "here" ? "posted here" : `from ${visible(this.node.nameOf(source))}`;
+    if (element.textContent !== text) element.textContent = text;
   }
 
   /** Show the text of the record in a format. */
@@ -70,6 +85,7 @@ export class RowView {
     const isCaption = Boolean(this.file) && form === "auto"; // other formats show the manifest
     const full = payload(isCaption ? this.file.message : raw, form);
     const brief = cut(full);
+    this.text.classList.toggle("prose", form === "auto" && !ALIGNED.test(brief));
     this.text.textContent = this.open ? full : brief;
     const more = this.element.querySelector(".more");
     this.text.hidden = isCaption && !full;
@@ -113,12 +129,6 @@ function label({ priority, title, tags = "", click = "" }) {
   else if (title) add("title", title);
   for (const tag of tags.split(",").map((word) => word.trim())) if (tag) add("tag", tag);
   return shown;
-}
-
-function whence({ record, ageMs }, node) {
-  const from = record.source === undefined ? "" : record.source === "here" ? "posted here" : `from ${visible(node.nameOf(record.source))}`;
-  const age = ageMs === null ? "" : `arrived after ${measured(ageMs)}`;
-  return [from, age].filter(Boolean).join(" · ");
 }
 
 function cut(text) {

@@ -14,6 +14,8 @@ const CLOCKS_MAX = 8;
 
 const NO_WEBSOCKET = ["lost", "No live updates: the node answers, but its WebSocket fails. A proxy must pass on Upgrade, Connection and Host."];
 
+const DEFAULT_CLUSTER = "dayfly";
+
 const NO_PEERS = { peers: [], other_clusters: [], heard_in_vain: {} };
 
 const $ = (id) => document.getElementById(id);
@@ -109,8 +111,7 @@ export class Status {
     }
     if (!node) return;
     $("node-name").textContent = node.name;
-    $("cluster-name").textContent = node.cluster ?? "";
-    $("node-version").textContent = `dayfly ${node.version}`;
+    $("subtitle").textContent = `Dayfly ${node.version}${node.cluster && node.cluster !== DEFAULT_CLUSTER ? ` · cluster ${node.cluster}` : ""}`;
     if (!readsEverything()) return;
     const others = this.nodes.filter(({ state: s }) => s !== "stopped" && s !== "self");
     const reached = others.filter(({ state: s }) => s !== "lost").length;

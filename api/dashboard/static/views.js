@@ -1,0 +1,33 @@
+// On a narrow screen the page shows one view at a time. `data-in` names a panel's view, and reader.css hides the others.
+
+const $ = (id) => document.getElementById(id);
+
+export function offerViews() {
+  const buttons = [...$("views").children];
+  const show = (view) => {
+    if (document.body.dataset.view === view) return;
+    document.body.dataset.view = view;
+    for (const button of buttons) button.setAttribute("aria-current", String(button.dataset.view === view));
+    scrollTo(0, 0);
+  };
+  const update = () => {
+    for (const button of buttons) {
+      const { view } = button.dataset; // "cluster" also has the header's details and the login, so it always stays
+      button.hidden = view !== "cluster" && !document.querySelector(`[data-in="${view}"]:not([hidden])`);
+    }
+    if (buttons.some(({ hidden, dataset }) => hidden && dataset.view === document.body.dataset.view)) show(buttons.find(({ hidden }) => !hidden).dataset.view);
+    const [expected, late] = [$("views").querySelector('[data-view="expected"]'), $("expected-count").textContent.match(/^\S+ late/)?.[0]];
+    expected.classList.toggle("late", Boolean(late));
+    expected.lastChild.textContent = late ?? "Expected";
+    expected.ariaLabel = late ? `Expected: ${late}` : null;
+    buttons.at(-1).lastChild.textContent = $("cluster").hidden ? "Node" : "Cluster";
+  };
+  for (const button of buttons) button.addEventListener("click", () => show(button.dataset.view));
+  const observer = new MutationObserver(update);
+  for (const panel of document.querySelectorAll("[data-in]")) observer.observe(panel, { attributeFilter: ["hidden"] });
+  observer.observe($("expected-count"), { childList: true });
+  update();
+  // A file can be dropped or pasted in any view, and its result must be seen.
+  new MutationObserver((changes) => changes.some(({ addedNodes }) => addedNodes.length) && show("files")).observe($("uploads"), { childList: true });
+  $("feed-options").addEventListener("click", ({ currentTarget: button }) => button.setAttribute("aria-expanded", String(button.ariaExpanded !== "true")));
+}
