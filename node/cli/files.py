@@ -1,6 +1,7 @@
 """`dayfly send` and `dayfly get`."""
 
 import json
+import os
 import re
 import sys
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ from node.cli.jobs import wait_for_video
 from node.cli.options import json_option, node_options, text_to_send, wants_json
 from node.cli.pasted import current, find_pasted, why_missing
 from node.cli.peer_words import tell_lost
+from node.cli.records import now_ms
 from node.cli.table import byte_size, print_table
 from node.client import Client, FileView, NodeRefused
 from node.client.download import destination
@@ -25,6 +27,7 @@ from node.client.transfer import OnFileProgress, file_path
 from node.inputs.duration import duration_s
 from node.inputs.names import plain
 from node.media.views import play_path
+from node.new_id import new_id
 from node.settings.folders import cache_folder
 from node.settings.values import positive
 from node.system import expand_wildcards
@@ -47,9 +50,14 @@ def _existing(ctx: click.Context, param: click.Parameter, patterns: tuple[str, .
 
 
 @click.command()
-@click.argument("paths", nargs=-1, metavar="[FILE]...", type=click.Path(allow_dash=True), callback=_existing)
+@click.argument("paths", nargs=-1, metavar="[PATH]...", type=click.Path(allow_dash=True), callback=_existing)
 @click.option("--id", callback=text_to_send, metavar="ID", help="Id of the file. By default, its name.")
-@click.option("--name", callback=text_to_send, metavar="NAME", help="Name under which others save the file.")
+@click.option(
+    "--name", callback=text_to_send, metavar="NAME", help="Name under which others save the file or folder."
+)
+@click.option(
+    "--prefix", callback=text_to_send, metavar="TEXT", help="Begin each id with TEXT, such as backup/."
+)
 @click.option("--type", metavar="TYPE", help="Media type, such as image/png. Default: guessed from the name.")
 @click.option(
     "--sign", "key_file", type=click.Path(path_type=Path), help="Sign the file with the key in this file."
@@ -76,24 +84,23 @@ def _existing(ctx: click.Context, param: click.Parameter, patterns: tuple[str, .
 @node_options
 @json_option
 def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any) -> None:
-    """Put files of any size on every node.
+    """Put files of any size, or folders, on every node.
 
     \b
     dayfly send holiday.mp4 notes.pdf
     dayfly send holiday.mp4 --wait
+    dayfly send project --prefix backup/
     tar c src | dayfly send --name src.tar --ttl 1h
 
     Without --id, a changed file becomes a new version, and `dayfly get` gives the newest.
 
+    Each file of a folder travels under its path, such as project/src/a.py. Sent again, only the files go that
+    have changed or are past half of their life. What cannot travel is named, and the exit code is 1.
+
     If an upload breaks off, run the same command again. It continues where it stopped; a pipe needs --name
     for that. The exit code is 4 if too few nodes get a file, or if a video does not become ready.
     """
-    if not paths and sys.stdin.isatty():
-        end("name a file to send, for example: dayfly send photo.jpg", EXIT_USAGE)
-    if len(paths) > 1 and (options["id"] or options["name"]):
-        end("--id and --name work only with one file; send the files one by one", EXIT_USAGE)
-    for path in filter(Path.is_dir, paths):
-        end(f"{path} is a folder; pack it: tar c FOLDER | dayfly send --name FOLDER.tar", EXIT_USAGE)
+    _check_usage(paths, options)
     if until_ready := options["wait"] == "ready":
         options["wait"] = "all"
     failures, videos, code = list[str](), list[str](), EXIT_PARTIAL
@@ -101,8 +108,16 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
 
     for number, path in enumerate(paths or [_STDIN]):
         try:
+            if _is_folder(path):
+                files, left_out = _send_folder(client, path, options, wants_json(as_json))
+                failures += [*left_out, *_shortfalls(files, options["wait"])]
+                code = EXIT_REFUSED if left_out else code
+                videos += [file.id for file in files if until_ready and file.video]
+                continue
             file = _send_one(client, path, options)
         except OSError as error:
+            if _is_folder(path):  # from printing
+                raise
             hint = "" if path.is_file() else "; a pipe needs room for a copy in TMPDIR"
             failures.append(f"cannot send {_shown(path)}: {error.strerror or error}{hint}")
             code = EXIT_REFUSED
@@ -112,12 +127,7 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
                 raise
             is_refusal = isinstance(error, NodeRefused) and error.status not in (401, 403)
             if not (is_refusal or isinstance(error, BadFile)):
-                rest = ", ".join(map(_shown, paths[number + 1 :]))
-                for sentence in [
-                    *failures,
-                    f"stopped at {_shown(path)}" + f"; not sent: {rest}" * bool(rest),
-                ]:
-                    tell(sentence)
+                _tell_stop(failures, path, paths[number + 1 :])
                 raise
             failures.append(f"{_shown(path)}: {error}")
             code = EXIT_REFUSED
@@ -129,6 +139,54 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
     failures += filter(None, (wait_for_video(client, id, options["wait_s"], as_json) for id in videos))
     if failures:
         end("\n".join(failures), code)
+
+
+def _tell_stop(failures: list[str], path: Path, rest: tuple[Path, ...]) -> None:
+    for sentence in failures:
+        tell(sentence)
+    tell(f"stopped at {_shown(path)}" + f"; not sent: {', '.join(map(_shown, rest))}" * bool(rest))
+
+
+def _check_usage(paths: tuple[Path, ...], options: dict[str, Any]) -> None:
+    if not paths and sys.stdin.isatty():
+        end("name a file or folder to send, for example: dayfly send photo.jpg", EXIT_USAGE)
+    if len(paths) > 1 and (options["id"] or options["name"]):
+        end("--id and --name work only with one file; send the files one by one", EXIT_USAGE)
+    if options["id"] and options["prefix"] is not None:
+        end("give --id or --prefix, not both", EXIT_USAGE)
+    folders = dict[str, Path]()
+    for path in filter(_is_folder, paths):
+        if options["id"] or "series" in options["attributes"]:
+            end(f"{path} is a folder, whose ids are its paths; use --name or --prefix", EXIT_USAGE)
+        name = os.path.basename(os.path.abspath(path))
+        if not (other := folders.setdefault(name, path)).samefile(path):
+            end(f"{other} and {path} would both be {name}/; send one with --name or --prefix", EXIT_USAGE)
+
+
+def _is_folder(path: Path) -> bool:
+    return path != _STDIN and path.is_dir()
+
+
+def _send_folder(
+    client: Client, path: Path, options: dict[str, Any], as_json: bool
+) -> tuple[list[FileView], list[str]]:
+    """Return the files that the node holds, and a sentence if something was left out."""
+    from node.cli.folders.reports import print_sent  # slow imports
+    from node.cli.folders.sending import FolderSender
+
+    with _bars(options["name"] or _shown(path)) as draw:
+        outcome = FolderSender(client, path, options, _resume_dir()).send(draw)
+    print_sent(outcome, as_json)
+    if outcome.stop is not None:
+        raise outcome.stop
+    left_out = [f"{_shown(path)} is not complete on the nodes: {len(outcome.problems):,} left out"]
+    return [file for _, file in outcome.files.values()], left_out * bool(outcome.problems)
+
+
+def _shortfalls(files: list[FileView], wait: Literal["all"] | int) -> list[str]:
+    """Say it for the first file, and count the others."""
+    short = [why for file in files if (why := _shortfall(file, wait))]
+    return short[:1] + [f"{len(short):,} of {len(files):,} files are on too few nodes"] * (len(short) > 1)
 
 
 def _shown(path: Path) -> str:
@@ -155,6 +213,10 @@ def _send_one(client: Client, path: Path, options: dict[str, Any]) -> FileView:
             raise NodeRefused(400, "empty-field", f"nothing to send: {_shown(path)} is empty")
         with _bars(options["name"] or _shown(path)) as on_progress:
             options = options | {"version": options["id"] is None, "resume_dir": _resume_dir()}
+            if (prefix := options.pop("prefix")) is not None:
+                from node.client.upload import sent_name  # slow import
+
+                options["id"] = prefix + sent_name(options["name"] or new_id(now_ms())).lstrip(".")
             return client.send(source, on_progress=on_progress, **options)
 
 
@@ -221,7 +283,7 @@ def _bars(name: str) -> AbstractContextManager[OnFileProgress | None]:
 def get(
     record_id: str, history: bool, output: str | None, force: bool, client: Client, as_json: bool
 ) -> None:
-    """Print a text or the newest value, or download a file.
+    """Print a text or the newest value, or download a file or folder.
 
     \b
     dayfly get alerts/door
@@ -229,6 +291,7 @@ def get(
     dayfly get holiday.mp4          on a terminal, saves it under its name
     dayfly get holiday.mp4 -o .     does the same in a script
     dayfly get src.tar | tar x      a pipe gets exactly the bytes that were sent
+    dayfly get project/ -o copy     saves project/src/a.py as copy/src/a.py
 
     If a download breaks off, run the same command again. It continues where it stopped.
     """
@@ -240,6 +303,8 @@ def get(
         _print_history(client, record_id, wants_json(as_json))
         return
     record = current(client, record_id) or find_pasted(client, record_id)
+    if record is None and record_id.endswith("/") and _get_folder(client, record_id, output, force, as_json):
+        return
     if record is None:
         end(f"there is no record with the id {record_id!r}; {why_missing(client, record_id)}", EXIT_REFUSED)
     manifest = manifest_in(record)
@@ -261,6 +326,31 @@ def get(
             _show(f"Attachment: {link}")
     else:
         click.echo(record.raw.encode(), nl=False)
+
+
+def _get_folder(client: Client, prefix: str, output: str | None, force: bool, as_json: bool) -> bool:
+    """Return False if no file has this prefix."""
+    from node.cli.folders.getting import get_folder  # slow imports
+    from node.cli.folders.newest import newest_files
+    from node.cli.folders.reports import print_saved
+
+    if not (records := newest_files(client, prefix)):
+        return False
+    if as_json or output == "-":
+        end(f"{prefix} is a folder; save it with -o FOLDER, or use dayfly list --prefix", EXIT_USAGE)
+    root = Path(output) if output else destination(".", prefix.rstrip("/"))
+    try:
+        root.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        end(f"cannot make the folder {root}: {error.strerror}; choose another with -o", EXIT_REFUSED)
+    with _bars(prefix) as draw:
+        saved = get_folder(client, prefix, records, root, force, draw)
+    print_saved(saved, root, len(records), sys.stdout.isatty())
+    if saved.stop is not None:
+        raise saved.stop
+    if saved.problems:
+        end(f"{root} is not complete: {len(saved.problems):,} of {len(records):,} left out", EXIT_REFUSED)
+    return True
 
 
 def _print_history(client: Client, name: str, as_json: bool) -> None:

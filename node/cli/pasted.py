@@ -64,6 +64,8 @@ def find_pasted(client: Client, id: str) -> ReceivedRecord | None:
 
 def why_missing(client: Client, id: str) -> str:
     if sys.stderr.isatty():
+        if id and not id.endswith("/") and client.files(prefix=f"{id}/", last=1):
+            return f"for the folder of this name, write {id}/"
         wanted = display_key(id)
         files = client.files(search=_search(wanted), last=1000)
         if named := [file.id for file in files if display_key(file.name) == wanted]:

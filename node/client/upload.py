@@ -144,6 +144,7 @@ class FileMetadata:
         # With it, `id` and the attribute `series` can change to those of a version.
         self.series_name = self.id if version and "series" not in attributes else None
         self._unplaced = name.lstrip(".") if id is None else None
+        self.renews = False  # whether the newest version's bytes also become a new version
 
     def place(self, transfer: FileTransfer) -> None:
         """Move a default id under the token's prefix, once."""
@@ -154,7 +155,7 @@ class FileMetadata:
 
     @property
     def node_may_version(self) -> bool:
-        return self.series_name == self.id and self._signer is None
+        return self.series_name == self.id and self._signer is None and not self.renews
 
     def follow(self, newest: ReceivedRecord, manifest: Manifest) -> None:
         """Become the version after `newest`, or `newest` itself if that has the same bytes.
@@ -164,7 +165,7 @@ class FileMetadata:
         """
         assert self.series_name is not None
         other = parse_manifest(newest.raw) if newest.attributes.get("type") == FILE_TYPE else None
-        if other is not None and other.sha256 == manifest.sha256:
+        if other is not None and other.sha256 == manifest.sha256 and not self.renews:
             self.id, series = newest.id, newest.attributes.get("series", "")
         else:
             entropy = int.from_bytes(hashlib.sha256(f"{newest.digest}{manifest.sha256}".encode()).digest())
@@ -274,8 +275,18 @@ class FileSender:
         self.locations.forget()
         return self.transfer.availability(self.metadata.id) if self.wait is None else self._wait_for_nodes()
 
+    def attempt_at_once(self) -> FileView:
+        """Like `attempt`, but usually in one request instead of six. For a file too small to resume."""
+        if not self.metadata.node_may_version:
+            try:
+                self._choose_version()
+            except NodeRefused as refused:
+                if refused.code != "forbidden":
+                    raise
+        return self._put()
+
     def _put(self) -> FileView:
-        """For a token that may not read: the node chooses the version, waits, and describes the file.
+        """The node chooses the version, waits, and describes the file, also to a token that may not read.
 
         The answers of tus tell neither the times nor the reach, so this upload cannot resume.
         """
@@ -352,10 +363,7 @@ class FileSender:
         with self.transfer.ask("GET", f"/v1/records/{quote(file.id, safe='')}") as response:
             if response.decode(ReceivedRecord).attributes != self.metadata.attributes:
                 return False  # the node decides whether that is a conflict
-        # Only an upload makes the node ask the others, or try an outside target again.
-        must_ask = self._needs_others() and any(node.state == "on-demand" for node in file.nodes)
-        failed = any(target.status >= 300 for target in file.targets)
-        return file.chunks_here == file.chunks and not must_ask and not failed
+        return not needs_upload(file, self._needs_others())
 
     def _ask(
         self, method: str, path: str, body: Iterable[bytes] | None, headers: Mapping[str, str]
@@ -379,24 +387,42 @@ class FileSender:
             self.transfer.report(FileProgress("upload", offset, size))
 
     def _wait_for_nodes(self) -> FileView:
-        began_s = moved_s = time.monotonic()
-        chunks, seen = 0, Counter[str]()
-        while True:
-            file, now_s = self.transfer.availability(self.metadata.id), time.monotonic()
-            self.transfer.report(FileProgress("spread", file.size, file.size, file))
-            if chunks != (chunks := sum(node.chunks for node in file.nodes)):
-                moved_s = now_s
-            states = [node.state for node in file.nodes if node.state != "off"]
-            # As for a post, a node that leaves during the wait still counts.
-            seen |= Counter(node.name for node in file.nodes if node.state != "off")
-            left = seen - Counter(node.name for node in file.nodes)
-            of = len(states) + file.nodes_unlisted + left.total()
-            reach = Reach(states.count("complete"), of, round((now_s - began_s) * 1000), lost=file.nodes_lost)
-            enough = isinstance(self.wait, int) and reach.ok >= self.wait
-            deadline_s = moved_s + STALL_S if self.wait_s is None else began_s + self.wait_s
-            pending = [
-                n for n in file.nodes if n.state not in ("complete", "no-room", "off") and not n.blocked_by
-            ]
-            if enough or not (pending or file.nodes_unlisted) or now_s >= deadline_s:
-                return replace(file, reach=reach)
-            time.sleep(_POLL_S)
+        return wait_for_nodes(self.transfer, self.metadata.id, self.wait, self.wait_s, Counter[str]())
+
+
+def needs_upload(file: FileView, needs_others: bool) -> bool:
+    """Only an upload makes the node ask the others, or try an outside target again."""
+    must_ask = needs_others and any(node.state == "on-demand" for node in file.nodes)
+    failed = any(target.status >= 300 for target in file.targets)
+    return file.chunks_here != file.chunks or must_ask or failed
+
+
+def wait_for_nodes(
+    transfer: FileTransfer,
+    id: str,
+    wait: Literal["all"] | int | None,
+    wait_s: float | None,
+    seen: Counter[str],
+) -> FileView:
+    """`seen` has the names of the nodes that count even if they leave, and gets those that are there now."""
+    began_s = moved_s = time.monotonic()
+    chunks = 0
+    while True:
+        file, now_s = transfer.availability(id), time.monotonic()
+        transfer.report(FileProgress("spread", file.size, file.size, file))
+        if chunks != (chunks := sum(node.chunks for node in file.nodes)):
+            moved_s = now_s
+        states = [node.state for node in file.nodes if node.state != "off"]
+        # As for a post, a node that leaves during the wait still counts.
+        seen |= Counter(node.name for node in file.nodes if node.state != "off")
+        left = seen - Counter(node.name for node in file.nodes)
+        of = len(states) + file.nodes_unlisted + left.total()
+        reach = Reach(states.count("complete"), of, round((now_s - began_s) * 1000), lost=file.nodes_lost)
+        enough = isinstance(wait, int) and reach.ok >= wait
+        deadline_s = moved_s + STALL_S if wait_s is None else began_s + wait_s
+        pending = [
+            n for n in file.nodes if n.state not in ("complete", "no-room", "off") and not n.blocked_by
+        ]
+        if enough or not (pending or file.nodes_unlisted) or now_s >= deadline_s:
+            return replace(file, reach=reach)
+        time.sleep(_POLL_S)

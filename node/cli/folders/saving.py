@@ -57,7 +57,7 @@ def path_under(root: Path, name: str) -> Path:
             status = root.joinpath(*parts[:depth]).lstat()
         except FileNotFoundError:
             break
-        if _is_link(status):
+        if is_link(status):
             raise OSError(errno.ELOOP, f"{'/'.join(parts[:depth])} is a symbolic link")
         if not stat.S_ISDIR(status.st_mode):
             raise OSError(errno.ENOTDIR, f"{'/'.join(parts[:depth])} is a file, not a folder")
@@ -70,7 +70,7 @@ def obstacle(path: Path) -> str:
         status = path.lstat()
     except FileNotFoundError:
         return ""
-    if _is_link(status):
+    if is_link(status):
         return "a symbolic link"
     if stat.S_ISDIR(status.st_mode):
         return "a folder"
@@ -130,5 +130,5 @@ def save_under(
     return path
 
 
-def _is_link(status: os.stat_result) -> bool:
+def is_link(status: os.stat_result) -> bool:
     return stat.S_ISLNK(status.st_mode) or bool(getattr(status, "st_reparse_tag", 0) & _NAME_SURROGATE)

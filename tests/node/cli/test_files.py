@@ -78,7 +78,7 @@ def test_a_terminal_shows_a_bar_for_each_node(node: NodeProcess, tmp_path: Path)
 @pytest.mark.parametrize(
     ("arguments", "code", "words"),
     [
-        (["."], 2, "is a folder"),
+        ([".", "--id", "a"], 2, "is a folder"),
         (["--id", "a", "-", "-"], 2, "only with one file"),
         (["--ttl", "soon"], 2, "not a duration"),
         (["--wait", "0"], 2, "at least 1"),

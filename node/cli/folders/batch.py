@@ -1,0 +1,90 @@
+"""Work on many files at once, behind one progress bar."""
+
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from queue import Empty, SimpleQueue
+from typing import Literal, TypeVar
+
+from node.client import FileProgress
+from node.client.transfer import OnFileProgress
+
+# A node takes six uploads at once from one address. Several hide the round trips and share the disk's syncs.
+WORKERS = 4
+
+_DRAW_S = 0.1
+
+_T = TypeVar("_T")
+
+
+class Batch:
+    """`sizes` has the bytes of each file, by name. `draw` gets the progress of the whole as `step`."""
+
+    def __init__(
+        self,
+        step: Literal["read", "upload", "spread", "download"],
+        sizes: Mapping[str, int],
+        draw: OnFileProgress | None,
+    ) -> None:
+        self._step, self._sizes, self._draw = step, sizes, draw
+        self._total, self._finished = sum(sizes.values()), 0
+        self._running: dict[str, int] = {}
+
+    def run(
+        self, work: Callable[[str, OnFileProgress], _T], workers: int = WORKERS
+    ) -> Iterator[tuple[str, _T | Exception]]:
+        """Yield each name with its result or error. No more work begins once the iterator is closed."""
+        waiting, results = deque(self._sizes), SimpleQueue[tuple[str, _T | Exception]]()
+
+        def serve() -> None:
+            with suppress(IndexError):
+                while True:
+                    name = waiting.popleft()
+                    results.put((name, self._attempt(work, name)))
+
+        for _ in range(min(workers, len(waiting))):
+            threading.Thread(target=serve, daemon=True).start()  # Ctrl-C must not wait for a silent node
+        try:
+            for _ in self._sizes:
+                name, result = self._next(results)
+                self._running.pop(name, None)
+                self._finished += self._sizes[name]
+                self._show()
+                yield name, result
+        finally:
+            waiting.clear()
+
+    def _attempt(self, work: Callable[[str, OnFileProgress], _T], name: str) -> _T | Exception:
+        def move(progress: FileProgress) -> None:
+            if progress.step == self._step:
+                self._running[name] = min(_done(progress), self._sizes[name])
+
+        try:
+            return work(name, move)
+        except Exception as error:
+            return error
+
+    def _next(self, results: SimpleQueue[_T]) -> _T:
+        while True:
+            try:
+                return results.get(timeout=_DRAW_S)
+            except Empty:
+                self._show()
+
+    def _show(self) -> None:
+        if self._draw is not None:
+            done = self._finished + sum(self._running.copy().values())
+            self._draw(FileProgress(self._step, done, self._total))
+
+
+def _done(progress: FileProgress) -> int:
+    """While a file spreads, the slowest node that fetches it counts."""
+    if (file := progress.file) is None:
+        return progress.done
+    chunks = min((node.chunks for node in file.nodes if node.state != "off"), default=0)
+    return file.size * chunks // file.chunks
+
+
+def count_files(count: int) -> str:
+    return f"{count:,} file{'s' * (count != 1)}"
