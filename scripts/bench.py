@@ -351,6 +351,24 @@ def large_file(mib: int, rate: str, durable: bool, **report: Any) -> None:
 
 
 @bench.command()
+@click.option("--files", "count", default=1_000, show_default=True, type=click.IntRange(20, 9_999))
+@click.option("--mib", default=1024, show_default=True, type=click.IntRange(0), help="Of the large file.")
+@reported
+def folder(count: int, mib: int, **report: Any) -> None:
+    """Measure `send` and `get` of a folder. This needs rsync.
+
+    The folder has small files and a large one. `growth` is the time for each small file, relative to that in
+    a folder with a tenth of them. The disk must hold the folder five times.
+    """
+    from scripts.benches.folders import FOLDER_REQUIRED, measure_folder
+
+    if shutil.which("rsync") is None:
+        raise click.UsageError("rsync is not installed")
+    case = Case(f"{count:,} files, {mib} MiB", partial(measure_folder, count, mib), FOLDER_REQUIRED)
+    run_cases("folder", [case], **report)
+
+
+@bench.command()
 @click.option("--records", default=1_000_000, show_default=True, type=click.IntRange(10_000, 2_000_000))
 @reported
 def reconcile(records: int, **report: Any) -> None:
