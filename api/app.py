@@ -14,6 +14,7 @@ from api.access.rules import Access
 from api.access.sessions import Sessions
 from api.access.topics import TopicPaths
 from api.dashboard import page
+from api.dashboard import topics as topic_routes
 from api.errors import Problem, file_problem, internal
 from api.feeds.hub import Feeds
 from api.files import routes as file_routes
@@ -93,6 +94,7 @@ def create_app(
     app.register_blueprint(gossip.make_blueprint(node))
     app.register_blueprint(uploads.make_blueprint(receiver, downloads))
     app.register_blueprint(page.make_blueprint())
+    app.register_blueprint(topic_routes.make_blueprint(feeds))
     app.register_blueprint(plot.make_blueprint(node))
     paths = _add_ntfy(app, feeds, access, sockets, receiver)
     app.register_blueprint(links.make_blueprint(node, downloads))

@@ -17,6 +17,7 @@ from typing import Annotated, Final, Self
 import msgspec
 import structlog
 import trio
+from cachetools import LRUCache
 
 from api.access.counter import AddressCounter
 from api.access.grant import CURRENT_GRANT
@@ -32,6 +33,7 @@ from cluster.address import is_loopback
 from eventbus import (
     Event,
     Pacer,
+    PeerUp,
     RecordRetracted,
     RecordStored,
     Wakeup,
@@ -61,6 +63,8 @@ KINDS_WITH_NOTICES: Final = ("sse", "ndjson", "ws")
 
 # Topics, prefixes, channels and patterns of all readers. Each takes up to 1 KB.
 PREFIXES_MAX: Final = 200_000
+
+SOURCE_NAMES_MAX: Final = 1000
 
 _RETRY_LATER = {"retry-after": "5"}
 
@@ -239,6 +243,7 @@ class Feeds:
         self.limits = limits or FeedLimits()
         self.statistics = FeedStatistics()
         self.closing = False
+        self.source_names: LRUCache[str, str] = LRUCache(SOURCE_NAMES_MAX)  # a restart changes a peer's id
         self._chunks = ChunkCache(node, secrets.token_urlsafe(START_DIGITS)[:START_DIGITS])
         self.backlog = self._chunks.backlog
         self._readers: dict[Reader, None] = {}
@@ -354,6 +359,7 @@ class Feeds:
         sources = [(event.seq, event.source) for event in events if type(event) is RecordStored]
         self._chunks.add_sources(sources)
         if len(sources) < len(events):
+            self.source_names.update((e.peer, e.name) for e in events if type(e) is PeerUp)
             if RecordRetracted in map(type, events):
                 self._chunks.clear()
             if self._readers:

@@ -168,13 +168,16 @@ class PeersView(msgspec.Struct, frozen=True):
 
     `other_clusters` has the address of one node of each cluster that this node has found on its network but
     cannot join, because the cluster has another key or another name. `heard_in_vain` has the addresses of
-    nodes of this cluster that announce themselves and cannot be reached, each with the error."""
+    nodes of this cluster that announce themselves and cannot be reached, each with the error. `former_names`
+    has the names of ids that are no longer in `peers`, but may be a record's `source`: a node gets a new id
+    when it restarts."""
 
     links: str
     peers: list[PeerView]
     other_clusters: list[str]
     heard_in_vain: dict[str, str] = {}
     isolated: bool = False
+    former_names: dict[str, str] = {}
 
 
 class ForgottenView(msgspec.Struct, frozen=True):
@@ -237,11 +240,13 @@ def make_blueprint(
             return json_response(_reduced_view(feeds, limits), _HEADERS)
         return json_response(_node_view(feeds, limits, statistics, access), _HEADERS)
 
-    _add_peer_routes(routes, node)
+    _add_peer_routes(routes, feeds)
     return routes
 
 
-def _add_peer_routes(routes: Blueprint, node: Node) -> None:
+def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
+    node = feeds.node
+
     @routes.get("/v1/peers")
     @needs(Need.READ_EVERYTHING)
     @operation(ResponseDoc(200, "The peers.", {JSON: PeersView}), example="curl {node}/v1/peers")
@@ -251,8 +256,10 @@ def _add_peer_routes(routes: Blueprint, node: Node) -> None:
         If a node cannot be reached, the answer gives the reason."""
         status = node.cluster.status()
         peers = Visitor.of(request.scope, node.config.public_url).peers(node, status.peers)
+        ids = {peer.id for peer in peers}
+        former = {id: name for id, name in feeds.source_names.items() if id not in ids}
         shown = PeersView(
-            str(status.links), peers, status.other_clusters, status.heard_in_vain, status.isolated
+            str(status.links), peers, status.other_clusters, status.heard_in_vain, status.isolated, former
         )
         return json_response(shown, _HEADERS)
 

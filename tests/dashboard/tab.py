@@ -79,6 +79,11 @@ class Tab:
         )
         return self.page.inner_text("#post-result")
 
+    def view(self, name: str) -> None:
+        """Choose a view in the bar, which only narrow screens have."""
+        if self.page.is_visible("#views"):
+            self.page.click(f"#views [data-view={name}]")
+
     def row(self, id: str) -> Locator:
         """Find the rows whose id contains this text."""
         return self.page.locator(".row").filter(has=self.page.locator(".id", has_text=id))

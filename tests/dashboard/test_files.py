@@ -51,12 +51,14 @@ def test_a_picture_is_chosen_with_the_keyboard(
 ) -> None:
     """Each node gets a bar, the picture appears in the list, and axe finds nothing."""
     tab, name = open_tab(demo.nodes[0], scheme=scheme, width=width), f"<b>{scheme * 30}é.png"
+    tab.view("files")
     with tab.page.expect_file_chooser() as chooser:
         tab.page.press("#files-choose", "Enter")
     chooser.value.set_files({"name": name, "mimeType": "image/png", "buffer": PICTURE.read_bytes()})
     says(tab, "on 3/3 nodes")
     for node in ("amber", "birch", "cedar"):
         expect(tab.page.get_by_role("progressbar", name=node)).to_have_js_property("value", 1)
+    tab.view("records")
     tab.page.get_by_role("link", name=name).scroll_into_view_if_needed()
     tab.page.wait_for_function("() => document.querySelector('.file img').naturalWidth > 0")
     assert violations(tab) == []

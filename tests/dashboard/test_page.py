@@ -40,6 +40,8 @@ def test_everything_can_be_done_with_the_keyboard_alone(demo: Cluster, open_tab:
     """Post a record, select a node, open the table and pause the list, with the keyboard only."""
     tab = open_tab(demo.nodes[0])
     keyboard = tab.page.keyboard
+    _tab_to(tab, "#skip-side")
+    keyboard.press("Enter")
     _tab_to(tab, "#post-raw")
     keyboard.type("typed")
     _tab_to(tab, "#post-id")
@@ -52,7 +54,7 @@ def test_everything_can_be_done_with_the_keyboard_alone(demo: Cluster, open_tab:
     expect(tab.page.locator("#card")).to_contain_text("Round trip")
     keyboard.press("Space")
     expect(tab.page.locator("#card")).to_be_hidden()
-    tab.page.locator("#theme").focus()
+    tab.page.locator("#skip-side").press("Enter")
     _tab_to(tab, "#show-table")
     keyboard.press("Enter")
     expect(tab.page.locator("#nodes tbody tr")).to_have_count(3)
@@ -60,6 +62,7 @@ def test_everything_can_be_done_with_the_keyboard_alone(demo: Cluster, open_tab:
     keyboard.press("Enter")
     expect(tab.page.locator("#nodes th").first).to_have_attribute("aria-sort", "descending")
     assert tab.page.locator("#nodes tbody td").first.inner_text() == "cedar"
+    tab.page.locator(".skip").first.press("Enter")
     _tab_to(tab, "#feed-pause")
     keyboard.press("Space")
     expect(tab.page.locator("#feed-pause")).to_have_attribute("aria-pressed", "true")
@@ -140,7 +143,8 @@ def test_the_page_asks_for_credentials_when_the_node_needs_them(open_tab: OpenTa
         assert node.records == 1
         assert tab.post("again").startswith("1/1 node in ")
         assert node.records == 2
-        assert tab.page.evaluate("Object.keys(localStorage).length + document.cookie.length") == 0
+        assert set(tab.page.evaluate("Object.keys(localStorage)")) <= {"dayfly.read"}
+        assert tab.page.evaluate("document.cookie") == ""
         tab.close()
 
 

@@ -103,6 +103,8 @@ def test_the_panel_lists_what_is_expected_and_is_never_fine_without_an_answer(no
         states,
         [re.compile(words) for words in ("^late since", "^fine, due in 25 h 59", "^will be posted in")],
     )
+    page.get_by_role("button", name="Expected: 1 late").click()
+    expect(states.first).to_be_visible()
     for scheme in ("light", "dark"):
         page.emulate_media(color_scheme=scheme)
         assert violations(tab) == []

@@ -13,7 +13,7 @@ const COLUMNS = [
   { title: "State", of: (node) => node.state, text: (node) => stateWords(node) },
   { title: "Round trip", of: (node) => node.rtt_ms ?? -1, text: (node) => ms(node.rtt_ms), number: true },
   { title: "Clock", of: (node) => node.offset_ms ?? 0, text: (node) => (node.offset_ms == null ? "–" : `${node.offset_ms} ms`), number: true },
-  { title: "Records", of: (node) => node.records ?? -1, text: (node) => (node.records == null ? "–" : count(node.records)), number: true },
+  { title: "Stored", of: (node) => node.records ?? -1, text: (node) => (node.records == null ? "–" : count(node.records)), number: true },
   { title: "In sync", of: (node) => same(node.in_sync), text: (node) => same(node.in_sync) },
   { title: "Address", of: (node) => node.address, text: (node) => node.address },
 ];
@@ -71,7 +71,7 @@ export class Cluster {
       ["Address for clients", node.http],
       ["Round trip", node.rtt_ms == null ? "" : ms(node.rtt_ms)],
       ["Clock difference", node.offset_ms == null ? "" : `${node.offset_ms > 0 ? "+" : ""}${node.offset_ms} ms`],
-      ["Records", node.records == null ? "" : count(node.records)],
+      ["Stored", node.records == null ? "" : `${count(node.records)}, with older values and hidden records`],
       ["Same records as here", node.state === "self" || node.in_sync == null ? "" : same(node.in_sync)],
       ["Last in sync", node.synced_s == null ? "" : `${measured(node.synced_s * 1000)} ago`],
       ["Last message", node.heard_s == null ? "" : `${measured(node.heard_s * 1000)} ago`],

@@ -3,7 +3,7 @@
 // its newest value, except in a search.
 
 import { RowView } from "./row.js";
-import { count, plural } from "./format.js";
+import { count, plural, visible } from "./format.js";
 import { numberIn } from "./plot.js";
 import { isNewer, isValue, nameOf } from "./series.js";
 import { listed } from "./summary.js";
@@ -53,6 +53,9 @@ export class Feed {
     this.prefix = new URLSearchParams(location.search).get("prefix") ?? "";
     $("feed-prefix").value = this.prefix;
     this.search = "";
+    this.onFilter = () => {};
+    this.loaded = false; // whether the first page has come
+    this.#title();
     this.rows = $("rows");
     this.onScreen = new Set();
     this.#observe();
@@ -69,6 +72,18 @@ export class Feed {
     this.caughtUpAt = this.node.now() - 50;
     if (again) this.#reload();
     else this.#watchEnd();
+  }
+
+  /** Show a topic, or with an empty prefix all records. */
+  open(prefix) {
+    [$("feed-prefix").value, $("feed-search").value] = [prefix, ""];
+    this.#find();
+    $("feed-body").scrollTop = 0;
+  }
+
+  /** Whether the user sees the newest records under the prefix, and new ones as they come. */
+  showsNewest() {
+    return this.loaded && !this.search && !this.#holds();
   }
 
   add(records) {
@@ -163,6 +178,7 @@ export class Feed {
     this.request?.abort();
     this.request = null;
     this.older = "now";
+    this.loaded = false;
     this.#load();
   }
 
@@ -188,6 +204,7 @@ export class Feed {
     this.#count();
     $("feed-end").textContent = why;
     if (why) return;
+    this.loaded = true;
     if (first && (this.prefix || this.search)) $("feed-says").textContent = `${this.older ? "More than " : ""}${plural(this.entries.length, "record")} found`;
     this.#watchEnd();
   }
@@ -367,7 +384,14 @@ export class Feed {
   #find() {
     this.prefix = $("feed-prefix").value;
     this.search = $("feed-search").value;
+    history.replaceState(null, "", this.prefix ? `/?${new URLSearchParams({ prefix: this.prefix })}` : "/");
+    this.#title();
     this.#reload();
+    this.onFilter();
+  }
+
+  #title() {
+    $("feed-title").textContent = visible(this.prefix.replace(/(?<=.)\/$/, "")) || "All records";
   }
 
   #pause(paused) {

@@ -10,6 +10,7 @@ import { PostForm } from "./post.js";
 import { Propagation } from "./propagation.js";
 import { checkSession, enter, onSession, readsEverything, session } from "./session.js";
 import { Status } from "./status.js";
+import { Topics } from "./topics.js";
 import { acceptFiles } from "./upload.js";
 import { Videos } from "./videos.js";
 import { offerViews } from "./views.js";
@@ -36,6 +37,7 @@ const videos = new Videos(status);
 const expected = mayRead ? new Expected(status) : null;
 const alerts = new Alerts(status.now);
 const feed = new Feed(status, (records) => alerts.add(records));
+const topics = new Topics(feed, (totals) => status.counted(totals));
 const post = new PostForm(
   () => status.node?.access?.writing === "protected",
   (receipt) => propagation.add(receipt),
@@ -54,13 +56,18 @@ const listener = {
     checkSession();
     expected.tick();
   },
-  subscribed: (again) => feed.subscribed(again),
+  subscribed: (again) => {
+    feed.subscribed(again);
+    topics.changed();
+  },
   records: (records) => {
     for (const { source, time_stamp } of records) if (source === "here") status.notBefore(time_stamp);
     feed.add(records);
+    topics.changed();
     for (const { source } of records) if (source) cluster.delivered(source);
   },
   notice: (event) => {
+    if (["expired", "retracted", "superseded"].includes(event.event)) topics.changed();
     if (event.event === "expired") feed.remove(event.digest);
     else if (event.event === "retracted") feed.retracted(event.id);
     else if (event.event === "superseded") feed.remove(event.loser);

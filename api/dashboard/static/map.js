@@ -7,6 +7,8 @@ const RING_MAX = 32;
 /** With more nodes than this, the map has room only for their names. The shape still shows the state. */
 const DETAILED_MAX = 12;
 const WIDTH = 360;
+const LINE = 14;
+const LINE_CHARS = 14;
 const PULSE_MS = 500;
 /** The shortest time between two dots on one connection, also if hundreds of records arrive in a second. */
 const PULSE_EVERY_MS = 150;
@@ -21,12 +23,13 @@ export class Map {
     this.marks = new globalThis.Map(); // by key
     this.layers = ["ring", "links", "pulses", "nodes"].map((name) => this.svg.appendChild(make("g", { class: name })));
     this.pulsedAt = new globalThis.Map();
+    new IntersectionObserver(() => this.nodes && this.fit()).observe(svg);
   }
 
   show(nodes, chosen) {
     this.nodes = nodes;
     const ring = nodes.length <= RING_MAX;
-    const height = ring ? this.#ring(nodes) : this.#grid(nodes);
+    this.height = ring ? this.#ring(nodes) : this.#grid(nodes);
     this.svg.classList.toggle("grid", !ring);
     this.crowded = nodes.length > DETAILED_MAX;
     this.svg.classList.toggle("crowded", this.crowded);
@@ -39,9 +42,15 @@ export class Map {
     }
     for (const node of nodes) this.#mark(node, chosen);
     this.#links(ring ? nodes : []);
-    const { x, width } = this.layers[3].getBBox(); // long names need room at the sides
+    this.fit();
+  }
+
+  /** Make room for long names. They can be measured only while the map is shown. */
+  fit() {
+    const { x, y, width, height } = this.layers[3].getBBox();
+    const [top, bottom] = [Math.min(0, Math.floor(y)), Math.max(this.height, Math.ceil(y + height))];
     const [left, right] = [Math.min(0, Math.floor(x)), Math.max(WIDTH, Math.ceil(x + width))];
-    set(this.svg, { viewBox: `${left} 0 ${right - left} ${height}` });
+    set(this.svg, { viewBox: `${left} ${top} ${right - left} ${bottom - top}` });
   }
 
   /** A client posted a record to this node, which sends it to all peers. */
@@ -58,7 +67,7 @@ export class Map {
 
   #ring(nodes) {
     const alone = nodes.length === 1;
-    const [rx, ry] = alone ? [0, 0] : nodes.length <= 8 ? [112, 68] : [104, Math.max(120, nodes.length * 5.5)];
+    const [rx, ry] = alone ? [0, 0] : nodes.length <= 8 ? [84, 68] : [104, Math.max(120, nodes.length * 5.5)];
     const [x, y] = [WIDTH / 2, ry + 48];
     this.places = new globalThis.Map(nodes.map(({ key }, index) => {
       const angle = (2 * Math.PI * index) / nodes.length - Math.PI / 2;
@@ -100,9 +109,11 @@ export class Map {
     set(mark.group, { transform: `translate(${x.toFixed(1)} ${y.toFixed(1)}) scale(${scale.toFixed(2)})`, "aria-label": `${node.name}: ${stateWords(node)}`, "aria-pressed": String(node.key === chosen) });
     set(mark.shape, { d: SHAPES[node.state] ?? SHAPES.member });
     const anchor = Math.abs(dx) < 0.15 ? "middle" : dx > 0 ? "start" : "end";
-    const [tx, ty] = anchor === "middle" ? [0, dy < 0 ? (said ? -32 : -20) : 28] : [dx > 0 ? 18 : -18, said ? -1 : 5];
-    label(mark.name, node.name, tx, ty, anchor, this.crowded ? 14 : 18);
-    label(mark.state, said, tx, ty + 14, anchor, 18);
+    const lines = this.crowded ? [node.name] : wrapped(node.name); // in a crowd, a second line would cover the neighbour
+    const below = (lines.length - (said ? 0 : 1)) * LINE;
+    const [tx, ty] = anchor === "middle" ? [0, dy < 0 ? -20 - below : 28] : [dx > 0 ? 18 : -18, 5 - below / 2];
+    label(mark.name, lines, tx, ty, anchor);
+    label(mark.state, said ? [said] : [], tx, ty + lines.length * LINE, anchor);
   }
 
   #links(nodes) {
@@ -141,8 +152,13 @@ function set(element, attributes) {
   return element;
 }
 
-function label(element, text, x, y, anchor, charsMax) {
-  const brief = text.length > charsMax ? `${text.slice(0, charsMax - 1)}…` : text;
-  if (element.textContent !== brief) element.textContent = brief;
-  set(element, { x, y, "text-anchor": anchor });
+/** Break a name into lines, after a separator if there is one. */
+function wrapped(name) {
+  return name.match(new RegExp(`.{1,${LINE_CHARS}}$|.{3,${LINE_CHARS - 1}}[-_.: ]|.{1,${LINE_CHARS}}`, "gsu")) ?? [];
+}
+
+function label(element, lines, x, y, anchor) {
+  if (element.textContent !== lines.join("")) element.replaceChildren(...lines.map((line) => Object.assign(make("tspan", {}), { textContent: line })));
+  [...element.children].forEach((line, at) => set(line, { x, y: y + at * LINE }));
+  set(element, { "text-anchor": anchor });
 }

@@ -3,6 +3,7 @@
 
 import { fileView, linkView, manifestIn } from "./file.js";
 import { bytes, clock, duration, measured, payload, priorityName, visible } from "./format.js";
+import { numberIn } from "./plot.js";
 import { retract } from "./retract.js";
 import { offers } from "./session.js";
 import { isValue, nameOf } from "./series.js";
@@ -42,6 +43,7 @@ export class RowView {
     part(".topic").textContent = visible(isSeries ? name : name.slice(0, Math.max(0, name.lastIndexOf("/"))));
     part(".id").textContent = part(".id").title = visible(name);
     this.element.classList.toggle("series", isSeries);
+    this.element.classList.toggle("reading", isSeries && numberIn(record) !== null);
     this.element.dataset.priority = priorityName(record.attributes.priority) ?? "default";
     part("time").dateTime = new Date(record.time_stamp).toISOString();
     part("time").textContent = clock(record.time_stamp, now);

@@ -34,6 +34,7 @@ export class Status {
     this.offsetMs = 0; // the node's clock minus the browser's
     this.clocks = [];
     this.names = new Map();
+    this.totals = null; // of `/v1/topics`; those of `/v1/node` include hidden records
     setInterval(() => document.hidden || this.refresh(), EVERY_MS);
     document.addEventListener("visibilitychange", () => document.hidden || this.refresh());
   }
@@ -41,7 +42,7 @@ export class Status {
   /** The time by the node's clock, in Unix milliseconds. */
   now = () => Date.now() + this.offsetMs;
 
-  nameOf = (id) => this.names.get(id) ?? id.slice(0, 8);
+  nameOf = (id) => this.names.get(id) ?? "another node";
 
   /** The node gave a record this time stamp, so its clock shows at least this time. */
   notBefore(timeMs) {
@@ -56,6 +57,11 @@ export class Status {
     this.#header();
   }
 
+  counted(totals) {
+    this.totals = totals;
+    this.#header();
+  }
+
   async refresh() {
     this.refreshAgain = this.refreshing; // a running request may have been answered too early to show what happened
     if (this.refreshing) return;
@@ -65,10 +71,11 @@ export class Status {
       const node = await ask("/v1/node");
       const end = Date.now();
       this.#clock(node.wall_ms - (start + end) / 2, end - start);
-      const { peers, other_clusters: others, heard_in_vain: heard } = readsEverything() ? await ask("/v1/peers") : NO_PEERS;
+      const { peers, other_clusters: others, heard_in_vain: heard, former_names: former = {} } = readsEverything() ? await ask("/v1/peers") : NO_PEERS;
       this.node = node;
       this.connected ||= !this.follows;
       this.heard = Object.keys(heard).length;
+      for (const [id, name] of Object.entries(former)) this.names.set(id, visible(name));
       this.#remember(node, peers);
       this.onNodes(this.nodes, others);
     } catch { /* if the node is gone, the WebSocket notices */
@@ -116,9 +123,8 @@ export class Status {
     const others = this.nodes.filter(({ state: s }) => s !== "stopped" && s !== "self");
     const reached = others.filter(({ state: s }) => s !== "lost").length;
     $("fact-peers").textContent = `${count(reached)}/${count(Math.max(others.length + this.heard, node.members - 1))}`;
-    $("fact-records").textContent = count(node.records);
-    const oldest = node.oldest_time_stamp;
-    $("fact-oldest").textContent = oldest === null ? "–" : duration(oldest + node.limits.ttl_ms - this.now());
+    $("fact-records").textContent = this.totals ? count(this.totals.records) : "–";
+    $("fact-oldest").textContent = this.totals?.next_expiry ? duration(this.totals.next_expiry - this.now()) : "–";
     $("fact-links").textContent = node.links === "open" ? "not encrypted" : "encrypted";
     $("fact-links").title = node.links;
   }
