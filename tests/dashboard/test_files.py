@@ -63,6 +63,7 @@ def test_a_picture_is_chosen_with_the_keyboard(
     tab.page.wait_for_function("() => document.querySelector('.file img').naturalWidth > 0")
     assert violations(tab) == []
     assert tab.page.evaluate("document.documentElement.scrollWidth") <= width
+    tab.view("files")
     tab.page.press(".upload button", "Enter")
     expect(tab.page.locator("#files-choose")).to_be_focused()
 

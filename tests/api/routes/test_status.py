@@ -98,6 +98,7 @@ def test_peers_are_listed_with_what_is_known_of_them() -> None:
 def test_a_node_alone_has_no_peers(node: NodeProcess) -> None:
     """A node without peers returns an empty list of peers, not an error."""
     assert node.get("/v1/peers") == {
+        "former_names": {},
         "links": "open",
         "peers": [],
         "other_clusters": [],
