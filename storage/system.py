@@ -127,6 +127,16 @@ def lock_folder(folder: Path) -> int:
     return fd
 
 
+def lock_folder_itself(folder: Path) -> int | None:
+    """Like `lock_folder`, but never creates a file. Return None on Windows, and if the file system cannot."""
+    try:
+        return None if sys.platform == "win32" else lock_folder(folder)
+    except BlockingIOError:
+        raise
+    except OSError:
+        return None
+
+
 def flush(fd: int, *, data_only: bool = False) -> None:
     """Make a file, which is open for writing, survive a power loss. `data_only` may skip its times."""
     if sys.platform == "darwin":  # there `fsync` leaves the data in the drive's cache

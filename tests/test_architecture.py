@@ -59,7 +59,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "node/inputs": (),
     "node/series": ("driver",),
     "node/media": ("programs", "confine", "process", "encoder", "worker", "videos"),
-    "node/cli/service": ("command", "managers", "node_service", "presence"),
+    "node/cli/service": ("command", "managers", "node_service", "inbox_service", "presence"),
     "api/access": ("ties",),
     "api/feeds": ("hub",),
     "api/ntfy": ("upstream", "routes", "publishing", "reading", "series", "resume"),

@@ -19,6 +19,7 @@ from node.cli.access.login import login, logout
 from node.cli.access.token import token
 from node.cli.bridge import bridge
 from node.cli.files import get, send
+from node.cli.folders.inbox import inbox
 from node.cli.health import check_health
 from node.cli.jobs import jobs
 from node.cli.keygen import keygen
@@ -224,6 +225,7 @@ for _command in (
     send,
     retract,
     get,
+    inbox,
     list_records,
     watch,
     bridge,

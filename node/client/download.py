@@ -17,10 +17,10 @@ from node.inputs.names import safe_name, windows_name
 def destination(to: str | Path, name: str) -> Path:
     """Return where to save a file: at `to`, or under its name if `to` is a folder."""
     is_folder = Path(to).is_dir() or str(to).endswith(("/", os.sep))
-    return Path(to) / _local_name(safe_name(name)) if is_folder else Path(to)
+    return Path(to) / local_name(safe_name(name)) if is_folder else Path(to)
 
 
-def _local_name(name: str) -> str:
+def local_name(name: str) -> str:
     from storage.system import WINDOWS_NAMES
 
     return windows_name(name) if WINDOWS_NAMES else name
@@ -28,7 +28,7 @@ def _local_name(name: str) -> str:
 
 def part_path(path: Path, sha256: str) -> Path:
     """With the checksum in its name, the part of one file is never continued with the bytes of another."""
-    return path.with_name(_local_name(f"{path.name[:50]}.{safe_name(sha256[:8])}.part"))
+    return path.with_name(local_name(f"{path.name[:50]}.{safe_name(sha256[:8])}.part"))
 
 
 def save_file(transfer: FileTransfer, file: FileView, path: Path, force: bool) -> None:

@@ -8,6 +8,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 from node import system
 from node.cli.service import texts
@@ -16,6 +17,8 @@ from node.cli.service.texts import STOP_S, Service, ServiceError
 from node.settings.folders import config_folder, log_folder
 
 POLL_S = 0.1
+
+_T = TypeVar("_T")
 
 
 class Manager(ABC):
@@ -71,6 +74,27 @@ def manager_of(service: Service, ask_to_stop: Callable[[], None]) -> Manager:
     if kind == "run-key":
         return RunKey(service, ask_to_stop)
     return Launchd(service) if kind == "launchd" else Systemd(service)
+
+
+def install_checked(manager: Manager, start: Callable[[], _T]) -> _T:
+    """Install or restart a service. `start` calls `manager.install`, and raises unless the service works.
+
+    A first installation that fails is undone. A later one stays, stopped until the next login.
+    """
+    manager.text()  # whatever can be refused, before a running service is stopped
+    manager.check()
+    if was_installed := manager.is_installed():
+        manager.stop()
+    try:
+        return start()
+    except (ServiceError, OSError) as error:
+        with contextlib.suppress(ServiceError, OSError):
+            manager.stop()
+        if not was_installed and manager.is_installed():
+            with contextlib.suppress(ServiceError):
+                manager.unregister()
+        state = "still installed, but stopped" if manager.is_installed() else "not installed"
+        raise ServiceError(f"{error}\nThe service is {state}.") from None
 
 
 def log_file(name: str) -> Path:

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from cluster.address import WILDCARD_HOSTS, format_address
-from node.cli.service.managers import Manager, manager_of, wait_for
+from node.cli.service.managers import Manager, install_checked, manager_of, wait_for
 from node.cli.service.presence import running_pid
 from node.cli.service.texts import Service, ServiceError
 from node.client import NodeRefused, NodeUnreachable
@@ -30,9 +30,13 @@ _CARRIED = ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "PYTHONPATH", 
 
 def node_manager(file: Path | None = None) -> Manager:
     arguments = ("up", "--service", *(("--config", str(file)) if file else ()))
-    environment = {name: os.environ[name] for name in _CARRIED if os.environ.get(name)}
+    return manager_of(service_of(NAME, "Dayfly node", arguments), _stop)
+
+
+def service_of(name: str, description: str, arguments: tuple[str, ...]) -> Service:
+    environment = {key: os.environ[key] for key in _CARRIED if os.environ.get(key)}
     module = __name__.partition(".")[0]  # `node` in a checkout, `dayfly` when installed
-    return manager_of(Service(NAME, "Dayfly node", arguments, sys.executable, module, environment), _stop)
+    return Service(name, description, arguments, sys.executable, module, environment)
 
 
 def service_settings(flags: Mapping[str, Sequence[str]], file: Path | None) -> dict[str, list[SettingText]]:
@@ -77,26 +81,14 @@ def _stop() -> None:
 
 
 def install(manager: Manager, config: Config) -> LocalNode:
-    """Install or restart the service, and return its node once it answers. Raises ServiceError, OSError.
+    """Return the node once it answers. Raises ServiceError, OSError."""
 
-    A first installation that fails is undone. A later one stays, stopped until the next login.
-    """
-    manager.text()  # whatever can be refused, before a running node is stopped
-    manager.check()
-    if was_installed := manager.is_installed():
-        manager.stop()
-    try:
+    def start() -> LocalNode:
         _check_port(*config.http)
         manager.install()
         return _started_node(manager)
-    except (ServiceError, OSError) as error:
-        with contextlib.suppress(ServiceError, OSError):
-            manager.stop()
-        if not was_installed and manager.is_installed():
-            with contextlib.suppress(ServiceError):
-                manager.unregister()
-        state = "still installed, but stopped" if manager.is_installed() else "not installed"
-        raise ServiceError(f"{error}\nThe service is {state}.") from None
+
+    return install_checked(manager, start)
 
 
 def _check_port(host: str, port: int) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 HOME = Path(os.environ["HOME"])
 PID, JOURNAL, ENABLED = (HOME / name for name in ("stand-in.pid", "journal", "enabled"))
-UNIT = HOME / ".config/systemd/user/dayfly.service"
+UNITS = HOME / ".config/systemd/user"
 
 
 def runs():
@@ -52,7 +52,9 @@ def systemctl(user, verb, *rest):
     if (HOME / "no-session").exists():
         sys.exit("Failed to connect to bus: No medium found")
     if verb == "start":
-        lines = [line.replace("%%", "%").partition("=") for line in UNIT.read_text().splitlines()]
+        lines = [
+            line.replace("%%", "%").partition("=") for line in (UNITS / rest[0]).read_text().splitlines()
+        ]
         (command,) = [shlex.split(value.replace("$$", "$")) for key, _, value in lines if key == "ExecStart"]
         variables = [shlex.split(value)[0].split("=", 1) for key, _, value in lines if key == "Environment"]
         start(command, dict(variables), JOURNAL)
@@ -76,7 +78,7 @@ def launchctl(verb, target, *rest):
     elif verb == "bootout":
         stop()
         ENABLED.unlink()
-    elif verb == "print" and target.endswith("/dayfly"):
+    elif verb == "print" and target.endswith(("/dayfly", "/dayfly-inbox")):
         print(f"\tpid = {PID.read_text()}" if runs() else "\tstate = not running")
         sys.exit(0 if ENABLED.exists() else 113)
 

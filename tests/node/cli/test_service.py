@@ -18,7 +18,7 @@ from node.cli.service.texts import Service, ServiceError
 from node.client import Client
 from node.logs import LOG_FILE_BYTES_MAX
 from tests.node.commands import ENVIRONMENT, Result
-from tests.processes import ROOT, wait_until
+from tests.processes import ROOT, cluster, wait_until
 
 ODD = "Zoë 100%h $HOME ${x}"
 SERVICE = Service("dayfly", "Dayfly node", ("up", "--config", f'/{ODD}/"a\\'), sys.executable, "dayfly", {})
@@ -140,6 +140,28 @@ def test_the_life_of_a_service(user):
     assert not user.written.exists()
     assert not (user.home / "enabled").exists()
     assert list((user.home / ".local/share/dayfly/node").iterdir())
+
+
+@pytest.mark.heavy
+def test_the_life_of_an_inbox_service(user):
+    (user.home / "token").write_text("s3cret")
+    (user.home / "token").chmod(0o600)
+    with cluster("--read-token", "s3cret", "--write-token", "other") as nodes:
+        node = nodes.add(multicast=False).wait_ready()
+        install = ("install", "--inbox", "box", "--node", node.url)
+        try:
+            assert "--token file:PATH" in user.service(*install, "--token", "s3cret").err
+            assert "The service is not installed" in user.service(*install).err
+            done = user.service(*install, "--token", "file:token")
+            assert done.code == 0, done.err
+            Client(node.url, token="other").send(__file__, id="a/b")
+            wait_until((user.home / "box/a/b").exists, "the file is saved")
+            assert str(user.home / "box") in user.service("status", "--inbox").out
+            node.kill()
+            wait_until(lambda: user.service("status", "--inbox").code == 3, "status reports the lost node")
+        finally:
+            removed = user.service("remove", "--inbox")
+    assert (removed.code, user.service("status", "--inbox").code) == (0, 4)
 
 
 @pytest.mark.heavy
