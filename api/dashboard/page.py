@@ -13,6 +13,7 @@ from api.http.reply import not_modified
 from api.openapi.declare import NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
 
 FOLDER: Final = Path(__file__).parent / "static"
+VENDOR: Final = Path(__file__).parent / "vendor"
 PAGE: Final = "index.html"
 
 TYPES: Final = {
@@ -53,7 +54,7 @@ def make_blueprint() -> Blueprint:
     routes = Blueprint("dashboard", __name__)
     files = {
         file.name: StaticFile.of(file.read_bytes(), TYPES[file.suffix])
-        for file in FOLDER.iterdir()
+        for file in (*FOLDER.iterdir(), *VENDOR.iterdir())
         if file.suffix in TYPES
     }
 

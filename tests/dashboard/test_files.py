@@ -86,8 +86,8 @@ def test_a_dropped_file_survives_a_break_and_can_be_cancelled(open_tab: OpenTab)
         says(tab, "on 1/1 node")
         assert node.records == 1
         assert node.ask("GET", "/v1/files/dropped").body == bytes(range(251)) * 10_000
-        drop(tab, "dropped", 0)  # this id is in use
-        says(tab, "0 bytes on 1/1 node")
+        drop(tab, "dropped", 0)
+        says(tab, "0 bytes on 1/1 node, as the newest version of dropped")
         drop(tab, "large", 5 * MIB)
         says(tab, "--files-max")
         tab.close()

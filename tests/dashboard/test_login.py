@@ -92,7 +92,7 @@ def test_a_limited_token_shows_its_part_without_errors_until_it_is_revoked(node,
     assert page.locator(".row").count() == 0
 
 
-def test_a_token_that_only_posts_can_use_the_forms(node, tab):
+def test_a_token_that_only_posts_can_use_the_forms(node, tab, tmp_path):
     page = tab.page
     page.goto(node.url)
     log_in(page, admin(node, "POST", "/v1/admin/tokens", name="backup", post=["backups/"])["token"])
@@ -100,6 +100,12 @@ def test_a_token_that_only_posts_can_use_the_forms(node, tab):
     assert tab.post("done").startswith("2/2 nodes")
     page.set_input_files("#files-input", {"name": "a.bin", "mimeType": "", "buffer": b"abc"})
     shows(page, "#uploads", "Stored on this node as backups/a.bin")
+    page.set_input_files("#files-input", {"name": "a.bin", "mimeType": "", "buffer": b"changed"})
+    expect(page.locator('.upload [data-kind="good"]')).to_have_count(2, timeout=FOLLOWS_MS)
+    (tmp_path / "DIR").mkdir()
+    (tmp_path / "DIR" / "b").write_bytes(b"b")
+    page.set_input_files("#folder-input", tmp_path / "DIR")
+    shows(page, "#uploads", "1 file (1 byte) under backups/DIR/ stored on this node.")
     expect(page.locator("#feed")).to_be_hidden()
     assert violations(tab) == []
 

@@ -1,6 +1,7 @@
 // Tells the user about new records while another tab or program is in front: with a number in the title of this tab,
 // and, if the user has chosen that, with notifications and a sound.
 
+import { emojiOf } from "./emoji.js";
 import { manifestIn } from "./file.js";
 import { PRIORITIES, count, plural, priorityName, visible } from "./format.js";
 import { nameOf } from "./series.js";
@@ -70,7 +71,7 @@ export class Alerts {
       const { raw, attributes: { title = nameOf(record), priority: sent } = {} } = record;
       const priority = priorityName(sent) ?? "default";
       if (![this.notify, this.sound].some((select) => wants(select, priority))) continue;
-      this.gathered.push({ priority, title: visible(title), text: visible((manifestIn(record)?.message || (manifestIn(record)?.name ?? raw)).slice(0, TEXT_CHARS)) });
+      this.gathered.push({ priority, title: visible(emojiOf(record.attributes?.tags) + title), text: visible((manifestIn(record)?.message || (manifestIn(record)?.name ?? raw)).slice(0, TEXT_CHARS)) });
       this.timer ??= setTimeout(() => this.#tell(), GATHER_MS);
     }
     this.#title();

@@ -14,9 +14,9 @@ export const filePath = (id) => `/v1/files/${encodeURIComponent(id)}?exact=1`;
 export function manifestIn({ raw, attributes }) {
   if (attributes?.type !== FILE_TYPE) return null;
   try {
-    const { name, size, type, message } = JSON.parse(raw);
+    const { name, size, type, message, markdown } = JSON.parse(raw);
     const text = typeof message === "string" ? message : "";
-    return typeof name === "string" && typeof type === "string" && Number.isInteger(size) ? { name, size, type, message: text } : null;
+    return typeof name === "string" && typeof type === "string" && Number.isInteger(size) ? { name, size, type, message: text, markdown: markdown === true } : null;
   } catch { // anybody can give a record this type
     return null;
   }

@@ -52,7 +52,7 @@ export function bytes(n) {
 }
 
 // Control characters are invisible, and some change the direction of the text around them. So we show them.
-const CONTROLS = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u200e\u200f\u202a-\u202e\u2066-\u2069]/g;
+const CONTROLS = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/g;
 
 function picture(control) {
   const code = control.charCodeAt(0);

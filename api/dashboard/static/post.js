@@ -1,5 +1,6 @@
 // The form for posting, the same post as command lines, and the result.
 
+import { copies } from "./copy.js";
 import { caveats, count, plural, shellWord, visible } from "./format.js";
 import { send, session } from "./session.js";
 
@@ -24,7 +25,8 @@ export class PostForm {
       if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) $("post").requestSubmit();
     });
     for (const button of document.querySelectorAll("[data-copy]")) {
-      button.addEventListener("click", () => copy($(button.dataset.copy), button));
+      const command = $(button.dataset.copy);
+      copies(button, () => command.textContent, () => getSelection().selectAllChildren(command));
     }
     this.commands();
   }
@@ -95,19 +97,4 @@ function outcome({ result, reach }) {
     return `${before}${reach.ok}/${plural(reach.of, "node")} after ${count(reach.ms)} ms.${caveats(reach, "may lack the record")}`;
   }
   return `${before}${reach.ok}/${plural(reach.of, "node")} in ${count(reach.ms)} ms${reach.lost ? `.${caveats(reach, "may lack the record")}` : ""}`;
-}
-
-async function copy(element, button) {
-  const label = button.firstChild;
-  const before = "Copy";
-  try {
-    await navigator.clipboard.writeText(element.textContent);
-    label.textContent = "Copied";
-  } catch { // the browser does not allow it: select the text, so that the user can copy it
-    getSelection().selectAllChildren(element);
-    label.textContent = "Ctrl+C";
-  }
-  setTimeout(() => {
-    label.textContent = before;
-  }, 1500);
 }

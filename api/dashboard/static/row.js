@@ -1,19 +1,18 @@
 // Shows one record as a row: where it came from, its text, and how long it has left. Everything from a record is set as
 // text, never as HTML.
 
+import { copies, textToCopy } from "./copy.js";
+import { emojiOf, plainTags } from "./emoji.js";
 import { fileView, linkView, manifestIn } from "./file.js";
-import { bytes, clock, duration, measured, payload, priorityName, visible } from "./format.js";
+import { bytes, clock, duration, measured, priorityName, visible } from "./format.js";
 import { numberIn } from "./plot.js";
 import { retract } from "./retract.js";
 import { offers } from "./session.js";
 import { isValue, nameOf } from "./series.js";
 import { Summary } from "./summary.js";
+import { showText } from "./text.js";
 
-/** How much of a text is shown before the user opens it. */
-const BRIEF = { chars: 400, lines: 8 };
 const LATE = 0.1;
-/** JSON, tables and indented output need a fixed-width font. */
-const ALIGNED = /^\s*[[{]\s*["[{\d]|\t| {2}/;
 
 export class RowView {
   constructor(entry, node, form) {
@@ -27,6 +26,7 @@ export class RowView {
     this.bar = part(".life i");
     this.text = part(".payload");
     part(".retract").addEventListener("click", () => retract(this.record.id));
+    copies(part(".copy"), () => textToCopy(this.record, this.file));
     part(".more button").addEventListener("click", () => {
       this.open = !this.open;
       this.show(this.form);
@@ -54,6 +54,7 @@ export class RowView {
     part(".retract").setAttribute("aria-label", `Take back ${name === record.id ? "" : "this value of "}${visible(name)}`);
     part(".retract").hidden = !offers("retract", record.id);
     this.file = manifestIn(record);
+    part(".copy").ariaLabel = `Copy ${this.file && !this.file.message ? "the address of " : ""}${visible(name)}`;
     this.attached?.remove();
     this.attached = this.file ? fileView(record.id, this.file) : linkView(record.attributes);
     if (this.attached) this.text.before(this.attached);
@@ -83,17 +84,12 @@ export class RowView {
   /** Show the text of the record in a format. */
   show(form) {
     this.form = form;
-    const { raw, whole, size, id } = this.record;
-    const isCaption = Boolean(this.file) && form === "auto"; // other formats show the manifest
-    const full = payload(isCaption ? this.file.message : raw, form);
-    const brief = cut(full);
-    this.text.classList.toggle("prose", form === "auto" && !ALIGNED.test(brief));
-    this.text.textContent = this.open ? full : brief;
+    const { whole, size, id } = this.record;
+    const folds = showText(this.text, this.record, this.file, form, this.open);
     const more = this.element.querySelector(".more");
-    this.text.hidden = isCaption && !full;
-    more.hidden = this.text.hidden || (brief === full && whole);
+    more.hidden = this.text.hidden || (!folds && whole);
     const button = more.querySelector("button");
-    button.hidden = brief === full;
+    button.hidden = !folds;
     button.textContent = this.open ? "Show less" : `Show more of ${bytes(size)}`;
     button.setAttribute("aria-expanded", String(this.open));
     const link = more.querySelector("a");
@@ -126,19 +122,10 @@ function label({ priority, title, tags = "", click = "" }) {
   };
   const name = priorityName(priority) ?? priority;
   if (name !== "default") add("priority", name).dataset.priority = name;
+  title &&= emojiOf(tags) + title;
   // Only web addresses: a link such as `javascript:` would run in this page.
   if (/^https?:\/\//i.test(click)) Object.assign(add("title", title ?? click, "a"), { href: click, target: "_blank", rel: "noopener" });
   else if (title) add("title", title);
-  for (const tag of tags.split(",").map((word) => word.trim())) if (tag) add("tag", tag);
+  for (const tag of plainTags(tags)) add("tag", tag);
   return shown;
-}
-
-function cut(text) {
-  let end = Math.min(text.length, BRIEF.chars);
-  for (let line = 0, at = -1; line < BRIEF.lines; line += 1) {
-    at = text.indexOf("\n", at + 1);
-    if (at < 0) break;
-    if (line === BRIEF.lines - 1) end = Math.min(end, at);
-  }
-  return end < text.length ? `${text.slice(0, end)} …` : text;
 }

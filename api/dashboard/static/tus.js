@@ -1,6 +1,7 @@
 // Uploads one file with tus 1.0. After a break, the upload continues where it stopped.
 
-import { inReach, send } from "./session.js";
+import { UNREADABLE } from "./picked.js";
+import { logIn, may, send, session } from "./session.js";
 
 /** `fetch` reports no upload progress. So the file goes in slices, and each should take about this long. */
 const SLICE_MS = 500;
@@ -11,25 +12,32 @@ const RETRIES = 30;
 /** An error response. The message is the node's reason, and `cause` its error code. */
 export class Refusal extends Error {}
 
+export const NO_LOGIN = "no-login";
+const noLogin = () => new Refusal("Log in to send files.", { cause: NO_LOGIN });
+
 export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /**
- * Upload a file, and ask all nodes to fetch it. Resolves to the path of the file.
+ * Upload a file, and ask all nodes to fetch it. Resolves to its id. Other bytes under a known name are its next version.
  *
- * The id of the file is its name. If that id cannot be used, the node makes one.
+ * @param {() => string} name called after any login, which may limit the ids. If empty, the node makes an id.
  * @param {(bytes: number) => void} onProgress called with the number of bytes that the node has
  */
-export async function upload(file, signal, onProgress) {
-  try {
-    return await uploadAs({ id: inReach(file.name.replace(/^\.+/, "")) }, file, signal, onProgress);
-  } catch (error) {
-    if (!["id-conflict", "retracted", "bad-id"].includes(error.cause)) throw error;
-    return uploadAs({}, file, signal, onProgress);
-  }
+export async function upload(file, name, signal, onProgress) {
+  await file.slice(0, 1).arrayBuffer().catch(() => {
+    throw new Refusal(UNREADABLE);
+  });
+  const path = await create(file, name, signal, onProgress);
+  return decodeURIComponent(new URL(path, location.href).pathname.slice("/v1/files/".length));
 }
 
-async function uploadAs(named, file, signal, onProgress) {
-  const query = new URLSearchParams({ ...named, wait: "all", timeout: "0s" });
+async function create(file, name, signal, onProgress) {
+  if (!session.kind && !session.post.length && !(await logIn())) throw noLogin();
+  const id = name();
+  // A version of `alerts/cam` gets an id in the topic `alerts`, which a token for `alerts/cam*` may not post.
+  const topic = /^([-\w]+\/)[-\w]+$/.exec(id)?.[1];
+  const hasVersions = id && (!topic || may("post", topic));
+  const query = new URLSearchParams({ ...(id && { id }), ...(hasVersions && { version: 1 }), wait: "all", timeout: "0s" });
   const about = Object.entries({ filename: file.name, filetype: file.type }).filter(([, text]) => text);
   const metadata = about.map(([key, text]) => `${key} ${btoa(String.fromCharCode(...new TextEncoder().encode(text)))}`);
   const begun = await ask("POST", `/v1/uploads?${query}`, { "upload-length": file.size, "upload-metadata": metadata.join() });
@@ -63,7 +71,7 @@ async function sendSlices(file, path, signal, onProgress) {
 
 async function ask(method, path, headers = {}, options = {}) {
   const sent = await send(path, { method, headers: { "tus-resumable": "1.0.0", ...headers }, ...options }, () => {});
-  if (!sent) throw new Refusal("Log in to send files.");
+  if (!sent) throw noLogin();
   const { answer, receipt } = sent;
   if (answer.ok) return answer.headers;
   const mayPass = method !== "POST" && ([408, 429, 502, 503, 504].includes(answer.status) || receipt.code === "upload-offset");

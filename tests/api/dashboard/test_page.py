@@ -2,9 +2,11 @@
 
 import re
 from collections.abc import Iterator
+from hashlib import sha256
 
 import pytest
 
+from api.dashboard.page import VENDOR
 from tests.api.nodes import lone_node
 from tests.processes import NodeProcess
 
@@ -91,3 +93,9 @@ def test_an_unknown_file_is_404(node: NodeProcess, path: str) -> None:
     """No spelling of the path reaches a file outside the folder of the dashboard."""
     missing = node.ask("GET", path)
     assert (missing.status, missing.json()["code"]) == (404, "not-found")
+
+
+@pytest.mark.parametrize("name", ["markdown-it.js", "gemoji.js"])
+def test_a_library_is_served_as_its_readme_says(node: NodeProcess, name: str) -> None:
+    served = node.ask("GET", f"/static/{name}").body
+    assert f"{sha256(served).hexdigest()}  {name}" in (VENDOR / "README.md").read_text()
