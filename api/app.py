@@ -29,7 +29,7 @@ from api.legacy import accounts, broadcaster, gossip, uploads
 from api.login import routes as login_routes
 from api.login.passwords import Passwords
 from api.media import jobs, player, videos
-from api.ntfy import account, links, reading
+from api.ntfy import account, links, phone, reading
 from api.ntfy import routes as ntfy_routes
 from api.ntfy.attachments import Attachments
 from api.ntfy.publishing import Publishing
@@ -137,6 +137,7 @@ def _add_ntfy(
     topics = reading.TopicFeeds(feeds, paths)
     app.url_map.converters["topic"] = ntfy_routes.topic_converter(paths)
     app.register_blueprint(account.make_blueprint(node, access.credentials))
+    app.register_blueprint(phone.make_blueprint(node, paths))
     publishing = Publishing(node, topics, Attachments(receiver))
     app.register_blueprint(ntfy_routes.make_blueprint(topics, publishing, receiver, sockets))
     app.extensions["fast_topics"] = FastTopics(

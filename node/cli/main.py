@@ -16,6 +16,7 @@ from node.cli.access.init import init
 from node.cli.access.invite import invite, rekey
 from node.cli.access.join import join
 from node.cli.access.login import login, logout
+from node.cli.access.phone import phone
 from node.cli.access.token import token
 from node.cli.bridge import bridge
 from node.cli.files import get, send
@@ -57,10 +58,18 @@ def _accept_old_flags(arguments: list[str]) -> list[str]:
 
 
 class _Commands(click.Group):
-    """Lists commands in the order of registration, and turns errors into messages and exit codes."""
+    """Lists commands by section, and turns errors into messages and exit codes."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, self.commands))
+        for title, commands in SECTIONS.items():
+            # Click would cut a long first sentence; this wraps it.
+            rows = [(f"{c.name:{width}}", c.get_short_help_str(limit=sys.maxsize)) for c in commands]
+            with formatter.section(title):
+                formatter.write_dl(rows)
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -89,10 +98,9 @@ class _Commands(click.Group):
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(VERSION, prog_name="dayfly")
 def cli() -> None:
-    """Post a text to one node: all nodes have it at once, and delete it after 24 hours.
+    """Alerts, values and files for all your machines, which go on when any one of them dies.
 
-    Dayfly nodes find each other on the network. A text that you post to one node reaches all others within
-    milliseconds.
+    Post to any node: all nodes have it at once, and delete it after 24 hours.
 
     \b
     dayfly demo           start three nodes on this machine and watch them
@@ -204,7 +212,7 @@ def doctor(
 @setting_options("http", "http-cert")
 @click.option("--ready", is_flag=True, help="Fail until the node has copied the records of other nodes.")
 def health(flags: dict[str, Sequence[str]], file: Path | None, ready: bool) -> None:
-    """Tell with the exit code whether the node works, for health checks.
+    """Tell with the exit code whether the node works.
 
     The command takes the same flags, environment variables and settings file as `dayfly up`. The exit code is
     0 if the node works, 1 if it is not ready, 2 if a setting is wrong, and 3 if no node answers.
@@ -212,36 +220,17 @@ def health(flags: dict[str, Sequence[str]], file: Path | None, ready: bool) -> N
     check_health(flags, file, ready=ready)
 
 
-for _command in (
-    demo,
-    init,
-    invite,
-    join,
-    up,
-    service,
-    post,
-    set_value,
-    expect,
-    send,
-    retract,
-    get,
-    inbox,
-    list_records,
-    watch,
-    bridge,
-    jobs,
-    peers,
-    forget,
-    doctor,
-    health,
-    token,
-    login,
-    logout,
-    keygen,
-    rekey,
-    reload,
-):
-    cli.add_command(_command)
+SECTIONS: dict[str, tuple[click.Command, ...]] = {
+    "Run nodes": (demo, init, invite, join, up, service),
+    "Publish": (post, set_value, expect, send, retract),
+    "Receive": (get, inbox, list_records, watch, phone, bridge),
+    "Operate": (jobs, peers, forget, doctor, health),
+    "Control access": (token, login, logout, keygen, rekey, reload),
+}
+
+for _section in SECTIONS.values():
+    for _command in _section:
+        cli.add_command(_command)
 
 if __name__ == "__main__":
     main()

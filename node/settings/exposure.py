@@ -1,6 +1,10 @@
 """Which of a node's ports other machines can reach, as far as its settings show."""
 
-from cluster.address import is_loopback
+from collections.abc import Sequence
+from dataclasses import replace
+from urllib.parse import urlsplit
+
+from cluster.address import WILDCARD_HOSTS, format_address, is_loopback
 from node.settings.config import Config
 
 
@@ -16,3 +20,30 @@ def exposed_doors(config: Config) -> list[str]:
     if is_local_only(config.http) and (config.trusted_proxy or config.public_url):
         doors.append("proxy")
     return doors
+
+
+def client_urls(config: Config, url: str, addresses: Sequence[str]) -> list[str]:
+    """Return URLs that a person can type: `--public-url`, or `url` with each address for a wildcard."""
+    if config.public_url:
+        return [config.public_url]
+    listener = urlsplit(url)
+    if listener.hostname not in WILDCARD_HOSTS:
+        return [url]
+    hosts = [a for a in addresses if not is_loopback(a) and (":" not in a or listener.hostname == "::")]
+    return [f"{listener.scheme}://{format_address(a, listener.port or 0)}" for a in hosts or ["127.0.0.1"]]
+
+
+def is_local_url(url: str) -> bool:
+    """Whether the URL leads each machine to itself."""
+    try:
+        host = urlsplit(url).hostname or ""
+    except ValueError:
+        return True
+    return not host or host in WILDCARD_HOSTS or host.endswith(".localhost") or is_local_only((host, 0))
+
+
+def phone_urls(config: Config, url: str, addresses: Sequence[str]) -> list[str]:
+    """Return those of `client_urls` that another device can use."""
+    if is_local_url(config.public_url):
+        config = replace(config, public_url="")
+    return [each for each in client_urls(config, url, addresses) if not is_local_url(each)]

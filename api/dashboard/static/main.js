@@ -6,6 +6,7 @@ import { Cluster } from "./cluster.js";
 import { Connection } from "./connection.js";
 import { Expected } from "./expected.js";
 import { Feed } from "./feed.js";
+import { offerPhone } from "./phone.js";
 import { PostForm } from "./post.js";
 import { Propagation } from "./propagation.js";
 import { checkSession, enter, onSession, readsEverything, session } from "./session.js";
@@ -43,6 +44,7 @@ const post = new PostForm(
   (receipt) => propagation.add(receipt),
 );
 acceptFiles();
+offerPhone(document.getElementById("connect-phone"));
 
 await status.refresh();
 post.commands();

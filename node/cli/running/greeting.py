@@ -19,7 +19,7 @@ from node.logs import log_output
 from node.media.programs import NO_ENCODING
 from node.node import Node
 from node.settings.config import Config
-from node.settings.exposure import exposed_doors, is_local_only
+from node.settings.exposure import client_urls, exposed_doors, is_local_only, phone_urls
 from node.system import confines_programs
 
 _log = structlog.get_logger("dayfly.node")
@@ -29,17 +29,6 @@ PEERS_CHECK_S = 10.0
 
 # Between two looks, so that a peer that restarts in a loop cannot fill the log.
 PEERS_PAUSE_S = 1.0
-
-
-def client_urls(config: Config, url: str, addresses: Sequence[str]) -> list[str]:
-    """Return URLs that a person can type: `--public-url`, or `url` with each address for a wildcard."""
-    if config.public_url:
-        return [config.public_url]
-    listener = urlsplit(url)
-    if listener.hostname not in WILDCARD_HOSTS:
-        return [url]
-    hosts = [a for a in addresses if not is_loopback(a) and (":" not in a or listener.hostname == "::")]
-    return [f"{listener.scheme}://{format_address(a, listener.port or 0)}" for a in hosts or ["127.0.0.1"]]
 
 
 def greeting(config: Config, name: str, url: str, peer_port: int, addresses: Sequence[str]) -> str:
@@ -60,7 +49,22 @@ def greeting(config: Config, name: str, url: str, peer_port: int, addresses: Seq
         f"{name} is up in the cluster {config.cluster!r}. Ctrl-C stops it.\n"
         f"Dashboard: {client_urls(config, url, addresses)[0]}/\n"
         f"Add a node: {more}\n{_wrapped('Access: ' + _who(config))}"
+        + _wrapped(f"Phone: {_phone(config, url, addresses)}")
+        + "".join(_wrapped(f"WARNING: {warning}") for warning in start_warnings(config))
     )
+
+
+def _phone(config: Config, url: str, addresses: Sequence[str]) -> str:
+    servers, listener = phone_urls(config, url, addresses), urlsplit(url)
+    command = "dayfly phone"
+    needs_https = listener.scheme == "https" and not config.http_plain
+    if needs_https or listener.hostname not in (*WILDCARD_HOSTS, "127.0.0.1"):
+        command += f" --node {client_urls(config, url, addresses)[0]}"
+    elif listener.port != 8080:
+        command += f" --node {listener.port}"
+    if not servers:
+        return f"none can reach this node; `{command}` says what to change."
+    return f"{servers[0]} in the ntfy app. QR codes: `{command}`"
 
 
 def _who(config: Config) -> str:
@@ -109,16 +113,13 @@ def log_start(node: Node) -> None:
             links=str(status.links),
             access=_who(config),
         )
-    for warning in start_warnings(config):
-        _warn(config, warning)
+        for warning in start_warnings(config):
+            _log.warning(warning)
     for sentence in anonymous_rights(anonymous_prefixes(node.tokens.anonymous(), node.wall_ms())):
         _warn(config, sentence)
-    if not is_local_only(config.http):
+    if not is_local_only(config.http) and not _is_watched(config):
         server = " or ".join(client_urls(config, node.http_urls[0], addresses))
-        if _is_watched(config):
-            log_output.write(_wrapped(f"Server for the ntfy app: {server}"))
-        else:
-            _log.info("for notifications on your phone, type this server into the ntfy app", server=server)
+        _log.info("for notifications on your phone, type this server into the ntfy app", server=server)
     if config.encoders and not confines_programs():
         _log.info(NO_ENCODING)
 

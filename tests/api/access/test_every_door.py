@@ -58,7 +58,7 @@ ROWS = (
     Row("admin", "GET /v1/admin/tokens"),
     Row("admin", "DELETE /v1/admin/tokens/new"),
     *(Row("any", f"GET {path}") for path in ("/v1/node", "/v1/health", "/v1/account", "/in?up=1")),
-    *(Row("any", f"GET {path}") for path in ("/docs", "/openapi.json")),
+    *(Row("any", f"GET {path}") for path in ("/docs", "/openapi.json", "/v1/phone")),
     Row("any", "POST /v1/account/token"),
     *(Row("everything", f"GET {path}") for path in ("/metrics", "/v1/peers", "/v1/stats")),
     Row("retract everything", "DELETE /v1/peers/nobody", 404),

@@ -49,3 +49,17 @@ def test_a_terminal_shows_it_in_place_of_a_log_line() -> None:
             rf"amber is up in the cluster 'dayfly'\. .*\r\nDashboard: http://127\.0\.0\.1:{port}/\r\nAdd",
             terminal.shown,
         )
+        wait_until(lambda: "Phone: none can reach" in terminal.shown, "it says where phones stand")
+        terminal.process.terminate()
+        wait_until(lambda: "info" in terminal.shown, "the node logs its stop")
+        assert re.search(r"^\d\d:\d\d:\d\d \[info\] ", terminal.last_picture, re.MULTILINE)
+
+
+def test_it_holds_the_address_for_phones_and_the_warnings():
+    shown = greeting(config(("lan", "true")), "amber", "http://[::]:8081", 7946, ["192.168.178.200"])
+    sentences = " ".join(shown.split())
+    assert "Phone: http://192.168.178.200:8081 in the ntfy app" in sentences
+    assert "`dayfly phone --node 8081`" in sentences
+    assert "WARNING: anybody who can reach the HTTP port can post and read" in sentences
+    assert max(map(len, shown.splitlines())) <= 80
+    assert len(shown.splitlines()) <= 12

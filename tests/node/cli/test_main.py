@@ -22,6 +22,8 @@ def test_help_names_every_command() -> None:
     shown = dayfly("--help")
     assert shown.code == 0
     commands = re.findall(r"^  (\w+) +[A-Z]", shown.out, re.MULTILINE)
+    assert re.findall(r"^(\w[\w ]+):$", shown.out, re.MULTILINE)[1:3] == ["Run nodes", "Publish"]
+    assert not re.search(r"\w\.\.\.$", shown.out, re.MULTILINE)
     assert commands == [
         *(
             "demo",
@@ -36,8 +38,10 @@ def test_help_names_every_command() -> None:
             "send",
             "retract",
             "get",
+            "inbox",
             "list",
             "watch",
+            "phone",
         ),
         *(
             "bridge",
