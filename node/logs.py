@@ -106,16 +106,18 @@ def _rotate(path: Path, descriptor: int) -> None:
 
 @contextmanager
 def logging_to_stderr(log_format: str, log_level: str) -> Generator[None]:
-    """The format `auto` is text on a terminal and JSON elsewhere."""
+    """The format `auto` is text on a terminal and JSON elsewhere. A terminal gets short, local times."""
     text = log_format == "text" or (log_format == "auto" and sys.stderr.isatty())
     level = getattr(logging, log_level.upper())
+    watched = text and sys.stderr.isatty()
     processors: list[structlog.types.Processor] = [
         structlog.processors.add_log_level,
-        structlog.processors.TimeStamper(fmt="iso", utc=True),
+        structlog.processors.TimeStamper(fmt="%H:%M:%S" if watched else "iso", utc=not watched),
     ]
     if text:
-        colours = sys.stderr.isatty() and takes_colours() and not os.environ.get("NO_COLOR")
-        processors += [_escape_control_characters, structlog.dev.ConsoleRenderer(colors=colours)]
+        colours = watched and takes_colours() and not os.environ.get("NO_COLOR")
+        unpadded: dict[str, Any] = {"pad_event_to": 0, "pad_level": False} if watched else {}
+        processors += [_escape_control_characters, structlog.dev.ConsoleRenderer(colors=colours, **unpadded)]
     else:
         processors += [structlog.processors.format_exc_info, structlog.processors.JSONRenderer()]
     structlog.configure(
