@@ -49,7 +49,7 @@ def greeting(config: Config, name: str, url: str, peer_port: int, addresses: Seq
         f"{name} is up in the cluster {config.cluster!r}. Ctrl-C stops it.\n"
         f"Dashboard: {client_urls(config, url, addresses)[0]}/\n"
         f"Add a node: {more}\n{_wrapped('Access: ' + _who(config))}"
-        + _wrapped(f"Phone: {_phone(config, url, addresses)}")
+        + _phone(config, url, addresses)
         + "".join(_wrapped(f"WARNING: {warning}") for warning in start_warnings(config))
     )
 
@@ -63,8 +63,8 @@ def _phone(config: Config, url: str, addresses: Sequence[str]) -> str:
     elif listener.port != 8080:
         command += f" --node {listener.port}"
     if not servers:
-        return f"none can reach this node; `{command}` says what to change."
-    return f"{servers[0]} in the ntfy app. QR codes: `{command}`"
+        return f"Phone: none can reach this node. For the fix: {command}\n"
+    return _wrapped(f"Phone: {servers[0]} in the ntfy app, or scan the code of") + f"  {command}\n"
 
 
 def _who(config: Config) -> str:

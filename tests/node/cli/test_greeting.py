@@ -59,7 +59,7 @@ def test_it_holds_the_address_for_phones_and_the_warnings():
     shown = greeting(config(("lan", "true")), "amber", "http://[::]:8081", 7946, ["192.168.178.200"])
     sentences = " ".join(shown.split())
     assert "Phone: http://192.168.178.200:8081 in the ntfy app" in sentences
-    assert "`dayfly phone --node 8081`" in sentences
+    assert "\n  dayfly phone --node 8081\n" in shown
     assert "WARNING: anybody who can reach the HTTP port can post and read" in sentences
     assert max(map(len, shown.splitlines())) <= 80
     assert len(shown.splitlines()) <= 12
