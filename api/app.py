@@ -29,11 +29,11 @@ from api.legacy import accounts, broadcaster, gossip, uploads
 from api.login import routes as login_routes
 from api.login.passwords import Passwords
 from api.media import jobs, player, videos
-from api.ntfy import account, links, phone, reading
+from api.ntfy import account, links, reading
 from api.ntfy import routes as ntfy_routes
 from api.ntfy.attachments import Attachments
 from api.ntfy.publishing import Publishing
-from api.routes import admin, listing, metrics, posting, records, status, stream, tokens
+from api.routes import admin, listing, metrics, phone, posting, records, status, stream, tokens
 from api.routes.docs import REFERENCE_PATHS, add_reference
 from api.series import plot
 from api.series import routes as series_routes

@@ -3,7 +3,7 @@
 import pytest
 
 from api.access.visitor import Visitor
-from api.ntfy.phone import Certificate, instructions, servers
+from api.routes.phone import Certificate, instructions, servers
 from cluster.address import format_address
 from node.cli.access.phone import code_lines
 from tests.cluster.peer import config

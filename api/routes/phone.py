@@ -12,7 +12,7 @@ from api.access.grant import Grant, Need, current_grant, needs
 from api.access.topics import NAME, TopicPaths, is_name, reserved_name
 from api.access.visitor import Visitor
 from api.errors import Problem
-from api.ntfy.account import json_answer
+from api.http.reply import json_response
 from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
 from cluster.discovery.multicast import own_addresses
 from node.client.phone_messages import PhoneCode, PhoneStep, PhoneView
@@ -22,6 +22,8 @@ from node.settings.config import Config
 from node.settings.exposure import is_local_only, is_local_url, phone_urls
 
 TOPIC_DEFAULT: Final = "alerts"
+
+_HEADERS: Final = {"content-type": JSON, "cache-control": "no-store"}
 
 _UNREACHABLE: Final = "No phone can reach this node"
 
@@ -67,7 +69,7 @@ def make_blueprint(node: Node, paths: TopicPaths) -> Blueprint:
             return instructions(config, topic, found, _self_signed(pem), is_admin=grant.is_admin)
 
         # The imports and the choice of a QR mask take tens of milliseconds.
-        return json_answer(await trio.to_thread.run_sync(answer))
+        return json_response(await trio.to_thread.run_sync(answer), _HEADERS)
 
     return routes
 
