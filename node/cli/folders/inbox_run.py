@@ -27,8 +27,8 @@ from node.terminal import EXIT_REFUSED, end
 from storage import system
 
 # Files that are large, or not yet on the node, have threads of their own, so that they hold up no others.
-Lane = Literal["quick", "slow"]
-THREADS: dict[Lane, int] = {"quick": 3, "slow": 4}
+Lane = Literal["quick", "slow", "lost"]
+THREADS: dict[Lane, int] = {"quick": 3, "slow": 4, "lost": 2}
 QUICK_BYTES_MAX = 16 << 20
 
 # First and longest pause before a file is tried again.
@@ -196,9 +196,11 @@ class InboxRun:
     def _work(self, lane: Lane) -> None:
         while True:
             job, version = self._take(lane)
-            pause_s, is_done = 0.0, False
+            pause_s = 0.0
+            next_lane: Lane | None = "quick"
             try:
-                is_done = self._attempt(version, lane)
+                next_lane = self._attempt(version, lane, job.tries)
+                is_done = next_lane is None
             except (_NotYetError, _GoneError, NodeRefused, NodeUnreachable, OSError, sqlite3.Error) as error:
                 job.tries += 1
                 pause_s = min(RETRY_S[0] * 2 ** min(job.tries - 1, 10), RETRY_S[1])
@@ -208,14 +210,14 @@ class InboxRun:
                     del job.versions[version]
                     job.tries, job.told, pause_s = 0, "", 0.0
                 if job.versions:
-                    self._queue(version.name, "quick" if is_done or pause_s else "slow", pause_s)
+                    self._queue(version.name, next_lane or "quick", pause_s)
                 else:
                     del self._jobs[version.name]
 
-    def _attempt(self, version: Version, lane: Lane) -> bool:
-        """Return False if the file belongs into the slow lane."""
+    def _attempt(self, version: Version, lane: Lane, tries: int) -> Lane | None:
+        """Return None if the version is done with, or else the lane into which it belongs."""
         if not self._folder.needs(version):
-            return True
+            return None
         transfer = FileTransfer(self._client.addresses, RESPONSE_TIMEOUT_S, None)
         file = transfer.retry(lambda: transfer.availability(version.id))
         if file.sha256 != version.sha256:
@@ -227,10 +229,16 @@ class InboxRun:
             raise _NotYetError(
                 "no connected node has all of it" if file.chunks_lost else "the node still fetches it"
             )
-        if lane == "quick" and not (is_small and is_here):
-            return False
+        if file.chunks_lost and not is_here:
+            # The count can be too high until a client asks, and asking blocks for half a minute.
+            if tries < PATIENT_TRIES:
+                raise _NotYetError("no connected node has all of it")
+            if lane != "lost":
+                return "lost"
+        elif lane == "quick" and not (is_small and is_here):
+            return "slow"
         self._events.put(self._folder.save(self._client, version, file))
-        return True
+        return None
 
     def _failed(self, job: _Job, version: Version, error: Exception) -> bool:
         """Report each cause once. Return whether to give up."""

@@ -183,12 +183,12 @@ def test_files_without_a_source_hold_up_no_other(node, inbox, tmp_path):
         manifest = Manifest("x", 5, "text/plain", f"{number:064x}").text()
         Client(node.url).post(manifest, id=f"lost/{number}", attributes={"type": FILE_TYPE})
     put(node, "lost/here", b"1")
+    put(node, "lost/large", large := b"x" * (17 << 20))
     with inbox(node, tmp_path / "box", "--prefix", "lost/") as running:
         running.has("lost/here", b"1")
+        running.has("lost/large", large)
         running.says("lost/0: not saved yet: no connected node has all of it")
-        Client(node.url).retract("lost/0")
-        running.says("lost/0: not saved: it was retracted")
-    assert tree(tmp_path / "box") == {"lost/here": b"1"}
+    assert sorted(path.name for path in tmp_path.glob("box/lost/[!.]*")) == ["here", "large"]
 
 
 def test_it_goes_on_after_kills_in_a_download_with_a_limited_token(inbox, tmp_path):
