@@ -105,9 +105,23 @@ class Form:
         self._read = read
         self._delimiter = b"\r\n--" + boundary.encode()
         self._buffer = b"\r\n"  # the first boundary has no line break before it
+        self._received = 0
         self._parts = 0
         self._parts_max = parts_max
         self.fields: dict[str, str] = {}
+
+    @property
+    def has_whole_part(self) -> bool:
+        """Whether the rest of the current part has arrived."""
+        return self._delimiter in self._buffer
+
+    def part_bytes_max(self, body_bytes: int | None) -> int | None:
+        """Return a bound for the rest of the current part, given the Content-Length of the form."""
+        if self.has_whole_part:
+            return self._buffer.find(self._delimiter)
+        if body_bytes is None:
+            return None
+        return max(body_bytes - self._received + len(self._buffer) - len(self._delimiter + b"--"), 0)
 
     async def next_file(self) -> FormFile | None:
         """Go to the next file, and collect the fields before it. Return None at the end of the form."""
@@ -167,3 +181,4 @@ class Form:
         if not data:
             raise Problem("bad-request", "the form ends before its last boundary")
         self._buffer += data
+        self._received += len(data)

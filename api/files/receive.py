@@ -5,7 +5,7 @@ Where possible, checks run before the body is read, so that a client does not se
 
 import re
 from base64 import b64decode
-from collections.abc import AsyncGenerator, Generator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from typing import Final, NamedTuple
@@ -17,7 +17,7 @@ from quart import Response, request
 
 from api.access.grant import current_grant
 from api.errors import Problem
-from api.files.bodies import Form, Read, StreamedBody
+from api.files.bodies import Form, FormFile, Read, StreamedBody
 from api.files.slots import Slots
 from api.http.body import client_address
 from api.http.exchange import Exchange
@@ -68,6 +68,36 @@ class ReceivedFile(NamedTuple):
     warning: str = ""
 
 
+class FormFiles:
+    """The files in the form of the current request. For each: `next`, `form.read`, and then `fields`."""
+
+    def __init__(self, form: Form) -> None:
+        self.form = form
+        self._count = 0
+        self._following: FormFile | None = None
+
+    async def next(self) -> FormFile | None:
+        part = self._following if self._count else await self.form.next_file()
+        if part is None and not self._count:
+            raise Problem("bad-request", "the form contains no file; send one with curl -F file=@FILE")
+        if part and self._count:  # the server has counted the request as one record
+            access = Exchange.of(request.scope).state.access
+            access.charge_records(client_address(request.scope), 1, trio.current_time())
+        self._count += 1
+        return part
+
+    async def fields(self) -> dict[str, str]:
+        """Look ahead, so that a field behind the file still applies to it."""
+        form = self.form
+        before, self._following = dict(form.fields), await form.next_file()
+        fields = form.fields | before if self._following else form.fields
+        late = [name for name, text in fields.items() if before.get(name) != text]
+        if late and self._count > 1:
+            advice = "put it before the files" + ", or use ?ttl=" * (late[0] == "ttl")
+            raise Problem("bad-request", f"the field {late[0]} comes too late; {advice}")
+        return fields
+
+
 class Receiver:
     def __init__(self, node: Node, limits: HttpLimits) -> None:
         self.node = node
@@ -94,31 +124,20 @@ class Receiver:
                 await copy(read, upload)
                 return [await self.publish(upload)]
 
-    async def _receive_form(self, id: str | None, read: Read) -> list[ReceivedFile]:
+    def form_files(self, read: Read) -> FormFiles:
         if "repr-digest" in request.headers or "content-digest" in request.headers:
             raise Problem("bad-digest", "a node cannot check the hash of a form; send the file alone")
+        return FormFiles(Form(read, request.mimetype_params.get("boundary", ""), self._limits.form_parts_max))
+
+    async def _receive_form(self, id: str | None, read: Read) -> list[ReceivedFile]:
+        files, received = self.form_files(read), list[ReceivedFile]()
         self.node.uploads.check_space(request.content_length or 0)
-        form = Form(read, request.mimetype_params.get("boundary", ""), self._limits.form_parts_max)
-        part, received = await form.next_file(), list[ReceivedFile]()
-        if part is None:
-            raise Problem("bad-request", "the form contains no file; send one with curl -F file=@FILE")
         with naming_stored(received):
-            while part:
-                if received:  # the server has counted the request as one record
-                    access = Exchange.of(request.scope).state.access
-                    access.charge_records(client_address(request.scope), 1, trio.current_time())
-                with await self.begin(posted_file(id, *part, form.fields), None) as upload:
-                    await copy(form.read, upload)
-                    # Look ahead, so that a field behind the file still applies to it.
-                    before, following = dict(form.fields), await form.next_file()
-                    fields = form.fields | before if following else form.fields
-                    late = [name for name, text in fields.items() if before.get(name) != text]
-                    if late and received:
-                        advice = "put it before the files" + ", or use ?ttl=" * (late[0] == "ttl")
-                        raise Problem("bad-request", f"the field {late[0]} comes too late; {advice}")
-                    upload.posted = posted_file(id, *part, fields)
+            while part := await files.next():
+                with await self.begin(posted_file(id, *part, files.form.fields), None) as upload:
+                    await copy(files.form.read, upload)
+                    upload.posted = posted_file(id, *part, await files.fields())
                     received.append(await self.publish(upload))
-                part = following
         return received
 
     @asynccontextmanager
@@ -140,32 +159,39 @@ class Receiver:
 
     async def begin(self, posted: PostedFile, length: int | None) -> Upload:
         """Raises Problem or FileError if the upload is already bound to fail."""
-        posted = self._permitted(posted)
+        posted = self.permitted(posted)
         if posted.version:
             await require_ready(self.node)  # the id depends on the versions so far
-        if refusal := self.node.uploads.check(posted, length):
-            accepted(self.node, refusal)
+        self.check(posted, length)
         return await self.node.uploads.begin(posted, length)
 
-    async def publish(self, upload: Upload, *, to_targets: bool = False) -> ReceivedFile:
+    def check(self, posted: PostedFile, length: int | None) -> None:
+        """Raises Problem if the node would refuse the file's record."""
+        if refusal := self.node.uploads.check(posted, length):
+            accepted(self.node, refusal)
+
+    async def publish(
+        self, upload: Upload, *, to_targets: bool = False, forward: Callable[[File], None] | None = None
+    ) -> ReceivedFile:
         """Post the manifest, and wait until file and record are durable.
 
         Without `to_targets`, the current Quart request decides whether the file goes to the targets.
+        `forward` takes it there instead of their queues.
         """
-        upload.posted = self._permitted(upload.posted)
+        upload.posted = self.permitted(upload.posted)
         if upload.posted.version:
             await require_ready(self.node)  # a resumable upload outlasts a restart
         record, is_new = accepted(self.node, await upload.publish(partial(self._submit, upload.posted)))
         # Do this before the wait, in which the request can be cancelled.
-        if (to_targets or _goes_to_targets()) and (file := self.node.files.get(record.id)):
-            self.node.targets.add(file)
+        if (to_targets or goes_to_targets()) and (file := self.node.files.get(record.id)):
+            (forward or self.node.targets.add)(file)
         await wait_until_saved(self.node, record)
         file = self.node.files.get(record.id)
         if file is None or file.record.raw != record.raw:
             raise Problem("id-conflict", "another record has just taken this id; use another id")
         return ReceivedFile(file, is_new, encode_warning(self.node, file) if upload.posted.encode else "")
 
-    def _permitted(self, posted: PostedFile) -> PostedFile:
+    def permitted(self, posted: PostedFile) -> PostedFile:
         """Give it an id under the grant's prefix if it needs one. Check that, and the name of its series."""
         grant = current_grant()
         if posted.id is None and grant.default_prefix:
@@ -323,7 +349,7 @@ def file_path(id: str) -> str:
     return f"/v1/files/{quote(id, safe='')}"
 
 
-def _goes_to_targets() -> bool:
+def goes_to_targets() -> bool:
     """An upload that was itself forwarded is not forwarded again, or files could loop forever."""
     return request.path != "/upload" and not request.user_agent.string.startswith("dayfly-target/")
 

@@ -34,11 +34,13 @@ class OriginalAnswer(msgspec.Struct, frozen=True):
 
 
 class BroadcasterAnswer(msgspec.Struct, frozen=True):
-    """An answer or an error, in the format of the old broadcaster of uploads. `status` is the HTTP status."""
+    """An answer or an error, in the format of the old broadcaster of uploads. `status` is the HTTP status.
+    Only the result of a broadcast has `kept`, which is false if a file did not fit on the node."""
 
     status: int
     message: str
     data: dict[str, Any] | None = None
+    kept: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 def render_legacy(problem: Problem, path: str) -> Rendered | None:

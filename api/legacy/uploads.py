@@ -26,6 +26,7 @@ from api.files.routes import FORM_BODY
 from api.files.slots import Slots
 from api.http.body import client_address
 from api.http.reply import json_response
+from api.legacy.broadcast import Broadcast
 from api.legacy.errors import BroadcasterAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, PLAIN, TEXT, ResponseDoc, operation
 from api.routes.catching_up import misses_need_ready
@@ -67,9 +68,10 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     @needs(Need.POST)
     @_broadcast
     async def broadcast() -> Response:
-        """Upload files as an HTML form, and wait until the node has forwarded them to external servers."""
+        """Stream the files of an HTML form to external servers, and keep those that fit on the node."""
         with broadcasts.one(client_address(request.scope)):
-            return await _answer_broadcast(receiver)
+            _require_form()
+            return await Broadcast(receiver).answer()
 
     @routes.post("/upload")
     @needs(Need.POST)
@@ -119,23 +121,11 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     return routes
 
 
-async def _answer_broadcast(receiver: Receiver) -> Response:
-    began_s = trio.current_time()
-    files = [received.file for received in await _receive_form(receiver, None)]
-    results = await receiver.node.targets.wait(files)
-    failed = sum(result.status != 200 for result in results)
-    data = {
-        "duration": round((trio.current_time() - began_s) * 1000),
-        **{r.target: BroadcasterAnswer(r.status, r.message, {"duration": r.duration_ms}) for r in results},
-    }
-    status = 200 if not failed else 207 if failed < len(results) else 502
-    answer = BroadcasterAnswer(status, f"{failed} of {len(results)} failed" if failed else "ok", data)
-    response = json_response(answer, {"content-type": JSON, "location": file_path(files[0].record.id)})
-    response.status_code = status
-    return response
-
-
 async def _receive_form(receiver: Receiver, id: str | None) -> list[ReceivedFile]:
+    _require_form()
+    return await receiver.receive(id)
+
+
+def _require_form() -> None:
     if request.mimetype != FORM:
         raise Problem("bad-request", f"this route needs a form ({FORM}); send it with curl -F file=@FILE")
-    return await receiver.receive(id)

@@ -29,11 +29,14 @@ class TusUpload:
     furthest: int = 0
     named_host: str = ""
 
-    def begin(self, path: str, name: str, type: str, headers: Mapping[str, str] = {}) -> None:
-        """Create the upload at the creation endpoint `path`."""
+    def begin(
+        self, path: str, name: str, type: str, headers: Mapping[str, str] = {}, deferred: bool = False
+    ) -> None:
+        """Create the upload at the creation endpoint `path`. If `deferred`, `size` is only a bound so far."""
         about = {"filename": name, "filetype": type}
         metadata = ",".join(f"{k} {base64.b64encode(v.encode()).decode()}" for k, v in about.items() if v)
-        given = {**_VERSION, **headers, "upload-length": str(self.size), "upload-metadata": metadata}
+        length = {"upload-defer-length": "1"} if deferred else {"upload-length": str(self.size)}
+        given = {**_VERSION, **headers, **length, "upload-metadata": metadata}
         location = self.ask("POST", path, None, given).get("location")
         if not location:
             raise NodeUnreachable("the server does not speak tus: its answer has no Location")
@@ -50,14 +53,20 @@ class TusUpload:
                 return None
             raise
 
+    def append(self, offset: int, blocks: Iterable[bytes], headers: Mapping[str, str] = {}) -> int:
+        """Return the server's new offset."""
+        given = {"upload-offset": str(offset), "content-type": "application/offset+octet-stream"}
+        return self._offset(self.ask("PATCH", self.location, blocks, {**_VERSION, **given, **headers}))
+
+    def declare_length(self) -> None:
+        """Complete a deferred upload of which the server has all `size` bytes."""
+        self.append(self.size, (), {"content-length": "0", "upload-length": str(self.size)})
+
+    def terminate(self) -> None:
+        self.ask("DELETE", self.location, None, _VERSION)
+
     def finish(self, offset: int, rest: Iterable[bytes]) -> None:
-        headers = {
-            **_VERSION,
-            "upload-offset": str(offset),
-            "content-type": "application/offset+octet-stream",
-            "content-length": str(self.size - offset),
-        }
-        if (taken := self._offset(self.ask("PATCH", self.location, rest, headers))) < self.size:
+        if (taken := self.append(offset, rest, {"content-length": str(self.size - offset)})) < self.size:
             raise NodeUnreachable(f"the server took only {taken} of {self.size} bytes")
 
     def _offset(self, response: Message) -> int:

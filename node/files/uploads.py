@@ -24,6 +24,7 @@ from node.inputs.text import sniff
 from node.new_id import new_member
 from node.series.values import Values
 from storage.files import NoSpace, Reservation, Spool
+from storage.files.blob import BYTES_NAME
 from validator import Record
 from validator.manifest import CHUNK_BYTES, FILE_BYTES_MAX, FILE_NAME_BYTES_MAX, FILE_TYPE, Manifest
 
@@ -118,6 +119,11 @@ class Upload:
     @property
     def offset(self) -> int:
         return self._spool.size
+
+    @property
+    def path(self) -> Path:
+        """Where the bytes so far are. `publish` moves them."""
+        return self._spool.folder / BYTES_NAME
 
     @property
     def ends_ms(self) -> int:
@@ -348,6 +354,13 @@ class Uploads:
     def _check_count(self) -> None:
         if not self.files.make_space():
             raise FileError("no-room", TOO_MANY_FILES)
+
+
+def content_type_of(posted: PostedFile, head: bytes) -> str:
+    """Return the file's Content-Type, as far as its first bytes tell."""
+    type = type_by_content(posted.name, posted.type, head[:HEAD_BYTES])
+    is_foreign = posted.charset and not _reads_as_utf8(head, posted.charset)
+    return f"{type}; charset={posted.charset}" if is_foreign else type
 
 
 def _reads_as_utf8(data: bytes, charset: str) -> bool:

@@ -4,6 +4,7 @@ obstore finds the credentials in the environment, and aborts an upload that fail
 """
 
 import re
+from collections.abc import Iterator
 from datetime import timedelta
 from functools import cache
 from typing import Any
@@ -12,7 +13,7 @@ from urllib.parse import SplitResult, parse_qsl, unquote
 from obstore.exceptions import BaseError
 from obstore.store import GCSStore, S3Store
 
-from node.files.targets.outgoing import OutgoingFile, TargetError
+from node.files.targets.outgoing import ArrivingFile, OutgoingFile, TargetError
 
 _PART_BYTES, _PARTS_MAX = 8 * 1024 * 1024, 9_000  # S3 allows 10,000
 
@@ -20,14 +21,19 @@ _PART_BYTES, _PARTS_MAX = 8 * 1024 * 1024, 9_000  # S3 allows 10,000
 _PART_S = 120
 
 
-def send_to_bucket(url: SplitResult, outgoing: OutgoingFile) -> None:
+def send_to_bucket(url: SplitResult, outgoing: OutgoingFile | ArrivingFile) -> None:
     """Raises TargetError."""
-    size = outgoing.manifest.size
+    body: Iterator[bytes] | bytes
+    if isinstance(outgoing, ArrivingFile):
+        size, body = outgoing.size_max or 0, outgoing.blocks()
+    else:
+        size = outgoing.manifest.size
+        body = outgoing.blocks() if size > _PART_BYTES else b"".join(outgoing.blocks())
     try:
         _store(url).put(
-            object_key(outgoing.id, outgoing.manifest.name),
-            outgoing.blocks() if size > _PART_BYTES else b"".join(outgoing.blocks()),
-            attributes={"Content-Type": outgoing.manifest.content_type},
+            object_key(outgoing.id, outgoing.name),
+            body,
+            attributes={"Content-Type": outgoing.content_type},
             chunk_size=max(_PART_BYTES, size // _PARTS_MAX),
             max_concurrency=2,  # each part is in memory
         )

@@ -6,7 +6,9 @@ from typing import IO
 
 from validator.manifest import Manifest
 
-_BLOCK_BYTES = 256 * 1024
+BLOCK_BYTES = 256 * 1024
+
+UNREADABLE = "the node cannot read the file from its disk"
 
 
 class TargetError(Exception):
@@ -23,6 +25,44 @@ class TargetError(Exception):
         self.repeatable = repeatable
 
 
+class UploadBroken(TargetError):
+    def __init__(self) -> None:
+        super().__init__(400, "the upload broke off")
+
+
+class NotStreamable(TargetError):
+    """This attempt could go on only with the whole file."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(502, message)
+
+
+@dataclass
+class ArrivingFile:
+    """A file whose upload may still run, so its size is unknown.
+
+    Attributes:
+        size_max: an upper bound, which is close unless more files follow in the form.
+        read: blocks until it has bytes from an offset on. Returns none at the end. Raises TargetError.
+        may_be_whole: the target was told of the end, so another attempt could store the file twice.
+    """
+
+    id: str
+    name: str
+    content_type: str
+    size_max: int | None
+    read: Callable[[int], bytes]
+    check: Callable[[], None]
+    offset: int = 0
+    may_be_whole: bool = False
+
+    def blocks(self, offset: int = 0) -> Iterator[bytes]:
+        self.offset = offset
+        while block := self.read(self.offset):
+            yield block
+            self.offset += len(block)
+
+
 @dataclass(frozen=True)
 class OutgoingFile:
     """`check` runs before each block is read, and raises TargetError to cancel the transfer."""
@@ -32,16 +72,24 @@ class OutgoingFile:
     stream: IO[bytes]
     check: Callable[[], None]
 
+    @property
+    def name(self) -> str:
+        return self.manifest.name
+
+    @property
+    def content_type(self) -> str:
+        return self.manifest.content_type
+
     def blocks(self, offset: int = 0) -> Iterator[bytes]:
         """Yield the bytes of the file from `offset` on. Raises TargetError."""
         while offset < self.manifest.size:
             self.check()
             try:
                 self.stream.seek(offset)
-                block = self.stream.read(min(_BLOCK_BYTES, self.manifest.size - offset))
+                block = self.stream.read(min(BLOCK_BYTES, self.manifest.size - offset))
             except OSError:
                 block = b""
             if not block:
-                raise TargetError(500, "the node cannot read the file from its disk")
+                raise TargetError(500, UNREADABLE)
             yield block
             offset += len(block)

@@ -3,9 +3,10 @@
 import http.client
 import re
 import secrets
+import socket
 import ssl
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from email.message import Message
 from functools import partial
@@ -15,8 +16,9 @@ from urllib.parse import SplitResult
 from node.client.connection import http_connection, url_auth
 from node.client.request import NodeRefused, NodeUnreachable
 from node.client.tus import TusUpload
-from node.files.targets.outgoing import OutgoingFile, TargetError
+from node.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFile, TargetError, UploadBroken
 from node.version import VERSION
+from validator.manifest import FILE_BYTES_MAX
 
 # The socket timeout: the target neither takes bytes nor responds.
 TARGET_SILENCE_S = 30.0
@@ -26,16 +28,29 @@ _PAUSES_S = (0.5, 1.5)
 
 _BUSY = (423, 429, 503)
 
+# The most that fills up a form whose file is shorter than its bound, because fields followed it.
+_EPILOGUE_BYTES_MAX = 16 * 1024
 
-def send_to_server(url: SplitResult, outgoing: OutgoingFile) -> None:
+# A full send buffer of megabytes would make a slow target look like one that hangs.
+_UNSENT_BYTES_MAX = 256 * 1024
+
+
+def send_to_server(url: SplitResult, outgoing: OutgoingFile | ArrivingFile) -> None:
     """Retries where that is safe. Raises TargetError."""
     path = (url.path or "/") + f"?{url.query}" * bool(url.query)
-    tus, resumes = TusUpload(partial(_ask, url), outgoing.manifest.size), url.scheme.startswith("tus+")
-    attempt = (
-        partial(_send_rest, tus, path, outgoing) if resumes else partial(_send_form, url, path, outgoing)
-    )
-    pauses_s, furthest = iter(_PAUSES_S), 0
+    resumes = url.scheme.startswith("tus+")
+    if isinstance(outgoing, ArrivingFile):
+        tus = TusUpload(partial(_ask, url), FILE_BYTES_MAX)
+        by_tus = partial(_stream_rest, tus, path, outgoing)
+    else:
+        tus = TusUpload(partial(_ask, url), outgoing.manifest.size)
+        by_tus = partial(_send_rest, tus, path, outgoing)
+    attempt = by_tus if resumes else partial(_send_form, url, path, outgoing)
+    pauses_s, furthest, before = iter(_PAUSES_S), 0, None
     while error := _failure(attempt, resumes):
+        if before and isinstance(error, NotStreamable):
+            raise before
+        before = error
         if tus.furthest > furthest:  # a proxy may cut every long request
             pauses_s, furthest = iter(_PAUSES_S), tus.furthest
         if (pause_s := next(pauses_s, None)) is None or not error.repeatable:
@@ -70,23 +85,53 @@ def _failure(attempt: Callable[[], None], resumes: bool) -> TargetError | None:
     return None
 
 
-def _send_form(url: SplitResult, path: str, outgoing: OutgoingFile) -> None:
-    boundary, name = secrets.token_hex(16), outgoing.manifest.name.replace('"', "%22")
+def _send_form(url: SplitResult, path: str, outgoing: OutgoingFile | ArrivingFile) -> None:
+    boundary, name = secrets.token_hex(16), outgoing.name.replace('"', "%22")
     head = (
         f'--{boundary}\r\nContent-Disposition: form-data; name="file"; filename="{name}"\r\n'
-        f"Content-Type: {outgoing.manifest.content_type}\r\n\r\n"
+        f"Content-Type: {outgoing.content_type}\r\n\r\n"
     ).encode()
-    tail = f"\r\n--{boundary}--\r\n".encode()
-    headers = {
-        "content-type": f"multipart/form-data; boundary={boundary}",
-        "content-length": str(len(head) + outgoing.manifest.size + len(tail)),
-    }
-    _ask(url, "POST", path, chain([head], outgoing.blocks(), [tail]), headers)
+    tail = f"\r\n--{boundary}--".encode()
+    headers = {"content-type": f"multipart/form-data; boundary={boundary}"}
+    if isinstance(outgoing, ArrivingFile):
+        length, end = outgoing.size_max, _end_of_form(outgoing, tail)
+    else:
+        length, end = outgoing.manifest.size + len(b"\r\n"), iter([tail + b"\r\n"])
+    if length is not None:  # not every server reads a chunked request
+        headers["content-length"] = str(len(head) + length + len(tail))
+    _ask(url, "POST", path, chain([head], outgoing.blocks(), end), headers)
+
+
+def _end_of_form(arriving: ArrivingFile, tail: bytes) -> Iterator[bytes]:
+    """Reach the announced length with an epilogue (RFC 2046 section 5.1.1), usually one line break."""
+    spare = 2 if arriving.size_max is None else arriving.size_max - arriving.offset
+    if spare > _EPILOGUE_BYTES_MAX:
+        raise NotStreamable("the file is shorter than the node announced")
+    arriving.may_be_whole = True
+    yield tail + (b"\r\n" * spare)[:spare]
+
+
+def _stream_rest(tus: TusUpload, path: str, arriving: ArrivingFile) -> None:
+    """The server learns the length last, so until then the upload cannot be complete."""
+    if (offset := tus.offset()) is None:
+        tus.begin(path, arriving.name, arriving.content_type, deferred=True)
+        offset = 0
+    if not arriving.may_be_whole or offset < tus.size:
+        try:
+            taken = tus.append(offset, arriving.blocks(offset))
+        except UploadBroken:
+            with suppress(NodeRefused, TargetError):
+                tus.terminate()
+            raise
+        if taken != arriving.offset:
+            raise NodeUnreachable(f"the server took {taken} of {arriving.offset} bytes")
+        tus.size, arriving.may_be_whole = taken, True
+    tus.declare_length()
 
 
 def _send_rest(tus: TusUpload, path: str, outgoing: OutgoingFile) -> None:
     if (offset := tus.offset()) is None:
-        tus.begin(path, outgoing.manifest.name, outgoing.manifest.content_type)
+        tus.begin(path, outgoing.name, outgoing.content_type)
         offset = 0
     if offset < tus.size:
         tus.finish(offset, outgoing.blocks(offset))
@@ -104,6 +149,8 @@ def _ask(
         with closing(http_connection(url, TARGET_SILENCE_S)) as connection:
             connection.connect()
             connected = True
+            with suppress(AttributeError, OSError):  # not on Windows
+                connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES_MAX)
             with suppress(ConnectionError, ssl.SSLEOFError):  # a server can refuse before it has read all
                 connection.request(method, path, body, headers)
                 sent = True
