@@ -1,0 +1,52 @@
+"""A folder goes through `send` on one host and `inbox` on another, and each command is killed on the way."""
+
+import signal
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+from scripts.benches.folders import write_folder
+from tests.hosts.nodes import LONG, host_cluster
+from tests.node.commands import COMMAND, ENVIRONMENT
+from tests.processes import wait_until
+
+pytestmark = pytest.mark.heavy
+
+COUNT, MIB, WAIT_S = (1000, 1024, 300) if LONG else (100, 32, 60)
+
+
+def test_a_folder_arrives_whole_although_both_commands_are_killed(net, tmp_path):
+    source, inbox = write_folder(tmp_path / "tree", COUNT, MIB), tmp_path / "inbox"
+    own = ENVIRONMENT | {"XDG_CACHE_HOME": str(tmp_path / "cache"), "XDG_STATE_HOME": str(tmp_path / "state")}
+
+    def start(node, *arguments):
+        with node.host.space.entered():
+            command = [*COMMAND, *arguments, "--node", node.url]
+            process = stack.enter_context(subprocess.Popen(command, env=own, stdout=subprocess.DEVNULL))
+        stack.callback(process.kill)
+        return process
+
+    def kill(process):
+        process.kill()
+        assert process.wait() == -signal.SIGKILL, "it had ended before"
+
+    def saved():
+        return len([*inbox.glob("tree/**/*.bin")])
+
+    with host_cluster("--files-max", f"{3 * MIB}MiB") as cluster, ExitStack() as stack:
+        one, other = (cluster.add_on(h, "--data-dir", f"{tmp_path}/{h.number}") for h in net.hosts[:2])
+        cluster.wait_listening()
+        cluster.wait_up()
+        receiver, sender = start(other, "inbox", str(inbox)), start(one, "send", str(source))
+        wait_until(lambda: one.records >= COUNT // 10, "a tenth is sent", WAIT_S)
+        kill(sender)
+        assert one.records <= COUNT
+        sender = start(one, "send", str(source))
+        wait_until(lambda: any(inbox.rglob("large.bin*")), "the large file is being saved", WAIT_S)
+        kill(receiver)
+        start(other, "inbox", str(inbox))
+        assert sender.wait(WAIT_S) == 0
+        wait_until(lambda: saved() > COUNT, "all files are saved", WAIT_S)
+        assert one.records == COUNT + 1, "a file was stored twice"
+    assert subprocess.run(["diff", "-r", source, inbox / "tree"], check=False).returncode == 0
