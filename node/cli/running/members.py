@@ -39,7 +39,6 @@ from cluster.tokens.entry import Entry
 from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.node import Node
 from node.settings.key_files import KeyFileError, read_key_text
-from node.settings.setup import SetupError, drop_inviter
 from storage.data_dir import replace_file
 from validator.signing_keys import KEY_FILE_BYTES_MAX
 
@@ -144,6 +143,8 @@ class Members:
 
     def _drop_inviter(self, address: str) -> None:
         """Else it stays lost for ever, and no revocation is confirmed by all."""
+        from node.settings.setup import SetupError, drop_inviter  # loads cryptography
+
         try:
             if drop_inviter(address, self._node.config.key_file):
                 self._node.cluster.drop_join(address)
