@@ -14,7 +14,6 @@ from api.access.rules import Access
 from api.access.sessions import Sessions
 from api.access.topics import TopicPaths
 from api.dashboard import page
-from api.dashboard import topics as topic_routes
 from api.errors import Problem, file_problem, internal
 from api.feeds.hub import Feeds
 from api.files import routes as file_routes
@@ -34,6 +33,7 @@ from api.ntfy import routes as ntfy_routes
 from api.ntfy.attachments import Attachments
 from api.ntfy.publishing import Publishing
 from api.routes import admin, listing, metrics, phone, posting, records, status, stream, tokens
+from api.routes import topics as topic_routes
 from api.routes.docs import REFERENCE_PATHS, add_reference
 from api.series import plot
 from api.series import routes as series_routes

@@ -39,6 +39,7 @@ class Selection:
         only_newest: leave out the values that are not current. `prefix` then also matches names.
         backlog: needed to apply `position.start_ms`.
         allowed: the part of `prefix` that the client may read. Unlike an empty `prefix`, `()` is nothing.
+        reads_texts: false if the caller ignores the texts, so that long ones need not end a piece.
     """
 
     position: Position
@@ -49,6 +50,7 @@ class Selection:
     backlog: Backlog | None = None
     only_newest: bool = False
     allowed: Prefixes = ALL
+    reads_texts: bool = True
 
     @property
     def prefixes(self) -> Prefixes:
@@ -106,7 +108,7 @@ class Selection:
             if matches and (not self.only_files or manifest_of(record)):
                 found.append((last_seq, record))
             chars += len(record.raw)
-            if chars > PIECE_CHARS:
+            if chars > PIECE_CHARS and self.reads_texts:
                 break
         return found, last_seq
 

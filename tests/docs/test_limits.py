@@ -36,6 +36,8 @@ SOURCES = {
     "records that wait for other nodes": "node.waiting:AWAITED_RECORDS_MAX",
     "`search`": "api.routes.listing:SEARCH_CHARS_MAX",
     "`limit` of a page of records, series or jobs": "api.routes.listing:PAGE_RECORDS_MAX",
+    "topics in `/v1/topics`": "api.routes.topics:TOPICS_MAX",
+    "keys of one topic there": "api.routes.topics:KEYS_MAX",
     "open feeds": "feeds_max feeds_per_address_max",
     "feeds on one `/v1/ws`": "subscriptions_max",
     "WebSocket message": "websocket_message_bytes_max",

@@ -4,8 +4,10 @@ import json
 import re
 
 import pytest
+import trio
 
 from api.ntfy.message_id import make_id
+from api.routes.selection import PIECE_CHARS, PIECE_RECORDS
 from tests.api.live import live, post
 from validator import Record
 
@@ -80,6 +82,32 @@ async def test_cost_follows_the_answer(running, count):
     ]:
         text = await it.get(target)
         assert (text.count('"id":'), max(it.visited, visited_max)) == (records, visited_max), target
+
+
+async def test_other_tasks_run_while_the_topics_are_counted(running):
+    it, steps = Filled(running, 10 * PIECE_RECORDS), []
+
+    async def watch():
+        while True:
+            before = it.visited
+            await trio.lowlevel.checkpoint()
+            steps.append(it.visited - before)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(watch)
+        await it.get("/v1/topics")
+        await trio.lowlevel.checkpoint()
+        nursery.cancel_scope.cancel()
+    assert it.visited > 5 * PIECE_RECORDS
+    assert 0 < max(steps) <= 2 * PIECE_RECORDS  # trio may reverse the order of tasks between two turns
+
+
+async def test_counting_the_topics_visits_long_texts_once(running):
+    it = Filled(running, 10)
+    for n in range(20):
+        post(it.node, "x" * (PIECE_CHARS + 1), f"long/{n}")
+    await it.get("/v1/topics")
+    assert 20 <= it.visited <= 40
 
 
 async def test_the_cursor_of_a_filtered_list_passes_all_other_records(running):

@@ -13,11 +13,12 @@ from api.feeds.hub import Feeds
 from api.http.reply import json_response
 from api.openapi.declare import JSON, ResponseDoc, operation
 from api.routes.selection import Selection
-from api.series.values import FRESH
 from validator import Record
 
 TOPICS_MAX: Final = 200
-KEYS_MAX: Final = 100  # mirrored in static/topics.js
+KEYS_MAX: Final = 100  # mirrored in api/dashboard/static/topics.js
+
+_HEADERS: Final = {"content-type": JSON, "cache-control": "no-store"}
 
 
 class TopicView(msgspec.Struct):
@@ -50,14 +51,16 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
     async def list_topics() -> Response:
         """Count the records that you may read, by topic, as the dashboard lists them."""
         allowed = current_grant().require_narrowed([""])
-        selection = Selection(feeds.position(None, "now"), only_newest=True, allowed=allowed)
+        selection = Selection(
+            feeds.position(None, "now"), only_newest=True, allowed=allowed, reads_texts=False
+        )
         tally = _Tally()
         async with aclosing(selection.records(feeds.node, lock)) as found:
             async for _, record in found:
                 if record is not None:
                     tally.add(record, feeds.node.ends_at(record))
         topics = [topic for _, topic in sorted(tally.topics.items())]
-        return json_response(TopicsView(topics, tally.more, tally.records, tally.next_expiry), FRESH)
+        return json_response(TopicsView(topics, tally.more, tally.records, tally.next_expiry), _HEADERS)
 
     return routes
 

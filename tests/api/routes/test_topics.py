@@ -1,6 +1,6 @@
 """`GET /v1/topics` counts what a reader sees."""
 
-from api.dashboard.topics import KEYS_MAX, TOPICS_MAX
+from api.routes.topics import KEYS_MAX, TOPICS_MAX
 from tests.api.nodes import lone_node
 
 
