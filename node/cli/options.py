@@ -1,5 +1,6 @@
 """Options that several commands share."""
 
+import os
 import sys
 from collections.abc import Callable
 from functools import wraps
@@ -39,6 +40,12 @@ def _node_option(name: str, metavar: str, help: str, **more: Any) -> Callable[[C
     return click.option(f"--{name}", envvar=variable, metavar=metavar, help=f"{help}  [{variable}]", **more)
 
 
+def _is_given(name: str) -> bool:
+    """Also if it is empty. Click takes an empty variable for an unset one."""
+    source = click.get_current_context().get_parameter_source(name)
+    return source is not ParameterSource.DEFAULT or f"DAYFLY_{name.upper()}" in os.environ
+
+
 def node_options(command: Command) -> Command:
     """Add `--node`, `--user`, `--token` and `--ca`; the command receives them as `client`."""
     several = "URL, host or port of the node. If you give several (URL,URL), the first that answers is used."
@@ -59,7 +66,10 @@ def node_options(command: Command) -> Command:
         # A command that takes the node's settings, as `doctor` does, is about that node.
         nodes = given if named else [usual_node(or_demo="flags" not in options)]
         client = Client(*nodes)
-        client.addresses = [KnownAddress(node_url(each), user, token, ca, named) for each in nodes]
+        only_given = _is_given("user") or _is_given("token")
+        client.addresses = [
+            KnownAddress(node_url(each), user, token, ca, named, only_given) for each in nodes
+        ]
         command(client=client, **options)
 
     return with_client

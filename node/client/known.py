@@ -31,10 +31,12 @@ class KnownAddress(NodeAddress):
     Attributes:
         named: the user gave the address. Then only a `--private` node gets the administrator's token, so
             that `--node` still shows what other nodes allow without credentials.
+        only_given: send no known token. An empty `--token "$UNSET"` must not widen the rights.
         proved: the URLs at which a node of this user has answered.
     """
 
     named: bool = True
+    only_given: bool = False
     proved: set[str] = field(default_factory=set[str], compare=False)
 
     def connection(self, timeout_s: float = RESPONSE_TIMEOUT_S) -> http.client.HTTPConnection:
@@ -89,7 +91,8 @@ class _Connection(http.client.HTTPConnection):
         self._token = ""
 
     def connect(self) -> None:
-        opened, self._token = self._open()
+        opened, known = self._open()
+        self._token = "" if self._address.only_given else known
         self.sock, opened.sock = opened.sock, None
         self.sock.settimeout(self._timeout_s)
 

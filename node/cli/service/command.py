@@ -69,7 +69,7 @@ class _Install(click.Command):
 )
 @click.option("--prefix", default="", metavar="TEXT", help="For --inbox: only ids that begin with this.")
 @click.option("--node", "url", default="", metavar="URL", help="For --inbox: the node to ask.")
-@click.option("--token", default="", metavar="file:PATH", help="For --inbox: the file with its token.")
+@click.option("--token", metavar="file:PATH", help="For --inbox: the file with its token.")
 @click.option(
     "--ca", metavar="FILE", type=click.Path(path_type=Path), help="For --inbox: certificates to trust."
 )
@@ -79,7 +79,7 @@ def install(
     folder: Path | None,
     prefix: str,
     url: str,
-    token: str,
+    token: str | None,
     ca: Path | None,
     only_print: bool,
 ) -> None:
@@ -94,12 +94,14 @@ def install(
         raise click.UsageError("--config is for a node; install the node and the inbox one after the other")
     if not folder and (prefix or url or token or ca):
         raise click.UsageError("--prefix, --node, --token and --ca need --inbox DIR")
+    if token == "":  # without the option, the inbox would get the administrator's token
+        raise click.UsageError("--token is empty; write --token file:PATH, or leave it out")
     file = file or usual_file()
     file = file and file.absolute()
     with _reported():
         if folder:
             manager = inbox_service.inbox_manager(
-                *inbox_service.inbox_arguments(folder, prefix, url, token, ca)
+                *inbox_service.inbox_arguments(folder, prefix, url, token or "", ca)
             )
         else:
             manager = node_service.node_manager(file)

@@ -36,7 +36,7 @@ def inbox_manager(*arguments: str) -> Manager:
 def inbox_arguments(folder: Path, prefix: str, node: str, token: str, ca: Path | None) -> list[str]:
     """Raises ServiceError for a secret, and for a variable that the service would not see."""
     given = {"DAYFLY_NODE": node, "DAYFLY_TOKEN": token, "DAYFLY_USER": token, "DAYFLY_CA": ca}
-    if names := [name for name, value in given.items() if os.environ.get(name) and not value]:
+    if names := [name for name, value in given.items() if name in os.environ and not value]:
         raise ServiceError(
             f"a service does not see the variables of this shell; unset {', '.join(names)}, "
             "and use `dayfly login`, or --node, --token and --ca"

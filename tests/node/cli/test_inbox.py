@@ -193,9 +193,12 @@ def test_files_without_a_source_hold_up_no_other(node, inbox, tmp_path):
 
 def test_it_goes_on_after_kills_in_a_download_with_a_limited_token(inbox, tmp_path):
     box, big = tmp_path / "box", random.Random(2).randbytes(1 << 20) * 96
-    with cluster("--data-dir", str(tmp_path / "data"), "--private") as nodes:
+    key = str(tmp_path / "cluster.key")
+    assert dayfly("keygen", "-o", key).code == 0
+    with cluster("--data-dir", str(tmp_path / "data"), "--private", "--key-file", key) as nodes:
         node = nodes.add(multicast=False).wait_ready()
         made = dayfly("token", "add", "box", "--read", "in/", "--node", node.url)
+        assert made.code == 0, made.err
         token = "--token", made.out.strip()
         (tmp_path / "big").write_bytes(big)
         for id in ("in/big", "out/big"):

@@ -75,6 +75,17 @@ def test_another_program_on_the_port_gets_no_token(tmp_path):
     assert "the-secret" not in "".join(seen)
 
 
+def test_an_empty_credential_never_gets_the_administrators_token(monkeypatch):
+    with lone_node("--private") as node:
+        assert run("list", "--node", node.url).exit_code == 0
+        for empty in ("--token", "--user"):
+            assert run("list", "--node", node.url, empty, "").exit_code == 1
+        monkeypatch.setenv("DAYFLY_TOKEN", "")
+        assert run("list", "--node", node.url).exit_code == 1
+    with lone_node() as node:
+        assert run("post", "a", "--node", node.url, "--token", "").exit_code == 0
+
+
 def test_a_watch_survives_a_restart_with_a_new_token(tmp_path):
     with lone_node("--private") as node, (out := tmp_path / "out").open("w") as file:
         command = [*COMMAND, "watch", "--since", "all", "--node", node.url]

@@ -151,6 +151,8 @@ def test_the_life_of_an_inbox_service(user):
         install = ("install", "--inbox", "box", "--node", node.url)
         try:
             assert "--token file:PATH" in user.service(*install, "--token", "s3cret").err
+            assert "--token is empty" in user.service(*install, "--token", "").err
+            assert "unset DAYFLY_TOKEN" in user.service(*install, DAYFLY_TOKEN="").err
             assert "The service is not installed" in user.service(*install).err
             done = user.service(*install, "--token", "file:token")
             assert done.code == 0, done.err
