@@ -3,6 +3,7 @@
 import math
 import socket
 import threading
+import time
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 
@@ -13,11 +14,13 @@ class Relay:
     Attributes:
         passed: how many bytes have passed, in both directions together.
         cuts: how many connections were cut.
+        bytes_per_s: the most that each direction of a connection carries.
     """
 
     def __init__(self, listener: socket.socket, port: int) -> None:
         self.url = f"http://127.0.0.1:{listener.getsockname()[1]}"
         self.passed = self.cuts = 0
+        self.bytes_per_s: float | None = None
         self._port = port
         self._cut_at = math.inf
         self._action: Callable[[], object] = lambda: None
@@ -49,6 +52,8 @@ class Relay:
                     break
                 self.passed += len(data)
                 sink.sendall(data)
+                if self.bytes_per_s:
+                    time.sleep(len(data) / self.bytes_per_s)
         for end in (source, sink):
             with suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)

@@ -5,6 +5,7 @@ import json
 import socket
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -137,6 +138,24 @@ def test_a_target_that_hangs_is_dropped_before_the_other_gives_up():
             assert peak_mb(node) - idle_mb < 80
             assert "was dropped" in node.log.read_text()
         assert contents(reader) == [data]
+
+
+@pytest.mark.heavy
+def test_a_slow_target_holds_back_the_other_and_both_get_the_file():
+    data, leads = LARGE * 5, []
+    with lone_node() as reader, relay_to(reader.port) as fast, relay_to(reader.port) as slow:
+        slow.bytes_per_s = 10 * MIB
+        with (
+            lone_node(ROOM, f"--target={fast.url}/upload", f"--target={slow.url}/upload") as node,
+            uploading(node, data) as finish,
+            ThreadPoolExecutor() as pool,
+        ):
+            answer = pool.submit(finish)
+            while not wait([answer], 0.05).done:
+                leads.append(fast.passed - slow.passed)
+            assert answer.result() == (False, 200, 200, 200)
+        assert contents(reader) == [data, data]
+    assert max(leads) < len(data) / 2  # the window, and what sockets buffer
 
 
 @pytest.mark.heavy

@@ -24,6 +24,9 @@ WINDOW_BYTES = 4 * 1024 * 1024
 # How long one target may hold up the others. They get nothing meanwhile, and a node gives up after 30 s.
 STALL_S = 20.0
 
+# While a target catches up in the spool, the others get pieces of this size: what a node needs in 30 s.
+_TRICKLE_BYTES = 64 * 1024
+
 
 @dataclass(eq=False)
 class Reader:
@@ -73,12 +76,13 @@ class Passage:
         """Pass on bytes that are not in the spool. Waits for the slowest target, or drops it."""
         if self._behind is None:
             self._behind = self._slowest()
-        for start in range(0, len(data), BLOCK_BYTES):
+        step = _TRICKLE_BYTES if self.needs_spool else BLOCK_BYTES
+        for start in range(0, len(data), step):
             while self.readers and self.size > self._size_max():
                 await self._wait_for_slowest()
             while self._window and self._window[0][0] + len(self._window[0][1]) <= self._slowest():
                 self._window.popleft()
-            self._window.append((self.size, block := data[start : start + BLOCK_BYTES]))
+            self._window.append((self.size, block := data[start : start + step]))
             self.size += len(block)
             self._changed.notify()
 
