@@ -36,12 +36,16 @@ import click
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 
-from node.inputs.duration import duration_s
 from scripts.benches.catchup import CATCHUP_REQUIRED, measure_catchup
 from scripts.benches.fanout import FANOUT_REQUIRED, measure_fanout
 from scripts.benches.files import FILES_REQUIRED, measure_race, runners
 from scripts.benches.idle import START_REQUIRED, idle_required, measure_idle, measure_start
-from scripts.benches.large_file import LARGE_FILE_REQUIRED, measure_large_file
+from scripts.benches.large_file import (
+    BROADCAST_REQUIRED,
+    LARGE_FILE_REQUIRED,
+    measure_broadcast,
+    measure_large_file,
+)
 from scripts.benches.latency import (
     LATENCY_COMPARED,
     LATENCY_REQUIRED,
@@ -53,6 +57,7 @@ from scripts.benches.latency import (
 )
 from scripts.benches.memory import MEMORY_REQUIRED, measure_memory
 from scripts.benches.namespace import NotPermitted, enter, inside, restart_inside
+from scripts.benches.options import in_seconds, journaled, keyed, reported, several
 from scripts.benches.posts import (
     LONE_POSTS_REQUIRED,
     POSTS_COMPARED,
@@ -79,63 +84,26 @@ EXIT_NOT_PERMITTED = 3
 NTFY_ROWS = ("publish", "subscribers", "poll", "subscriber-growth", "record-growth")
 
 
-def _seconds(context: click.Context, parameter: click.Parameter, text: str) -> float:
-    try:
-        return duration_s(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error), context, parameter) from None
-
-
-def reported(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options that all benches share."""
-    for option in (
-        click.option(
-            "--strict", is_flag=True, help="End with exit code 1 if a figure is over its promised limit."
-        ),
-        click.option("--json", "as_json", is_flag=True, help="Print NDJSON instead of a table."),
-        click.option(
-            "--rounds",
-            default=1,
-            show_default=True,
-            type=click.IntRange(1),
-            help="How often to measure each case.",
-        ),
-    ):
-        command = option(command)
-    return command
-
-
 @click.group(help=__doc__, context_settings={"help_option_names": ["-h", "--help"]})
 def bench() -> None:
     if not Path("/proc/net/dev").exists():
         raise click.UsageError("this script needs Linux, because it reads /proc")
 
 
-def several(
-    flag: str, name: str, default: tuple[int, ...], allowed: click.IntRange
-) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """A repeatable integer option; each value becomes a case."""
-    text = "Can be given several times."
-    return click.option(
-        flag, name, multiple=True, default=default, show_default=True, type=allowed, help=text
-    )
-
-
-def keyed(command: Callable[..., None]) -> Callable[..., None]:
-    return click.option(
-        "--key", is_flag=True, help="Measure each case also with encrypted links, and show the ratio."
-    )(command)
-
-
-def journaled(command: Callable[..., None]) -> Callable[..., None]:
-    return click.option("--durable", is_flag=True, help="Measure also with a data directory.")(command)
+def run_on_hosts(name: str, cases: list[Case], **report: Any) -> None:
+    """Run cases that may need network namespaces."""
+    try:
+        run_cases(name, cases, **report)
+    except namespaces.NotPermitted as reason:
+        click.echo(f"bench: {reason}", err=True)
+        sys.exit(EXIT_NOT_PERMITTED)
 
 
 @bench.command()
 @click.option("--nodes", "count", default=3, show_default=True, type=click.IntRange(2))
 @click.option("--posts", default=100, show_default=True, type=click.IntRange(1))
 @click.option(
-    "--interval", default="100ms", show_default=True, callback=_seconds, help="Average pause between posts."
+    "--interval", default="100ms", show_default=True, callback=in_seconds, help="Average pause between posts."
 )
 @click.option("--origins", default=1, show_default=True, type=click.IntRange(1), help="Nodes that get posts.")
 @click.option("--nats", is_flag=True, help="Also measure NATS. This needs nats-server.")
@@ -329,11 +297,7 @@ def files(hosts: int, uplink: int, mib: int, only: tuple[str, ...], **report: An
             raise click.UsageError(f"{name} is not installed")
         else:
             click.echo(f"bench: {name} is not installed, so it is left out", err=True)
-    try:
-        run_cases("files", cases, compared=("last_s",), **report)
-    except namespaces.NotPermitted as reason:
-        click.echo(f"bench: {reason}", err=True)
-        sys.exit(EXIT_NOT_PERMITTED)
+    run_on_hosts("files", cases, compared=("last_s",), **report)
 
 
 @bench.command()
@@ -348,6 +312,21 @@ def large_file(mib: int, rate: str, durable: bool, **report: Any) -> None:
     """
     case = Case(f"{mib} MiB", partial(measure_large_file, mib, rate, durable), LARGE_FILE_REQUIRED)
     run_cases("large-file", [case], **report)
+
+
+@bench.command()
+@click.option(
+    "--uplink", default=4, show_default=True, type=click.IntRange(1), help="Of the client, in MB/s."
+)
+@click.option("--mib", default=64, show_default=True, type=click.IntRange(2), help="Size of the file.")
+@reported
+def broadcast(uplink: int, mib: int, **report: Any) -> None:
+    """Measure /broadcast to two readers, against the upload alone. This needs root."""
+    cases = [
+        Case(name, partial(measure_broadcast, uplink, mib, keeps), BROADCAST_REQUIRED)
+        for name, keeps in (("kept", True), ("not kept", False))
+    ]
+    run_on_hosts("broadcast", cases, **report)
 
 
 @bench.command()
@@ -447,11 +426,7 @@ def hub(homes: int, posts: int, **report: Any) -> None:
     """
     from scripts.benches.hub import HUB_REQUIRED, measure_hub  # needs the packages for tests
 
-    try:
-        run_cases("hub", [Case(f"{homes} homes", partial(measure_hub, homes, posts), HUB_REQUIRED)], **report)
-    except namespaces.NotPermitted as reason:
-        click.echo(f"bench: {reason}", err=True)
-        sys.exit(EXIT_NOT_PERMITTED)
+    run_on_hosts("hub", [Case(f"{homes} homes", partial(measure_hub, homes, posts), HUB_REQUIRED)], **report)
 
 
 @bench.command()
@@ -468,11 +443,7 @@ def videos(name: str, **report: Any) -> None:
     """
     from scripts.benches.videos import VIDEO_CASES  # needs the packages for tests
 
-    try:
-        run_cases("videos", [case for case in VIDEO_CASES if case.name == name], **report)
-    except namespaces.NotPermitted as reason:
-        click.echo(f"bench: {reason}", err=True)
-        sys.exit(EXIT_NOT_PERMITTED)
+    run_on_hosts("videos", [case for case in VIDEO_CASES if case.name == name], **report)
 
 
 @bench.command(context_settings={"default_map": {"rounds": 3}})

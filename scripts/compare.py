@@ -27,9 +27,9 @@ import click
 # Import the packages of this checkout, even if Dayfly is not installed.
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from scripts.bench import reported
 from scripts.benches.machine import exact_cpu_s, rss_mb
 from scripts.benches.nodes import Client, batch_of
+from scripts.benches.options import reported
 from scripts.benches.report import Case, Figures, Step, run_cases
 from tests.processes import Cluster, NodeProcess, cluster, wait_until
 

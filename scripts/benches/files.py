@@ -85,7 +85,7 @@ def sha256_of(path: Path) -> str:
 def measure_race(runner: Runner, hosts: int, uplink_mb: int, mib: int, step: Step) -> Figures:
     """Spread a file once, and check all copies."""
     step("preparing", 0.0)
-    with _race(hosts, uplink_mb, mib) as race, closing(runner(race)) as run:
+    with limited_hosts(hosts, uplink_mb, mib) as race, closing(runner(race)) as run:
         sha256 = write_noise(race.file(race.hosts[0]), mib)
         next(run)
         step("spreading", 0.3)
@@ -99,7 +99,7 @@ def measure_race(runner: Runner, hosts: int, uplink_mb: int, mib: int, step: Ste
 
 
 @contextmanager
-def _race(hosts: int, uplink_mb: int, mib: int) -> Generator[Race]:
+def limited_hosts(hosts: int, uplink_mb: int, mib: int) -> Generator[Race]:
     with ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dayfly-bench-")))
         race = Race(

@@ -1,19 +1,26 @@
-"""Measure what a very large file costs five nodes: memory, and the time of posts beside it."""
+"""Measure what a very large file costs five nodes: memory, and the time of posts beside it.
 
+Also measure how much longer an upload takes if it goes on to two targets.
+"""
+
+import json
 import os
 import subprocess
 import tempfile
 import time
 from pathlib import Path
 
-from scripts.benches.files import sha256_of, write_noise
+from scripts.benches.files import limited_hosts, sha256_of, write_noise
 from scripts.benches.nodes import Client
 from scripts.benches.report import Figures, Step, percentile
 from tests.api.nodes import peak_mb, rss_mb
 from tests.files import copy_on
+from tests.hosts.network import Host
+from tests.hosts.nodes import HTTP_PORT, host_cluster
 from tests.processes import NodeProcess, cluster
 
 LARGE_FILE_REQUIRED = {"memory_above_idle_mb": 80.0, "post_p50_slower_ms": 1.0}
+BROADCAST_REQUIRED = {"broadcast_ratio": 1.2}
 
 
 def measure_large_file(mib: int, rate: str, durable: bool, step: Step) -> Figures:
@@ -52,6 +59,41 @@ def measure_large_file(mib: int, rate: str, durable: bool, step: Step) -> Figure
         "upload_s": uploaded_s - began_s,
         "spread_s": spread_s,
     }
+
+
+def measure_broadcast(uplink_mb: int, mib: int, keeps: bool, step: Step) -> Figures:
+    """The broadcaster's uplink carries twice as much as the client's, because it has two readers."""
+    step("preparing", 0.0)
+    with limited_hosts(4, uplink_mb, mib) as race:
+        client, middle, *ends = race.hosts
+        change = f"tc qdisc change dev eth0 root tbf rate {2 * uplink_mb}mbps burst 256kb latency 50ms"
+        middle.space.run(*change.split())
+        sha256, made = write_noise(race.file(client), mib), race.stack.enter_context(host_cluster())
+        room = ("--files-max", f"{3 * mib}MiB")
+        for host in ends:
+            made.add_on(host, *room, "--data-dir", str(race.file(host).parent), multicast=False)
+        targets = [f"--target={_url(host, '/upload')}" for host in ends]
+        made.add_on(middle, *targets, *(room if keeps else ("--files-max", "1MiB")), multicast=False)
+        made.wait_listening()
+
+        def upload_s(url: str) -> float:
+            began_s = time.monotonic()
+            answer = race.start(client, "curl", "-sSF", "file=@file", url).communicate()[0]
+            if json.loads(answer)["status"] != 200 or json.loads(answer).get("kept", keeps) != keeps:
+                raise AssertionError(f"the upload failed: {answer!r}")
+            return time.monotonic() - began_s
+
+        step("broadcasting", 0.2)
+        broadcast_s = upload_s(_url(middle, "/broadcast"))
+        if [sha256_of(path) for path in race.home.rglob("bytes")] != [sha256] * len(ends):
+            raise AssertionError("the copies differ")
+        step("uploading alone", 0.6)
+        alone_s = upload_s(_url(ends[0], "/upload"))
+    return {"broadcast_ratio": broadcast_s / alone_s, "broadcast_s": broadcast_s, "upload_alone_s": alone_s}
+
+
+def _url(host: Host, path: str) -> str:
+    return f"http://{host.address}:{HTTP_PORT}{path}"
 
 
 def _post(node: NodeProcess, count: int) -> list[float]:
