@@ -27,14 +27,14 @@ from node.terminal import EXIT_REFUSED, end
 from storage import system
 
 # Files that are large, or not yet on the node, have threads of their own, so that they hold up no others.
-Lane = Literal["quick", "slow", "lost"]
-THREADS: dict[Lane, int] = {"quick": 3, "slow": 4, "lost": 2}
+Lane = Literal["quick", "coming", "slow", "lost"]
+THREADS: dict[Lane, int] = {"quick": 3, "coming": 3, "slow": 4, "lost": 2}
 QUICK_BYTES_MAX = 16 << 20
 
 # First and longest pause before a file is tried again.
 RETRY_S = (0.1, 15.0)
 
-# A file that is still on its way to the node is reported from this attempt on, after about 3 s.
+# A file without a source is reported from this attempt on, after about 3 s.
 PATIENT_TRIES = 6
 
 # After the first answer. By then the stream has named the downloads that can be resumed.
@@ -225,18 +225,15 @@ class InboxRun:
         is_small, is_here = file.size <= QUICK_BYTES_MAX, file.chunks_here == file.chunks
         # Other nodes fetch a file only when a client waits for it.
         is_coming = any(node.state in ("fetching", "waiting") for node in file.nodes[:1])
-        if not is_here and is_coming and (is_small or file.chunks_lost):
-            raise _NotYetError(
-                "no connected node has all of it" if file.chunks_lost else "the node still fetches it"
-            )
         if file.chunks_lost and not is_here:
             # The count can be too high until a client asks, and asking blocks for half a minute.
-            if tries < PATIENT_TRIES:
+            if is_coming or tries < PATIENT_TRIES:
                 raise _NotYetError("no connected node has all of it")
             if lane != "lost":
                 return "lost"
         elif lane == "quick" and not (is_small and is_here):
-            return "slow"
+            # The node answers a download when it has the bytes. Polling for a backlog would slow it down.
+            return "coming" if is_small else "slow"
         self._events.put(self._folder.save(self._client, version, file))
         return None
 
