@@ -316,9 +316,9 @@ def large_file(mib: int, rate: str, durable: bool, **report: Any) -> None:
 
 @bench.command()
 @click.option(
-    "--uplink", default=4, show_default=True, type=click.IntRange(1), help="Of the client, in MB/s."
+    "--uplink", default=25, show_default=True, type=click.IntRange(1), help="Of the client, in MB/s."
 )
-@click.option("--mib", default=64, show_default=True, type=click.IntRange(2), help="Size of the file.")
+@click.option("--mib", default=256, show_default=True, type=click.IntRange(2), help="Size of the file.")
 @reported
 def broadcast(uplink: int, mib: int, **report: Any) -> None:
     """Measure /broadcast to two readers, against the upload alone. This needs root."""
