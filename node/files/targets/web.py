@@ -13,6 +13,7 @@ from functools import partial
 from itertools import chain
 from urllib.parse import SplitResult
 
+from cluster.system import tune
 from node.client.connection import http_connection, url_auth
 from node.client.request import NodeRefused, NodeUnreachable
 from node.client.tus import TusUpload
@@ -149,8 +150,7 @@ def _ask(
         with closing(http_connection(url, TARGET_SILENCE_S)) as connection:
             connection.connect()
             connected = True
-            with suppress(AttributeError, OSError):  # not on Windows
-                connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES_MAX)
+            tune(connection.sock, socket.IPPROTO_TCP, "TCP_NOTSENT_LOWAT", _UNSENT_BYTES_MAX)
             with suppress(ConnectionError, ssl.SSLEOFError):  # a server can refuse before it has read all
                 connection.request(method, path, body, headers)
                 sent = True
