@@ -6,6 +6,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from statistics import median
 
 from scripts.benches.files import write_noise
 from scripts.benches.nodes import listening
@@ -33,7 +34,9 @@ def measure_folder(count: int, mib: int, step: Step) -> Figures:
     times = dict[int, Figures]()
     for number, each in enumerate((1, count // 10, count)):
         step(f"{each:,} files", number / 4)
-        times[each] = _measure(each, 0)
+        # The start varies by about as much as a hundred files take.
+        runs = [_measure(each, 0) for _ in range(1 if each == count else 5)]
+        times[each] = {name: median(run[name] for run in runs) for name in runs[0]}
     step("with the large file", 0.75)
     figures = dict(_measure(count, mib))
     for what in ("send", "get", "rsync"):
