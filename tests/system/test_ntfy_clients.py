@@ -76,10 +76,11 @@ def test_the_command_of_ntfy(nodes: list[NodeProcess], tmp_path: Path) -> None:
         ("--priority=urgent", "--title=测试 Größe", f"--actions={button}", posting, r"D:\new"),
         ("--no-cache", posting, "123456"),
         ("--file=log.txt", posting),
+        ("--delay=1h", posting, "not in the poll below"),
     ):
         assert ntfy("publish", *arguments).returncode == 0
-    refused = ntfy("publish", "--delay=1h", posting)
-    assert (refused.returncode, "later" in refused.stderr) == (1, True)
+    refused = ntfy("publish", "--delay=soon", posting)
+    assert (refused.returncode, "not a time" in refused.stderr) == (1, True)
     first, log = map(json.loads, ntfy("subscribe", "--poll", "--since=1h30m", reading).stdout.splitlines())
     assert (first["message"], first["title"], first["priority"]) == (r"D:\new", "测试 Größe", 5)
     assert json.loads(first["actions"][0]["body"]) == {"q": '"hi"'}
