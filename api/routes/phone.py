@@ -17,7 +17,7 @@ from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
 from cluster.discovery.multicast import own_addresses
 from node.client.phone_messages import PhoneCode, PhoneStep, PhoneView
 from node.node import Node
-from node.settings.certificates import CERTIFICATE_FILE
+from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
 from node.settings.config import Config
 from node.settings.exposure import is_local_only, is_local_url, phone_urls
 
@@ -39,8 +39,8 @@ def make_blueprint(node: Node, paths: TopicPaths) -> Blueprint:
     routes, config, pem = Blueprint("phone", __name__), node.config, b""
     # Read now, because a renewed file is served only after a restart.
     if config.http_cert is not None and config.http_cert.is_file():
-        with suppress(OSError):  # the listener reports it
-            pem = config.http_cert.read_bytes()
+        with suppress(OSError), config.http_cert.open("rb") as file:  # the listener reports errors
+            pem = file.read(PEM_BYTES_MAX)
     schema = {"type": "string", "pattern": f"^{NAME}$", "not": {"enum": sorted(paths.reserved)}}
     about = f"By default the first topic of the client's token, or `{TOPIC_DEFAULT}`."
 
