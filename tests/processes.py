@@ -21,7 +21,7 @@ import tempfile
 import time
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -44,6 +44,7 @@ _given: set[int] = set()
 """The ports that this process has claimed. A lock does not keep out the process that holds it."""
 
 
+@cache  # benches call it on import, when tests have already copied the environment
 def use_temporary_state_folder() -> None:
     """Keep the files of running nodes out of the real home, where killed nodes would leave them."""
     os.environ["XDG_STATE_HOME"] = folder = tempfile.mkdtemp(prefix="dayfly-state-")
