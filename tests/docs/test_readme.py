@@ -41,7 +41,7 @@ def run(command: str, nodes: Cluster, installed: Installed) -> str:
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="the README uses curl")
 def test_what_curl_posts_to_one_node_it_reads_from_another(nodes: Cluster, installed: Installed) -> None:
-    post, read = commands("curl")
+    post, read = commands("curl")[:2]
     run(post, nodes, installed)
     wait_until(lambda: nodes.nodes[2].records > 0, "the third node has the record")
     assert '"hello"' in run(read, nodes, installed)

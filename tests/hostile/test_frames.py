@@ -64,6 +64,13 @@ def every_message(rng: Random) -> list[m.Message]:
         m.Gone(bytes(32)),
         m.AskChunk(rng.randbytes(32), 1),
         m.ChunkAnswer(1, rng.randbytes(100)),
+        m.TokenEntries(
+            [m.WireEntry(id * 2, "a", ("a/",), (), (), False, None, now_ms, "b", "", False, False)], False
+        ),
+        m.TokenHash(rng.randbytes(m.TOKEN_HASH_BYTES)),
+        m.TokenWant(rng.randbytes(m.TOKEN_BUCKETS * m.TOKEN_HASH_BYTES)),
+        m.TokenPoll(id, 1, rng.randbytes(64), True),
+        m.TokenAnswer(id, 1, id, "name", "saved", 0),
     ]
 
 
