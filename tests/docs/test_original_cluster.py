@@ -87,6 +87,7 @@ def test_only_the_address_that_answered_is_dialled() -> None:
 
 
 @pytest.mark.parametrize("setting", ["--key-file", "--write-token", "--ttl"])
+@pytest.mark.heavy
 def test_it_refuses_a_cluster_that_is_protected_or_has_another_life(
     installed: Installed, tmp_path: Path, setting: str
 ) -> None:

@@ -47,6 +47,7 @@ def test_what_curl_posts_to_one_node_it_reads_from_another(nodes: Cluster, insta
     assert '"hello"' in run(read, nodes, installed)
 
 
+@pytest.mark.heavy
 def test_the_commands_work_when_typed_twice(nodes: Cluster, installed: Installed) -> None:
     (block,) = [block for block in blocks("sh") if block.startswith("dayfly post")]
     *lines, watch = block.splitlines()

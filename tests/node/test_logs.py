@@ -58,6 +58,7 @@ def full_pipe(path: Path) -> int:
 
 
 @pytest.mark.parametrize("trouble", ["the reader is gone", "the disk is full", "nobody reads"])
+@pytest.mark.heavy
 def test_a_node_works_and_stops_normally_when_its_log_cannot_be_written(trouble: str, tmp_path: Path) -> None:
     """A request with a wrong token causes a log line. The line is lost, and the node continues normally."""
     log = Path("/dev/full") if trouble == "the disk is full" else tmp_path / "log"

@@ -120,6 +120,7 @@ def _knows_all(node: NodeProcess, count: int) -> bool:
     return node.get("/v1/node")["tier"] == "partial" and known == count - 1
 
 
+@pytest.mark.heavy
 def test_this_version_goes_on_where_the_last_release_stopped(
     last_release: Path, key_file: Path, tmp_path: Path
 ) -> None:

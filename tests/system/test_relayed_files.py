@@ -86,6 +86,7 @@ def test_waits_count_the_far_nodes_that_keep_files(nodes: list[NodeProcess], tmp
     ]
 
 
+@pytest.mark.heavy
 def test_a_server_without_room_is_named(nodes: list[NodeProcess], tmp_path: Path) -> None:
     _, a, b, *_ = nodes
     sent = send(a, tmp_path, "large", 9 * MIB)
@@ -100,6 +101,7 @@ def test_a_server_without_room_is_named(nodes: list[NodeProcess], tmp_path: Path
     assert file_warnings(b) == []
 
 
+@pytest.mark.heavy
 def test_a_server_without_files_is_named_and_so_is_its_absence(tmp_path: Path) -> None:
     with cluster() as c:
         server, a, b = hub(c, ("--files", "off"), a=(), b=keeping(tmp_path / "b"))

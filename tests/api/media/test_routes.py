@@ -140,6 +140,7 @@ def test_a_file_that_does_not_look_like_a_video_gets_a_job_only_if_asked(node: N
         ("dvd.vob", "-ar 48000", "application/octet-stream", "video/mpeg"),
     ],
 )
+@pytest.mark.heavy
 def test_a_video_gets_a_job_whatever_the_client_has_guessed(node, name, options, told, type):
     file = put(node, name, make(name, Kind(f"-r 25 {options}", seconds=1)), content_type=told)
     assert (file["type"], wait_video(node, name)["duration_s"]) == (type, pytest.approx(1, abs=0.15))

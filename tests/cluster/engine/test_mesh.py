@@ -122,6 +122,7 @@ def test_a_second_address_of_a_peer_is_not_tried_again() -> None:
 
 @pytest.mark.parametrize("reached", [1, 3, 8])
 @pytest.mark.parametrize("seed", range(5))
+@pytest.mark.heavy
 def test_a_record_spreads_even_if_its_first_node_dies(reached: int, seed: int) -> None:
     """Nodes that got the record announce it to their neighbours. The others then ask for it and have it
     within 0.1 s.

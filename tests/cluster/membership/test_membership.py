@@ -149,6 +149,7 @@ def test_other_addresses_of_a_linked_name_are_tried_slowly() -> None:
     assert sorted(dials(table.tick(now(600 + BACKOFF_S_MIN)))) == addresses
 
 
+@pytest.mark.heavy
 def test_a_join_address_is_dialled_for_ever_with_growing_pauses() -> None:
     """The pauses grow from half a second to half a minute and not further, even after a week."""
     table = candidates("join:1")

@@ -253,6 +253,7 @@ def announce_nothing(node: MeshNode, peer: MeshNode, frames: int) -> None:
         node.feed(MessageReceived(peer.node_id, IHave(b"", digests)))
 
 
+@pytest.mark.heavy
 def test_false_announcements_do_not_block_missing_records() -> None:
     """Six dishonest peers have filled the list of announced records. There is still space for a record that
     the node found missing by itself.

@@ -100,6 +100,7 @@ def test_a_file_with_a_leading_dot_is_found(node, run, tmp_path):
     assert find_pasted(Client(node.url), "ann/.npmrc").id == "ann/npmrc"
 
 
+@pytest.mark.heavy
 def test_whatever_a_terminal_shows_can_be_pasted(node):
     rng, client = Random(3), Client(node.url)
     pieces = [

@@ -19,6 +19,7 @@ def node() -> Iterator[NodeProcess]:
 
 
 @pytest.mark.parametrize("raw", ["no line break", "two\nlines\r\n", "\x1b[31mé\N{BUTTERFLY}\x00 ", "\n"])
+@pytest.mark.heavy
 def test_get_writes_exactly_the_posted_bytes(node: NodeProcess, raw: str) -> None:
     """What is posted from a file can be saved to a file again, with no byte more or less."""
     id = f"exact/{raw!r} ?#%"

@@ -116,6 +116,7 @@ def test_a_watch_says_that_its_node_is_gone_and_when_it_is_back(tmp_path: Path) 
         ]
 
 
+@pytest.mark.heavy
 def test_a_watch_that_cannot_start_says_why(node: NodeProcess, tmp_path: Path) -> None:
     """`dayfly watch` says why it cannot start, for example because its state file is damaged."""
     nobody = f"http://127.0.0.1:{free_port()}"

@@ -99,6 +99,7 @@ def test_a_node_killed_and_started_by_hand_comes_back_as_itself() -> None:
         pytest.param(signal.SIGHUP, marks=pytest.mark.heavy),
     ],
 )
+@pytest.mark.heavy
 def test_a_signal_to_stop_ends_every_node_and_is_success(number: signal.Signals) -> None:
     """A signal stops the demo with exit code 0 and ends all its nodes, even suspended ones."""
     with running_demo() as demo:
@@ -109,6 +110,7 @@ def test_a_signal_to_stop_ends_every_node_and_is_success(number: signal.Signals)
         assert not any(map(is_alive, pids))
 
 
+@pytest.mark.heavy
 def test_no_node_outlives_a_demo_that_is_killed() -> None:
     """If the demo is killed, its nodes notice that and stop."""
     with running_demo() as demo:

@@ -21,6 +21,7 @@ LEGACY = ["cp1252", "cp1250", "cp1251", "iso-8859-15", "koi8-r", "gb18030"]
 
 @MANY
 @given(TEXTS, st.sampled_from(UNICODE), st.sampled_from(["", "iso-8859-1", "utf-8"]))
+@pytest.mark.heavy
 def test_a_mark_decides_the_encoding(text, encoding, charset):
     assert decode(f"\ufeff{text}".encode(encoding), charset) == text
 
@@ -39,6 +40,7 @@ def test_utf8_stays_under_a_wrong_charset(text, charset):
 
 @MANY
 @given(st.data(), st.sampled_from(LEGACY))
+@pytest.mark.heavy
 def test_a_declared_legacy_charset_is_obeyed(data, charset):
     drawn = data.draw(st.text(st.characters(codec=charset, min_codepoint=32), min_size=3))
     sent = f"{drawn} \N{SECTION SIGN}".encode(charset, "ignore")

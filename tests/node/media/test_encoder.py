@@ -94,6 +94,7 @@ def test_a_video_is_too_long_even_if_it_does_not_say_so(tmp_path: Path, name: st
         ("echo garbage >a0.mp4; echo progress=end", "unusable a0.mp4"),
     ],
 )
+@pytest.mark.heavy
 def test_a_failure_is_described_and_may_be_tried_again(tmp_path: Path, ffmpeg: str, words: str) -> None:
     error = failure(encoder(tmp_path, ffmpeg=ffmpeg))
     assert words in str(error)
@@ -117,6 +118,7 @@ def test_a_broken_ffprobe_is_not_the_fault_of_the_video(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("ffmpeg", ["sleep 300", "yes out_time_us=7", "exec >&- 2>&-; sleep 300"])
+@pytest.mark.heavy
 def test_an_encoder_without_progress_is_killed(tmp_path: Path, ffmpeg: str) -> None:
     made = encoder(tmp_path, ffmpeg=f"echo out_time_us=7; {ffmpeg}")
     made.on_progress = lambda _: setattr(made, "poll_s", 0.005)
