@@ -96,7 +96,7 @@ def test_an_upload_that_the_browser_cannot_show_begins_when_it_is_ready(cinema: 
     tab.page.goto(f"{tab.url}/testpage")
     film = clip("old.avi") + b"\0\0"
     tab.page.set_input_files("input", {"name": "older.avi", "mimeType": "video/avi", "buffer": film})
-    tab.page.click("button")
+    tab.page.click("button:text-is('Upload')")
     expect(tab.page.locator("#state")).to_contain_text("cannot show the original", timeout=WAIT_MS)
     cinema.gate.hold.unlink()
     tab.page.wait_for_function("() => video.currentTime > 0.3", timeout=WAIT_MS)

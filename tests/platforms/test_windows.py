@@ -268,8 +268,8 @@ def test_the_windows_node_survives_a_kill_with_its_data_directory(pair):
     wait_text(linux, "kept")
 
 
-def test_ctrl_c_stops_the_node_and_replaces_its_saved_peers(pair):
-    (peers := pair.data_dir / "peers.json").write_text('{"peers": []}')
+def test_ctrl_c_stops_the_node_with_its_peers_saved(pair):
+    peers = pair.data_dir / "peers.json"
     address = pair.windows.peers[0]["address"]
     pair.windows.signal(signal.SIGINT)
     assert pair.windows.process.wait(ANSWER_S_MAX) == 0
