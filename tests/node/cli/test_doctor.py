@@ -356,12 +356,13 @@ def test_only_what_is_bad_ends_with_1(shown: dict[str, Any]) -> None:
 
 @pytest.mark.heavy
 def test_a_node_that_wants_credentials_is_told_from_one_that_is_not_there() -> None:
-    """If the node needs a token, doctor says how to give it one."""
+    """Without --node, doctor has the administrator's token of this user's node."""
     with lone_node("--read-token", "secret") as node:
-        without = dayfly("doctor", *node.arguments)
+        assert doctor(node, "--quiet").code == 0
+        without = doctor(node, "--node", node.url)
         assert (without.code, level(without)["bad"]) == (1, {"node"})
         assert "--token" in without.lines[0]["fix"]
-        assert dayfly("doctor", *node.arguments, "--token", "secret", "--quiet").code == 0
+        assert doctor(node, "--node", node.url, "--token", "secret", "--quiet").code == 0
 
 
 def test_a_mac_that_cannot_reach_its_network_is_told_of_the_permission(shown: dict[str, Any]) -> None:
