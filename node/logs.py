@@ -5,6 +5,7 @@ A thread does the writing, so that a full disk or pipe never blocks the node. Ne
 
 import logging
 import os
+import re
 import shutil
 import sys
 from collections.abc import Generator
@@ -35,6 +36,8 @@ LAST_LINES_S = 1.0
 
 # For a log file, and again for its one predecessor.
 LOG_FILE_BYTES_MAX = 5 * 2**20
+
+_COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 # The standard library's `QueueListener` does not fit: its `stop` waits for ever when nobody reads the log,
@@ -106,7 +109,7 @@ def _rotate(path: Path, descriptor: int) -> None:
 
 @contextmanager
 def logging_to_stderr(log_format: str, log_level: str) -> Generator[None]:
-    """The format `auto` is text on a terminal and JSON elsewhere. A terminal gets short, local times."""
+    """The format `auto` is text on a terminal and JSON elsewhere. A terminal gets short, wrapped lines."""
     text = log_format == "text" or (log_format == "auto" and sys.stderr.isatty())
     level = getattr(logging, log_level.upper())
     watched = text and sys.stderr.isatty()
@@ -117,7 +120,11 @@ def logging_to_stderr(log_format: str, log_level: str) -> Generator[None]:
     if text:
         colours = watched and takes_colours() and not os.environ.get("NO_COLOR")
         unpadded: dict[str, Any] = {"pad_event_to": 0, "pad_level": False} if watched else {}
-        processors += [_escape_control_characters, structlog.dev.ConsoleRenderer(colors=colours, **unpadded)]
+        render = structlog.dev.ConsoleRenderer(colors=colours, **unpadded)
+        processors += [
+            _escape_control_characters,
+            (lambda *event: _fit_terminal(render(*event))) if watched else render,
+        ]
     else:
         processors += [structlog.processors.format_exc_info, structlog.processors.JSONRenderer()]
     structlog.configure(
@@ -140,6 +147,23 @@ def _escape_control_characters(
         if isinstance(value, str) and UNSAFE.search(value):
             event[key] = repr(value)
     return event
+
+
+def _fit_terminal(text: str) -> str:
+    """Wrap between words, but not the traceback that may follow. `textwrap` would count the colours."""
+    try:
+        width = os.get_terminal_size(sys.stderr.fileno()).columns or 80
+    except (OSError, ValueError):  # the terminal has gone
+        return text
+    event, newline, traceback = text.partition("\n")
+    first, *words = event.split(" ")
+    lines = [first]
+    for word in words:
+        if len(_COLOUR.sub("", f"{lines[-1]} {word}")) <= width:
+            lines[-1] += f" {word}"
+        else:
+            lines.append(f"  {word}")
+    return "\n".join(lines) + newline + traceback
 
 
 class _Forward(logging.Handler):

@@ -14,6 +14,7 @@ import pytest
 from node.logs import LINES_WAITING_MAX, LogOutput
 from tests.mounts import mounted
 from tests.node.commands import COMMAND, ENVIRONMENT
+from tests.node.terminals import in_terminal
 from tests.processes import ROOT, NodeProcess, free_port, wait_until
 
 LOG = """
@@ -46,6 +47,36 @@ def test_a_terminal_does_not_obey_what_a_peer_wrote(log_format: str) -> None:
     assert line[:-1].isprintable()
     assert "]0;owned" in line
     assert "1.5" in line
+
+
+LOG_LONG = """
+import sys, structlog, termios
+from node.logs import logging_to_stderr
+if sys.stderr.isatty():
+    termios.tcsetwinsize(2, (24, 80))
+with logging_to_stderr(sys.argv[1], "info"):
+    structlog.get_logger().warning("use --join-timeout " * 9 + "end", reason="no route " * 9, url="x" * 60)
+print("done", flush=True)
+"""
+
+
+def test_a_terminal_gets_long_lines_wrapped_between_words() -> None:
+    with in_terminal([sys.executable, "-c", LOG_LONG, "auto"], ENVIRONMENT | {"NO_COLOR": ""}) as terminal:
+        wait_until(lambda: "done" in terminal.shown, "the line is logged")
+        first, *more, _ = terminal.last_picture.splitlines()
+        assert "\x1b[" in terminal.shown
+    assert 65 < len(first) <= 80, "colours take no room"
+    assert all(line.startswith("  ") and len(line) <= 80 for line in more)
+    reason = repr("no route " * 9)
+    words = f"[warning] {'use --join-timeout ' * 9} end reason={reason} url={'x' * 60}".split()
+    assert " ".join([first, *more]).split()[1:] == words
+
+
+@pytest.mark.parametrize("log_format", ["text", "json"])
+@pytest.mark.heavy
+def test_a_pipe_gets_one_line_for_each_event(log_format: str) -> None:
+    done = subprocess.run([sys.executable, "-c", LOG_LONG, log_format], capture_output=True, check=True)
+    assert done.stderr.count(b"\n") == 1
 
 
 def full_pipe(path: Path) -> int:
