@@ -12,11 +12,10 @@ _OTHERS = (
     "A node of another user, in a container or with a read-only home is not listed:\n"
     "send it SIGHUP (kill -HUP PID) and read its log, or restart it."
 )
-_NO_ADMINISTRATOR = (
+OTHER_USERS = (
     "A node of another user is not listed: run the command as that user.\n"
-    "Container: start it with XDG_STATE_HOME=/data, and use `docker exec`.\n"
-    "System unit: it has no administrator's token. Use another node of the cluster,\n"
-    "or, for tokens, `dayfly token hash` and --tokens-file."
+    "Container:   docker exec CONTAINER dayfly ...\n"
+    "System unit: sudo -u dayfly env XDG_STATE_HOME=/run dayfly ..."
 )
 
 
@@ -45,7 +44,7 @@ def reload(wanted: str) -> None:
     click.echo(plain(f"{node.name}: {reload_node(node)}"))
 
 
-def choose(wanted: str, others: str = _NO_ADMINISTRATOR) -> LocalNode:
+def choose(wanted: str, others: str = OTHER_USERS) -> LocalNode:
     """Return the one node of this user that `--node` means. Raises BadOption or NodeUnreachable."""
     nodes = running_nodes()
     if not nodes:

@@ -25,10 +25,12 @@ RUN install --directory --owner=65532 --group=65532 --mode=0700 /data
 USER 65532:65532
 VOLUME /data
 # These are variables and not arguments, so that `dayfly health` and `dayfly doctor` read the same values.
+# XDG_STATE_HOME is for the administrator's token, which `docker exec dayfly dayfly token ...` reads.
 ENV PATH=/opt/dayfly/bin:$PATH \
     DAYFLY_HTTP=[::]:8080 \
     DAYFLY_PEER=[::]:7946 \
-    DAYFLY_DATA_DIR=/data
+    DAYFLY_DATA_DIR=/data \
+    XDG_STATE_HOME=/data
 EXPOSE 8080 7946
 HEALTHCHECK --start-period=30s CMD ["dayfly", "health"]
 ENTRYPOINT ["dayfly"]

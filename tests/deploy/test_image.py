@@ -81,9 +81,10 @@ class Container:
         join: the addresses of all nodes.
         key: the file with the cluster key.
         log: a file that the node does not use; podman keeps its log.
+        more: further variables.
     """
 
-    def __init__(self, image: str, peer: int, join: str, key: Path, log: Path) -> None:
+    def __init__(self, image: str, peer: int, join: str, key: Path, log: Path, **more: str) -> None:
         self.name = f"dayfly-test-{secrets.token_hex(4)}"
         self.node = NodeProcess([], free_port(), log=log)
         settings = {
@@ -92,6 +93,7 @@ class Container:
             "DAYFLY_JOIN": join,
             "DAYFLY_MULTICAST": "off",
             "DAYFLY_KEY_FILE": "/run/key",
+            **more,
         }
         podman(
             *("run", "--detach", f"--name={self.name}", "--network=host"),
@@ -163,3 +165,22 @@ def test_three_containers_share_records_and_keep_them(containers: list[Container
     podman("start", first.name)
     wait_until(lambda: first.node.answers, "the node is ready again")
     assert first.node.records == 1
+
+
+def test_a_private_container_is_administered_from_inside(image: str, tmp_path: Path) -> None:
+    (key := tmp_path / "cluster.key").write_text(
+        podman("run", "--rm", "--network=none", *LIMITS, image, "keygen")
+    )
+    os.chown(key, 0, USER)
+    key.chmod(0o440)
+    container = Container(image, free_port(), "", key, tmp_path / "unused", DAYFLY_PRIVATE="true")
+    try:
+        wait_until(lambda: container.node.answers, "the node is ready")
+        token = container.run("dayfly", "token", "add", "backup", "--post", "backups/")
+        assert container.node.ask("POST", "/backups", "done").status == 401
+        assert container.node.ask("POST", "/backups", "done", authorization=f"Bearer {token}").status == 200
+        assert "done" in container.run("dayfly", "list")
+        assert container.run("dayfly", "invite").startswith("dayfly join ")
+        assert "keys reloaded" in container.run("dayfly", "reload")
+    finally:
+        podman("rm", "--force", "--volumes", "--time=0", container.name)

@@ -1,5 +1,6 @@
 """The unit for systemd has no mistakes, and lets the node do only what it needs."""
 
+import os
 import re
 import subprocess
 import sys
@@ -7,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes import ROOT
+from tests.node.commands import COMMAND, ENVIRONMENT, dayfly
+from tests.processes import ROOT, free_port, wait_until
 
 UNIT = (ROOT / "scripts" / "deploy" / "dayfly.service").read_text()
 
@@ -52,3 +54,31 @@ def test_the_unit_allows_the_calls_that_confine_ffmpeg() -> None:
     made = re.findall(r"os\.(sched_set\w+)", (ROOT / "node" / "media" / "confine.py").read_text())
     allowed = re.findall(r"^SystemCallFilter=(.*)", UNIT.partition("~@privileged @resources")[2], re.M)
     assert set(" ".join(allowed).split()) == {"setpriority", *made}
+
+
+@pytest.mark.heavy
+def test_the_documented_command_administers_a_node_with_the_units_environment(tmp_path: Path) -> None:
+    """`tmp_path` stands for `/`. The service has no home that it can write to."""
+    given = dict(
+        each.split("=") for line in re.findall("^Environment=(.*)", UNIT, re.M) for each in line.split()
+    )
+    for specifier, value in {"%H": "first", "%S": tmp_path, "%d": tmp_path, "%t": tmp_path / "run"}.items():
+        given = {name: text.replace(specifier, str(value)) for name, text in given.items()}
+    assert dayfly("keygen", "-o", given["DAYFLY_KEY_FILE"]).code == 0
+    page = (ROOT / "docs" / "deploy" / "systemd.md").read_text()
+    (state,) = re.findall(r"sudo -u dayfly env XDG_STATE_HOME=(\S+) dayfly", page)
+    (writable,) = re.findall("^RuntimeDirectory=(.*)", UNIT, re.M)
+
+    environment = ENVIRONMENT | {"HOME": os.devnull, "XDG_STATE_HOME": ""} | given
+    up = [*COMMAND, "up", "--private", "--no-multicast", "--http", f"127.0.0.1:{free_port()}"]
+    with (
+        (log := tmp_path / "log").open("w") as file,
+        subprocess.Popen(up, env=environment, stderr=file) as node,
+    ):
+        try:
+            wait_until(lambda: '"node up"' in log.read_text(), "the node is up")
+            assert os.listdir(tmp_path / "run") == [writable]
+            added = dayfly("token", "add", "backup", "--post", "a/", XDG_STATE_HOME=f"{tmp_path}{state}")
+            assert (added.code, added.out[:3]) == (0, "tk_"), added.err
+        finally:
+            node.terminate()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from cluster.keys.invitation import INVITATION_S_MAX
-from node.cli.reload import choose
+from node.cli.reload import OTHER_USERS, choose
 from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.client.request import BadOption, NodeUnreachable
 from node.inputs.duration import duration_s
@@ -113,7 +113,7 @@ def own_node(wanted: str) -> "LocalNode":
         raise NodeUnreachable(
             "this needs a running node, and this user has none on this machine\n"
             "Start it with `dayfly up` (for a new cluster, after `dayfly init`), then repeat\n"
-            "the command in another terminal, as the same user and in the same container."
+            f"the command in another terminal.\n{OTHER_USERS}"
         )
     return choose(wanted.strip())
 

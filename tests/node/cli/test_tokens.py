@@ -205,4 +205,4 @@ def admin_header():
 def test_without_a_node_the_error_names_the_container_and_the_system_unit(run):
     done = run("token", "list")
     assert done.code == 3
-    assert all(word in done.err for word in ("docker exec", "XDG_STATE_HOME", "--tokens-file")), done.err
+    assert all(word in done.err for word in ("docker exec", "sudo -u dayfly env XDG_STATE_HOME")), done.err
