@@ -97,16 +97,20 @@ def manifest_of(record: Record) -> Manifest | None:
 
 
 class FileHasher:
-    """Computes a manifest incrementally."""
+    """Computes a manifest incrementally. Without `paged` it hashes only the whole, and gives no pages."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, paged: bool = True) -> None:
         self.size = 0
+        self._paged = paged
         self._whole = hashlib.sha256()
         self._chunk = hashlib.sha256()
         self._hashes = bytearray()
 
     def update(self, data: bytes) -> None:
         self._whole.update(data)
+        if not self._paged:
+            self.size += len(data)
+            return
         rest = memoryview(data)
         while part := rest[: CHUNK_BYTES - self.size % CHUNK_BYTES]:
             self._chunk.update(part)
@@ -118,7 +122,7 @@ class FileHasher:
 
     def pages(self) -> list[bytes]:
         """Return the pages of the bytes so far. A one-chunk file has none."""
-        if self.size <= CHUNK_BYTES:
+        if self.size <= CHUNK_BYTES or not self._paged:
             return []
         hashes = bytes(self._hashes) + (self._chunk.digest() if self.size % CHUNK_BYTES else b"")
         return [hashes[start : start + CHUNK_BYTES] for start in range(0, len(hashes), CHUNK_BYTES)]

@@ -15,7 +15,7 @@ import trio
 from msgspec.structs import replace
 from quart import Response, request
 
-from api.access.grant import current_grant
+from api.access.grant import Grant, current_grant
 from api.errors import Problem
 from api.files.bodies import Form, FormFile, Read, StreamedBody
 from api.files.slots import Slots
@@ -189,7 +189,8 @@ class Receiver:
         file = self.node.files.get(record.id)
         if file is None or file.record.raw != record.raw:
             raise Problem("id-conflict", "another record has just taken this id; use another id")
-        return ReceivedFile(file, is_new, encode_warning(self.node, file) if upload.posted.encode else "")
+        warning = encode_warning(self.node, file, current_grant()) if upload.posted.encode else ""
+        return ReceivedFile(file, is_new, warning)
 
     def permitted(self, posted: PostedFile) -> PostedFile:
         """Give it an id under the grant's prefix if it needs one. Check that, and the name of its series."""
@@ -251,9 +252,8 @@ def require_encode() -> None:
         raise grant.refusal("have videos encoded", "encode")
 
 
-def encode_warning(node: Node, file: File) -> str:
-    """Return why the video is not encoded if the current client may post it but lacks that right."""
-    grant = current_grant()
+def encode_warning(node: Node, file: File, grant: Grant) -> str:
+    """Return why the video is not encoded if the client may post it but lacks that right."""
     if grant.encode or not grant.may_post(file.record.id):
         return ""
     job = node.videos.job_of(file)

@@ -1,13 +1,14 @@
 """`/v1/files` and `/v1/blobs`."""
 
 from contextlib import suppress
+from functools import partial
 
 import msgspec
 import trio
 from msgspec.structs import replace
 from quart import Blueprint, Response, request
 
-from api.access.grant import Need, current_grant, needs
+from api.access.grant import Grant, Need, current_grant, needs
 from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.hub import Feeds
@@ -37,7 +38,7 @@ from api.http.reply import json_response
 from api.openapi.declare import BYTES, JSON, NDJSON, TEXT, Parameter, ResponseDoc, operation
 from api.publish import ReceiptView, Wait, retract
 from api.routes.catching_up import PREFER, misses_need_ready, require_ready, require_ready_if_preferred
-from api.routes.listing import LIST_PARAMETERS, ListKind, answer_list
+from api.routes.listing import LIST_PARAMETERS, ListKind, answer_list, listing_type
 from api.routes.posting import requested_wait
 from api.routes.records import ID, RETRACT_PARAMETERS, RETRACT_PROBLEMS, answer_retract, retract_operation
 from api.series.values import retract_values
@@ -135,7 +136,11 @@ _delete = retract_operation(
 _list = operation(
     ResponseDoc(200, "A page, or one `FileView` on each line.", {JSON: FilePageView, NDJSON: TEXT}),
     problems=("catching-up",),
-    parameters=(*LIST_PARAMETERS, PREFER),
+    parameters=(
+        *LIST_PARAMETERS,
+        Parameter("spread", "query", "In NDJSON, show how much of each file each node holds.", TEXT),
+        PREFER,
+    ),
     example="curl {node}/v1/files",
 )
 
@@ -169,7 +174,8 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
         If the file has not arrived at this node yet, the node fetches the requested part first."""
         file = visible_file(node, id) if is_set("exact") else newest_file(node, id)
         if "spread" in request.args:
-            return _answer_availability(node, file)
+            view = _spread_view(node, file, _visitor(node), current_grant())
+            return json_response(view, {"content-type": JSON, "cache-control": "no-store"})
         has_versions = node.series.last_member(id) is not None
         return await downloads.answer(file, f"{file_path(file.record.id)}?exact=1" if has_versions else "")
 
@@ -178,7 +184,7 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
     @_list
     async def list_files() -> Response:
         """List files in the order in which they arrived at this node."""
-        return await answer_list(feeds, turn, ListKind(_listed, FilePageView, only_files=True))
+        return await answer_list(feeds, turn, _list_kind(node))
 
     @routes.delete("/v1/files/<any_id:id>")
     @needs(Need.RETRACT)
@@ -248,20 +254,31 @@ async def _retract_versions(node: Node, name: str) -> Response:
     return Response(msgspec.json.encode(view) + b"\n", status, {"content-type": JSON})
 
 
-def _answer_availability(node: Node, file: File) -> Response:
-    view = replace(
+def _visitor(node: Node) -> Visitor:
+    return Visitor.of(request.scope, node.config.public_url)
+
+
+def _spread_view(node: Node, file: File, visitor: Visitor, grant: Grant) -> FileView:
+    return replace(
         file_view(node, file),
-        warning=encode_warning(node, file),
-        nodes=Visitor.of(request.scope, node.config.public_url).copies(node, file),
+        warning=encode_warning(node, file, grant),
+        nodes=visitor.copies(node, file),
         nodes_unlisted=node.cluster.census.unnamed,
         nodes_lost=node.cluster.lost,
         chunks_lost=node.files.chunks(file)[1],
         targets=node.targets.results(file),
     )
-    return json_response(view, {"content-type": JSON, "cache-control": "no-store"})
 
 
-def _listed(node: Node, record: Record, cursor: str, _source: str) -> FileView:
-    manifest = manifest_of(record)
-    assert manifest is not None  # the list has only files
-    return replace(file_view(node, File(record, manifest)), cursor=cursor)
+def _list_kind(node: Node) -> ListKind:
+    describe = partial(file_view, node)
+    # A page is built in memory, and would grow with files times nodes.
+    if "spread" in request.args and listing_type() == NDJSON:
+        describe = partial(_spread_view, node, visitor=_visitor(node), grant=current_grant())
+
+    def view(_node: Node, record: Record, cursor: str, _source: str) -> FileView:
+        manifest = manifest_of(record)
+        assert manifest is not None  # the list has only files
+        return replace(describe(File(record, manifest)), cursor=cursor)
+
+    return ListKind(view, FilePageView, only_files=True)

@@ -123,9 +123,13 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
     return routes
 
 
+def listing_type() -> str:
+    return NDJSON if request.accept_mimetypes.best_match([JSON, NDJSON]) == NDJSON else JSON
+
+
 async def answer_list(feeds: Feeds, lock: trio.Lock, of: ListKind) -> Response:
     await require_ready_if_preferred(feeds.node)
-    kind = NDJSON if request.accept_mimetypes.best_match([JSON, NDJSON]) == NDJSON else JSON
+    kind = listing_type()
     query = Query(request.query_string)
     limit = parse_limit(query.get("limit"), *_LIMITS[kind])
     selection = replace(_selection(feeds, query, tombstones=kind == JSON), only_files=of.only_files)

@@ -327,7 +327,7 @@ class Client:
         name = sent_name(name or new_id(_now_ms()))
         metadata = FileMetadata(name, id, attributes or {}, ttl, key_file, version)
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress)
-        with read_file(file, name, type, transfer) as local:
+        with read_file(file, name, type, transfer, signed=key_file is not None) as local:
             sender = FileSender(transfer, local, metadata, UploadLocations(resume_dir), wait, wait_s)
             return transfer.retry(sender.attempt)
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from node.client.request import (
     CATCHING_UP,
+    NDJSON,
     PAUSE_S,
     NodeAddress,
     NodeRefused,
@@ -86,10 +87,18 @@ class FileTransfer:
     def availability(self, id: str, *, newest: bool = False) -> FileView:
         """Ask the current node how much of the file, or of its newest version, each node holds."""
         with self.ask("GET", f"{file_path(id)}?spread{'' if newest else '&exact=1'}") as response:
-            file = response.decode(FileView)
+            return self._as_reached(response.decode(FileView))
+
+    def availabilities(self, prefix: str) -> dict[str, FileView]:
+        """Like `availability`, by id, for all files under `prefix`. Empty from an older node."""
+        path = f"/v1/files?spread&prefix={quote(prefix, safe='')}"
+        with self.ask("GET", path, None, {"accept": NDJSON}) as response:
+            return {file.id: self._as_reached(file) for _, file in response.items(FileView) if file.nodes}
+
+    def _as_reached(self, file: FileView) -> FileView:
         # Behind a proxy or in a container, the node does not know the address that works for this client.
         own = [replace(node, http=self.address.node.rstrip("/")) for node in file.nodes[:1]]
-        return replace(file, nodes=own + file.nodes[1:])
+        return replace(file, nodes=own + file.nodes[1:], cursor="")
 
     def retry(self, attempt: Callable[[], _T]) -> _T:
         """Call `attempt` until it succeeds, failing over when a call makes no progress.

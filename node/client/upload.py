@@ -81,12 +81,15 @@ class LocalFile:
 
 @contextmanager
 def read_file(
-    source: str | Path | IO[bytes], name: str, type: str | None, transfer: FileTransfer
+    source: str | Path | IO[bytes], name: str, type: str | None, transfer: FileTransfer, signed: bool = True
 ) -> Generator[LocalFile]:
-    """Open a file and compute its manifest. A pipe is spooled to a temporary file for the second pass."""
+    """Open a file and compute its manifest. A pipe is spooled to a temporary file for the second pass.
+
+    Unless `signed`, the manifest lacks the pages. They double the hashing, and only a signature needs them.
+    """
     if type is None:
         type = type_by_name(name)
-    hasher, type = FileHasher(), type.lower()
+    hasher, type = FileHasher(paged=signed), type.lower()
     if not re.fullmatch(MEDIA_TYPE, type):
         raise BadOption(f"the type {type[:200]!r} is not allowed; a type looks like image/png")
     if parse_manifest(hasher.manifest(name, type).text()) is None:
@@ -397,6 +400,15 @@ def needs_upload(file: FileView, needs_others: bool) -> bool:
     return file.chunks_here != file.chunks or must_ask or failed
 
 
+def reach_of(file: FileView, seen: Counter[str], waited_ms: int = 0) -> Reach:
+    """`seen` has the names of the nodes that count even if they leave, and gets those that are there now."""
+    states = [node.state for node in file.nodes if node.state != "off"]
+    seen |= Counter(node.name for node in file.nodes if node.state != "off")
+    left = seen - Counter(node.name for node in file.nodes)
+    of = len(states) + file.nodes_unlisted + left.total()
+    return Reach(states.count("complete"), of, waited_ms, lost=file.nodes_lost)
+
+
 def wait_for_nodes(
     transfer: FileTransfer,
     id: str,
@@ -404,7 +416,7 @@ def wait_for_nodes(
     wait_s: float | None,
     seen: Counter[str],
 ) -> FileView:
-    """`seen` has the names of the nodes that count even if they leave, and gets those that are there now."""
+    """As for a post, a node that leaves during the wait still counts. See `reach_of` for `seen`."""
     began_s = moved_s = time.monotonic()
     chunks = 0
     while True:
@@ -412,12 +424,7 @@ def wait_for_nodes(
         transfer.report(FileProgress("spread", file.size, file.size, file))
         if chunks != (chunks := sum(node.chunks for node in file.nodes)):
             moved_s = now_s
-        states = [node.state for node in file.nodes if node.state != "off"]
-        # As for a post, a node that leaves during the wait still counts.
-        seen |= Counter(node.name for node in file.nodes if node.state != "off")
-        left = seen - Counter(node.name for node in file.nodes)
-        of = len(states) + file.nodes_unlisted + left.total()
-        reach = Reach(states.count("complete"), of, round((now_s - began_s) * 1000), lost=file.nodes_lost)
+        reach = reach_of(file, seen, round((now_s - began_s) * 1000))
         enough = isinstance(wait, int) and reach.ok >= wait
         deadline_s = moved_s + STALL_S if wait_s is None else began_s + wait_s
         pending = [

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
+from msgspec.structs import replace
+
 from node.cli.attributes import manifest_in
 from node.cli.folders.batch import Batch, count_files
 from node.cli.folders.newest import newest_files
@@ -25,11 +27,13 @@ from node.client.upload import (
     LocalFile,
     UploadLocations,
     needs_upload,
+    reach_of,
     read_file,
     sent_name,
     wait_for_nodes,
 )
 from node.new_id import new_member
+from node.reach import Reach
 from validator.manifest import CHUNK_BYTES, Manifest
 
 Result = Literal["sent", "renewed", "unchanged"]
@@ -77,6 +81,7 @@ class FolderSender:
         self._paths: dict[str, Path] = {}
         self._read: dict[str, tuple[Manifest, tuple[int, ...]]] = {}
         self._known: dict[str, ReceivedRecord] = {}
+        self._listed: dict[str, FileView] = {}
         self._may_read = True
         self._seen = Counter[str]()
         self._deadline_s: float | None = None
@@ -140,9 +145,10 @@ class FolderSender:
         self._outcome.files.pop(name, None)
 
     def _hash(self, name: str, move: OnFileProgress) -> None:
+        type, signed = self._options["type"], self._options["key_file"] is not None
         with open_regular(self._paths[name]) as stream:
             before = stamp(stream)
-            with read_file(stream, sent_name(name), self._options["type"], self._transfer(move)) as file:
+            with read_file(stream, sent_name(name), type, self._transfer(move), signed) as file:
                 if stamp(stream) != before:
                     raise BadFile(_CHANGED)
                 self._read[name] = file.manifest, before
@@ -199,7 +205,13 @@ class FolderSender:
             why = f"{self._root} has {byte_size(size)}, and the node's --files-max is {byte_size(most)}"
             raise NodeRefused(507, "no-room", f"{why}; raise it, or send less")
 
+    def _availabilities(self) -> dict[str, FileView]:
+        """One request instead of one for each file. Those that it lacks are asked for one by one."""
+        transfer = self._transfer()
+        return transfer.retry(lambda: transfer.availabilities(self._outcome.prefix))
+
     def _upload_all(self, draw: OnFileProgress | None) -> None:
+        self._listed = self._availabilities() if self._known else {}
         sizes = {name: manifest.size for name, (manifest, _) in self._read.items()}
         for name, result in Batch("upload", sizes, draw).run(self._upload):
             if isinstance(result, Exception):
@@ -232,7 +244,7 @@ class FolderSender:
         """None if the file has to be uploaded again."""
         transfer = self._transfer()
         try:
-            file = transfer.retry(lambda: transfer.availability(id))
+            file = self._listed.get(id) or transfer.retry(lambda: transfer.availability(id))
         except NodeRefused as refused:
             if refused.status not in (404, 410):
                 raise
@@ -262,6 +274,7 @@ class FolderSender:
     def _wait_all(self, draw: OnFileProgress | None) -> None:
         files = self._outcome.files
         sizes = {name: file.size for name, (_, file) in files.items() if self._may_read}
+        self._listed = self._availabilities() if sizes else {}
         for _, file in files.values():  # a node that has left since then still counts
             self._seen |= Counter(node.name for node in file.nodes if node.name and node.state != "off")
         for name, result in Batch("spread", sizes, draw).run(self._wait, workers=1):
@@ -272,6 +285,8 @@ class FolderSender:
 
     def _wait(self, name: str, move: OnFileProgress) -> FileView:
         id, transfer, began_s = self._outcome.files[name][1].id, self._transfer(move), time.monotonic()
+        if (file := self._listed.get(id)) and self._is_enough(reach := reach_of(file, self._seen)):
+            return replace(file, reach=reach)
         wait = self._options["wait"]
         file = transfer.retry(lambda: wait_for_nodes(transfer, id, wait, self._left_s(), self._seen))
         self._give_up_if_stalled(file, began_s)
@@ -286,6 +301,9 @@ class FolderSender:
     def _give_up_if_stalled(self, file: FileView, began_s: float) -> None:
         """A node that hangs costs one wait, not one for each file."""
         assert file.reach is not None
-        wanted = file.reach.of if self._options["wait"] == "all" else self._options["wait"]
-        if file.reach.ok < wanted and time.monotonic() - began_s >= STALL_S:
+        if not self._is_enough(file.reach) and time.monotonic() - began_s >= STALL_S:
             self._deadline_s = self._deadline_s or time.monotonic()
+
+    def _is_enough(self, reach: Reach) -> bool:
+        wanted: int = reach.of if self._options["wait"] == "all" else self._options["wait"]
+        return reach.ok >= wanted
