@@ -334,10 +334,10 @@ def broadcast(uplink: int, mib: int, **report: Any) -> None:
 @click.option("--mib", default=1024, show_default=True, type=click.IntRange(0), help="Of the large file.")
 @reported
 def folder(count: int, mib: int, **report: Any) -> None:
-    """Measure `send` and `get` of a folder. This needs rsync.
+    """Measure `send`, `get` and `inbox` of a folder. This needs rsync.
 
     The folder has small files and a large one. `growth` is the time for each small file, relative to that in
-    a folder with a tenth of them. The disk must hold the folder five times.
+    a folder with a tenth of them. The disk must hold the folder six times.
     """
     from scripts.benches.folders import FOLDER_REQUIRED, measure_folder
 

@@ -1,4 +1,4 @@
-"""Measure `dayfly send DIR` and `dayfly get DIR/` between two nodes, beside `rsync -a` to a daemon."""
+"""Measure `dayfly send DIR`, `get DIR/` and `inbox` between two nodes, beside `rsync -a` to a daemon."""
 
 import os
 import subprocess
@@ -14,7 +14,7 @@ from scripts.benches.report import Figures, Step
 from tests.processes import ROOT, cluster, free_port
 
 # 1 means no growth. The rest allows for noise in the short run with few files.
-FOLDER_REQUIRED = {"send_growth": 1.2, "get_growth": 1.2}
+FOLDER_REQUIRED = {"send_growth": 1.2, "get_growth": 1.2, "inbox_growth": 1.2}
 
 SMALL_BYTES = 4096
 
@@ -39,7 +39,7 @@ def measure_folder(count: int, mib: int, step: Step) -> Figures:
         times[each] = {name: median(run[name] for run in runs) for name in runs[0]}
     step("with the large file", 0.75)
     figures = dict(_measure(count, mib))
-    for what in ("send", "get", "rsync"):
+    for what in ("send", "get", "inbox", "rsync"):
         few, many = ((times[n][f"{what}_s"] - times[1][f"{what}_s"]) / (n - 1) for n in (count // 10, count))
         figures |= {f"{what}_each_of_{count // 10}_ms": few * 1000, f"{what}_each_of_{count}_ms": many * 1000}
         if what != "rsync":
@@ -58,6 +58,7 @@ def _measure(count: int, mib: int) -> Figures:
         figures = {
             "send_s": _time(*dayfly, "send", source, "--node", first.url),
             "get_s": _time(*dayfly, "get", "source/", "-o", home / "copy", "--node", second.url),
+            "inbox_s": _time_inbox(home, second.url, count + bool(mib)),
             "send_again_s": _time(*dayfly, "send", source, "--node", first.url),
         }
         owner = "uid = 0\ngid = 0\n" * (os.geteuid() == 0)
@@ -67,9 +68,29 @@ def _measure(count: int, mib: int) -> Figures:
         with listening(port, *daemon, f"--config={home}/rsyncd.conf"):
             for name in ("rsync_s", "rsync_again_s"):
                 figures[name] = _time("rsync", "-a", f"{source}/", f"rsync://127.0.0.1:{port}/d/synced")
-        for copy in ("copy", "synced"):
+        for copy in ("copy", "inbox/source", "synced"):
             _time("diff", "-r", source, home / copy)
     return figures
+
+
+def _time_inbox(home: Path, url: str, count: int) -> float:
+    """An inbox never ends, so the time ends with its line for the last file."""
+    command = (sys.executable, "-m", "node", "inbox", home / "inbox", "--node", url)
+    environment, began_s = os.environ | {"XDG_STATE_HOME": str(home / "state")}, time.monotonic()
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, cwd=ROOT, env=environment, stdout=pipe, stderr=subprocess.STDOUT) as inbox:
+        assert inbox.stdout is not None
+        try:
+            for line in inbox.stdout:
+                if line.startswith(b"{"):
+                    count -= 1
+                elif b"saving files" not in line:
+                    raise RuntimeError(f"the inbox says: {line.decode()}")
+                if not count:
+                    return time.monotonic() - began_s
+        finally:
+            inbox.terminate()
+    raise RuntimeError("the inbox has ended early")
 
 
 def _time(*command: str | Path) -> float:
