@@ -3,6 +3,7 @@
 import errno
 import hashlib
 import os
+import zlib
 from contextlib import suppress
 from pathlib import Path
 from typing import IO
@@ -28,7 +29,10 @@ def local_name(name: str) -> str:
 
 def part_path(path: Path, sha256: str) -> Path:
     """With the checksum in its name, the part of one file is never continued with the bytes of another."""
-    return path.with_name(local_name(f"{path.name[:50]}.{safe_name(sha256[:8])}.part"))
+    stem = path.name
+    if len(stem) > 50:  # equal files whose names begin alike may be downloaded at once
+        stem = f"{stem[:42]}{zlib.crc32(os.fsencode(stem)):08x}"
+    return path.with_name(local_name(f"{stem}.{safe_name(sha256[:8])}.part"))
 
 
 def save_file(transfer: FileTransfer, file: FileView, path: Path, force: bool) -> None:

@@ -1,13 +1,15 @@
 """`dayfly get DIR/`: save the newest version of each file under a prefix."""
 
+import os
+import threading
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.cli.attributes import manifest_in
 from node.cli.folders.batch import Batch
-from node.cli.folders.saving import has_content, path_under, save_under
+from node.cli.folders.saving import BadPath, folded, has_content, path_under, save_under
 from node.client import Client, FileView, NodeRefused, NodeUnreachable, ReceivedRecord
 from node.client.transfer import OnFileProgress
 
@@ -32,13 +34,23 @@ def get_folder(
 ) -> Saved:
     """Save each of `records` under the existing folder `root`, at its name without `prefix`."""
     files, saved = {name: _view(record) for name, record in records.items()}, Saved()
+    done = {name: threading.Event() for name in files}
+    twins = _twins(files)
 
     def save(name: str, move: OnFileProgress) -> str:
         file, below = files[name], name.removeprefix(prefix)
-        if has_content(path_under(root, below), file.size, file.sha256):
-            return "unchanged"
-        save_under(client, file, root, below, force=force, on_progress=move)
-        return "saved"
+        try:
+            path, twin = path_under(root, below), name
+            while twin := twins.get(twin, ""):
+                done[twin].wait()  # it has begun, because a batch keeps the order
+                if _is_same(path, root / twin.removeprefix(prefix)):
+                    raise BadPath(f"this disk takes it for {twin}")
+            if has_content(path, file.size, file.sha256):
+                return "unchanged"
+            save_under(client, file, root, below, force=force, on_progress=move)
+            return "saved"
+        finally:
+            done[name].set()
 
     try:
         for name, result in Batch("download", {n: file.size for n, file in files.items()}, draw).run(save):
@@ -50,6 +62,23 @@ def get_folder(
     except BaseException as error:
         saved.stop = error
     return saved
+
+
+def _twins(names: Iterable[str]) -> dict[str, str]:
+    """Map each name to the last one before it that macOS and Windows take for the same, if there is one."""
+    last, earlier = dict[str, str](), dict[str, str]()
+    for name in names:
+        if (each := folded(name)) in last:
+            earlier[name] = last[each]
+        last[each] = name
+    return earlier
+
+
+def _is_same(one: Path, other: Path) -> bool:
+    try:
+        return os.path.samestat(one.lstat(), other.lstat())
+    except (FileNotFoundError, NotADirectoryError):
+        return False
 
 
 def _reason(client: Client, error: Exception) -> str:

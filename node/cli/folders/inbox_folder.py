@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from node.cli.folders.inbox_rules import Version, is_later, numbered
 from node.cli.folders.inbox_state import Begun, InboxState, Saved
-from node.cli.folders.saving import BadPath, has_content, obstacle, path_parts, path_under, save_under
+from node.cli.folders.saving import BadPath, has_content, id_parts, obstacle, path_under, save_under
 from node.cli.table import byte_size
 from node.client import Client, FileView
 from node.client.download import part_path
@@ -53,7 +53,7 @@ class InboxFolder:
 
     def needs(self, version: Version) -> bool:
         """Whether to download it. If not, the state takes note of it."""
-        if any(map(_STAGE.match, path_parts(version.wanted))):
+        if any(map(_STAGE.match, id_parts(version.wanted))):
             raise BadPath("the inbox uses this name for its downloads")
         with self._lock:
             self._settle(version.name)

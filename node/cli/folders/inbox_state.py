@@ -3,11 +3,11 @@
 import hashlib
 import os
 import sqlite3
-import unicodedata
 from pathlib import Path
 
 import msgspec
 
+from node.cli.folders.saving import folded
 from node.settings.folders import state_folder
 
 VERSION = 1
@@ -91,7 +91,7 @@ class InboxState:
 
     def saved_at(self, path: str) -> list[Saved]:
         """Also those at paths that macOS and Windows take for the same."""
-        return self._saved("SELECT entry FROM saved WHERE folded = ?", _folded(path))
+        return self._saved("SELECT entry FROM saved WHERE folded = ?", folded(path))
 
     def last_number(self, wanted: str) -> int:
         return (
@@ -99,7 +99,7 @@ class InboxState:
         )
 
     def save(self, saved: Saved) -> None:
-        row = saved.name, _folded(saved.path), saved.wanted, saved.number, msgspec.json.encode(saved)
+        row = saved.name, folded(saved.path), saved.wanted, saved.number, msgspec.json.encode(saved)
         with self._db:
             self._db.execute("REPLACE INTO saved VALUES (?, ?, ?, ?, ?)", row)
 
@@ -124,7 +124,3 @@ class InboxState:
 
     def _saved(self, query: str, *values: str) -> list[Saved]:
         return [msgspec.json.decode(entry, type=Saved) for (entry,) in self._db.execute(query, values)]
-
-
-def _folded(path: str) -> str:
-    return unicodedata.normalize("NFC", path).casefold()

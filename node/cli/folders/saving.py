@@ -5,6 +5,7 @@ import hashlib
 import os
 import re
 import stat
+import unicodedata
 from contextlib import suppress
 from pathlib import Path
 
@@ -25,14 +26,24 @@ class BadPath(OSError):
         super().__init__(errno.EINVAL, why)
 
 
+def folded(path: str) -> str:
+    """Equal for paths that macOS and Windows take for the same."""
+    return unicodedata.normalize("NFC", path).casefold()
+
+
+def id_parts(name: str) -> list[str]:
+    """Like `path_parts`, for a whole id. Only there is `a:b` refused on every system."""
+    if re.match("[A-Za-z]:", name):
+        raise BadPath("its path begins with a drive")
+    return path_parts(name)
+
+
 def path_parts(name: str) -> list[str]:
     """Split a name at its slashes. Raises BadPath."""
     from storage.system import WINDOWS_NAMES  # slow import
 
     if name.startswith("/"):
         raise BadPath("its path is absolute")
-    if re.match("[A-Za-z]:", name):
-        raise BadPath("its path begins with a drive")
     if UNSAFE.search(name):
         raise BadPath("its path has a control character")
     parts = name.split("/")

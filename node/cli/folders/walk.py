@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO
 
-from node.cli.folders.saving import is_link, path_parts
+from node.cli.folders.saving import id_parts, is_link
 from validator.size_and_time import ID_BYTES_MAX
 
 # For an entry that has become a link or a pipe since the walk. Windows has neither flag.
@@ -58,7 +58,7 @@ def check_name(name: str) -> None:
         raise OSError(errno.EINVAL, "its name is not UTF-8") from None
     if size > ID_BYTES_MAX:
         raise OSError(errno.EINVAL, f"its id would have {size} bytes, and at most {ID_BYTES_MAX} are allowed")
-    path_parts(name)
+    id_parts(name)
 
 
 @contextmanager

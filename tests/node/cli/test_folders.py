@@ -11,6 +11,7 @@ import pytest
 from node.cli.folders import sending
 from node.cli.folders.walk import walk
 from node.client import Client
+from node.client.transfer import FileTransfer
 from tests.api.nodes import lone_node
 from tests.files import MIB, noise, put
 from tests.node.commands import COMMAND, ENVIRONMENT, dayfly
@@ -118,6 +119,20 @@ def test_a_file_past_half_of_its_life_is_renewed(nodes, tmp_path, monkeypatch):
     assert len(first) == 2
 
 
+def test_an_unchanged_folder_costs_no_request_for_each_file(nodes, tmp_path, monkeypatch):
+    root = write(tmp_path / "quiet", {str(number): b"quiet %d" % number for number in range(3)})
+    paths, ask = [], FileTransfer.ask
+
+    def send():
+        outcome = sending.FolderSender(Client(nodes[0].url), root, OPTIONS | {"wait": "all"}, None).send(None)
+        return [(result, file.reach.ok, file.reach.of) for result, file in outcome.files.values()]
+
+    assert send() == [("sent", 2, 2)] * 3
+    monkeypatch.setattr(FileTransfer, "ask", lambda *given: paths.append(given[2]) or ask(*given))
+    assert send() == [("unchanged", 2, 2)] * 3
+    assert [path for path in paths if path.startswith("/v1/files/")] == []
+
+
 @heavy
 def test_what_is_left_out_retracted_or_deleted_is_told(run, tmp_path):
     root = write(tmp_path / "told", {"back": b"b", "gone": b"g", "stays": b"s"})
@@ -145,6 +160,16 @@ def test_get_stays_inside_and_replaces_only_with_force(run, nodes, tmp_path):
     assert run("get", "in/", "--force").err.count("left out in/") == 3
     assert (root / "mine").read_bytes() == b"theirs"
     assert (run("get", "nothing/").code, (tmp_path / "nothing").exists()) == (1, False)
+
+
+@heavy
+def test_equal_files_with_similar_names_all_come_back(run, tmp_path):
+    """The name of a partial download has only the hash and the beginning of the file's name."""
+    files = {f"{'n' * 50}{number}": noise(MIB // 8) for number in range(8)}
+    root = write(tmp_path / "alike", files | {"a:b": b"no drive", "Case": b"1", "case": b"2"})
+    assert run("send", "alike").code == 0
+    got = run("get", "alike/", "-o", "copy")
+    assert (got.code, got.err, read(tmp_path / "copy")) == (0, "", read(root))
 
 
 @heavy

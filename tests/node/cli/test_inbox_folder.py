@@ -118,7 +118,9 @@ def test_a_number_fits_into_the_longest_name():
     assert numbered(".profile", 2) == ".profile (2)"
 
 
-@pytest.mark.parametrize("name", ["/etc/x", "a/./b", "a/", "..\\x", "a/C:x", "a/NUL.txt", "a/.. ", "x" * 256])
+@pytest.mark.parametrize(
+    "name", ["/etc/x", "a/./b", "a/", "..\\x", "C:x", "a/C:x", "a/NUL.txt", "a/.. ", "x" * 256]
+)
 def test_paths_that_windows_would_misread_are_refused(name, monkeypatch):
     monkeypatch.setattr("storage.system.WINDOWS_NAMES", True)
     with pytest.raises(BadPath):
