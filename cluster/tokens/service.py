@@ -4,6 +4,7 @@ import itertools
 import math
 import threading
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Protocol
@@ -49,8 +50,8 @@ class TableFullError(TableError):
 class Disk(Protocol):
     def read(self) -> Sequence[Entry]: ...
 
-    def write(self, entries: Sequence[Entry]) -> None:
-        """Called in a thread. Raises OSError."""
+    def write(self, entries: Sequence[Entry], next_keys: Sequence[str] = ()) -> None:
+        """`next_keys`: fingerprints of cluster keys under which the entries hold too. Raises OSError."""
 
 
 class Tokens:
@@ -215,6 +216,18 @@ class Tokens:
             self._disk, self._anonymous = disk, None
             self._engine.tokens.restore(disk.read())
 
+    def revoke_for_keys(self, names: Iterable[str], next_keys: Sequence[str]) -> None:
+        """Revoke, and save the table as that of `next_keys` too. Blocks, so that no peer can add an entry
+        before the caller has switched to those keys.
+        """
+        for name in names:
+            self._revoke_known(name)
+        if self._disk is not None and self._table:
+            self._table.version += 1
+            self._save_wanted.notify()
+            with suppress(OSError):  # the saved table stays that of the old key, and is void under the new
+                self._write(self._disk, self._table.version, list(self._table), next_keys)
+
     def keys_changed(self) -> None:
         """Save the table again, since the disk notes the keys that it belongs to."""
         if self._table:
@@ -260,10 +273,10 @@ class Tokens:
         if report:
             self._feed(io.TokensSaved(version, ok=not self._disk_error))
 
-    def _write(self, disk: Disk, version: int, entries: Sequence[Entry]) -> None:
+    def _write(self, disk: Disk, version: int, entries: Sequence[Entry], keys: Sequence[str] = ()) -> None:
         with self._writing:  # an abandoned thread may still run, or even start after a later one
             if version > self._written:
-                disk.write(entries)
+                disk.write(entries, keys)
                 self._written = version
 
     def _tell(self, ended: Sequence[Entry]) -> None:

@@ -68,11 +68,11 @@ class SavedTokens:
             self.write(entries)
         return entries
 
-    def write(self, entries: Sequence[Entry]) -> None:
+    def write(self, entries: Sequence[Entry], next_keys: Sequence[str] = ()) -> None:
         """Blocks until the file is durable. Raises OSError."""
         # One call for each entry, so that this thread lets the event loop run in between.
         body = b"".join([msgspec.json.encode(entry) + b"\n" for entry in entries])
-        header = msgspec.json.encode(_Header(VERSION, sha256(body).hexdigest(), self._keys()))
+        header = msgspec.json.encode(_Header(VERSION, sha256(body).hexdigest(), [*self._keys(), *next_keys]))
         replace_file(self.path, header + b"\n" + body)
 
 

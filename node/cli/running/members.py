@@ -4,6 +4,7 @@ A removed machine knows the old key, so the new one travels only by invitation. 
 the removed machine can add tokens to its table. So each node revokes for itself, when it changes its key.
 """
 
+import json
 import os
 import re
 import secrets
@@ -11,6 +12,7 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
 
+import msgspec
 import structlog
 import trio
 
@@ -49,6 +51,11 @@ LINK_S_MAX = 2.0
 
 # Comments in the key file, so that a line from a node with an old key cannot let a removed machine in again.
 _RETIRED, RETIRED_MAX = "# retired: ", 64
+# One more comment: the nodes that the last change removed, with their addresses. A node forgets their names,
+# and must still know them if the command is repeated.
+_REMOVED, REMOVED_BYTES_MAX = "# removed: ", 4096
+
+_Removed = dict[str, list[str]]
 
 
 class Members:
@@ -56,7 +63,6 @@ class Members:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._removed: list[str] = []
         self._changing = trio.Lock()
 
     def invite(self, request: InviteRequest) -> InviteView:
@@ -75,21 +81,22 @@ class Members:
 
     async def _make_key(self, path: Path, request: RekeyRequest) -> RekeyView:
         addresses, peers = self._addresses(request.addresses), self._node.cluster.status().peers
+        removed = self._with_addresses(request.remove, path)
         for name in request.remove:
             if name == self._node.name:
                 raise InviteError(f"{name} is this node; run the command on a machine that stays")
-            if not any(peer.is_called(name) for peer in peers):
+            if name not in _removed(path) and not any(peer.is_called(name) for peer in peers):
                 known = ", ".join(peer.name or peer.address for peer in peers) or "none"
                 raise InviteError(
                     f"no peer is called {name!r} (known: {known}); if it is long gone, leave out its name"
                 )
-        staying = [p.name or p.address for p in peers if not any(map(p.is_called, request.remove))]
+        staying = [p.name or p.address for p in peers if not any(map(p.is_called, _marks(removed)))]
         kept, count = self._kept(request.keep), min(len(staying), INVITATIONS_MAX)
         if request.dry_run:
             return RekeyView("", self._names_besides(kept), staying)
         self._signing_keys()  # fail before the key has changed
         key = ClusterKey(secrets.token_bytes(SECRET_BYTES))
-        view = await self._change_key(path, [key], kept, request.remove)
+        view = await self._change_key(path, [key], kept, removed)
         view.staying, view.lines = staying, self._lines(addresses, count, INVITATION_S_MAX, rekey=True)
         return view
 
@@ -103,23 +110,32 @@ class Members:
             keys = parse_cluster_keys("\n".join(welcome.keys))
         except (ValueError, InvitationRefused, InviterUnreachable) as error:
             raise InviteError(str(error)) from None
-        view = await self._change_key(path, keys, set(welcome.tokens), welcome.removed)
+        removed = self._with_addresses(welcome.removed, path)
+        view = await self._change_key(path, keys, set(welcome.tokens), removed)
         node.cluster.dial_now(address)
         await _until(lambda: bool(node.cluster.links))
         view.linked = [peer.name for peer in node.cluster.linked()]
         return view
 
     async def _change_key(
-        self, path: Path, keys: Sequence[ClusterKey], kept: Collection[bytes], removed: Sequence[str]
+        self, path: Path, keys: Sequence[ClusterKey], kept: Collection[bytes], removed: _Removed
     ) -> RekeyView:
         node, cluster = self._node, self._node.cluster
-        inviters = cluster.joins_to(removed)
-        # A command that is interrupted must not leave the new key with the old tokens.
+        inviters = cluster.joins_to(_marks(removed))
+        # A client that hangs up must not stop this halfway.
         with trio.CancelScope(shield=True):
-            # Before the key is saved, so that a crash cannot do that either.
-            revoked = await self._revoke_besides(kept)
+            revoked = await self._revoke_besides(kept)  # while the old links still reach the other nodes
+            for address in inviters:
+                self._drop_inviter(address)
+            # No checkpoint from here until those links are closed: the new key must never be on the disk
+            # beside a token that came over them.
+            late = self._names_besides(kept)
+            node.tokens.revoke_for_keys(late, [key.fingerprint for key in keys])
+            revoked += late
             retired = [*_retired(path), *cluster.security.accepted][-RETIRED_MAX:]
             lines = [*(key.line for key in keys), *(_RETIRED + old for old in retired)]
+            if removed and len(note := json.dumps(removed)) <= REMOVED_BYTES_MAX:
+                lines.append(_REMOVED + note)
             try:
                 replace_file(path, "".join(f"{line}\n" for line in lines).encode())
                 node.rekey()
@@ -127,12 +143,8 @@ class Members:
                 raise InviteError(f"the tokens are revoked, but the old key stays in use: {error}") from None
             accepted = cluster.security.accepted
             await _until(lambda: all(link.key in accepted for link in cluster.links.values()))
-            revoked += await self._revoke_besides(kept)  # what came over the old links meanwhile
-        self._removed = list(removed)
-        for address in inviters:
-            self._drop_inviter(address)
-        for name in removed:
-            cluster.forget_departed(name)
+        for mark in _marks(removed):
+            cluster.forget_departed(mark)
         _log.info("cluster key changed", key=cluster.security.fingerprint, revoked=len(revoked))
         secrets_left = [
             key for key in ("auth_password", "write_token", "read_token") if getattr(node.config, key)
@@ -140,6 +152,12 @@ class Members:
         if any(node.tokens.is_local(entry.key) for entry in node.tokens.entries()):
             secrets_left.append("tokens_file")
         return RekeyView(cluster.security.fingerprint, sorted(set(revoked)), unchanged=secrets_left)
+
+    def _with_addresses(self, names: Sequence[str], path: Path) -> _Removed:
+        peers, earlier = self._node.cluster.status().peers, _removed(path)
+        return {
+            name: [p.address for p in peers if p.is_called(name)] or earlier.get(name, []) for name in names
+        }
 
     def _drop_inviter(self, address: str) -> None:
         """Else it stays lost for ever, and no revocation is confirmed by all."""
@@ -250,16 +268,30 @@ class Members:
         if guest.key == node.cluster.security.fingerprint:
             return Reply(f"this node has the key of {node.name} already; the invitation is not used up")
         valid = [entry.key for entry in self._shared_entries() if not entry.revoked]
-        return Reply(welcome=Welcome(node.name, keys, {}, tokens=valid, removed=self._removed))
+        removed = list(_removed(config.key_file)) if config.key_file else []
+        return Reply(welcome=Welcome(node.name, keys, {}, tokens=valid, removed=removed))
+
+
+def _comments(path: Path, start: str) -> list[str]:
+    try:
+        return re.findall(f"^{start}(.*)", path.read_text(encoding="utf-8", errors="replace"), re.MULTILINE)
+    except OSError:
+        return []
 
 
 def _retired(path: Path) -> list[str]:
+    return [text[:16] for text in _comments(path, _RETIRED)][-RETIRED_MAX:]
+
+
+def _removed(path: Path) -> _Removed:
     try:
-        return re.findall(f"{_RETIRED}([0-9a-f]{{16}})", path.read_text(encoding="utf-8", errors="replace"))[
-            -RETIRED_MAX:
-        ]
-    except OSError:
-        return []
+        return msgspec.json.decode("".join(_comments(path, _REMOVED)), type=_Removed)
+    except ValueError:
+        return {}
+
+
+def _marks(removed: _Removed) -> list[str]:
+    return [mark for name, addresses in removed.items() for mark in (name, *addresses) if mark]
 
 
 def _has_one_port(address: str) -> bool:

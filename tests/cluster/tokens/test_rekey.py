@@ -1,0 +1,108 @@
+"""`dayfly rekey`, started again from what was on the disk after each of its writes."""
+
+import contextlib
+import shutil
+
+import pytest
+import trio
+
+from api.routes.admin import InviteError
+from cluster.engine import readiness
+from cluster.keys.cluster_key import ClusterKey
+from cluster.protocol import engine_io as io
+from cluster.tokens import service
+from cluster.tokens.entry import Entry, key_of
+from node.cli.running import members
+from node.cli.running.members import Members
+from node.client.admin_messages import RekeyRequest
+from node.data import saved_tokens
+from node.node import Node
+from storage import open_store
+from storage.data_dir import replace_file
+from tests.cluster.peer import config, until
+
+pytestmark = pytest.mark.heavy
+
+OLD = ClusterKey(b"k" * 32)
+KEPT, HELD, LATE = (Entry(key_of(name), name, read=("",)) for name in ("kept", "held", "late"))
+REMOVE = RekeyRequest(remove=["gone"], keep=["kept"])
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    monkeypatch.setattr(readiness, "ALONE_GRACE_S", 0.05)
+    monkeypatch.setattr(service, "CONFIRM_S", 0.2)
+    monkeypatch.setattr(service, "READY_S", 0.2)
+
+    @contextlib.asynccontextmanager
+    async def start(name, *joined):
+        folder = tmp_path / name
+        if not folder.exists():
+            folder.mkdir()
+            replace_file(folder / "key", OLD.line.encode())
+        flags = [("name", name), ("key_file", str(folder / "key")), ("data_dir", str(folder / "data"))]
+        settings = config(*flags, *(("join", node.peer_address) for node in joined))
+        with contextlib.closing(open_store(settings.ttl_ms, None, settings.data_dir)) as store:
+            node = Node(settings, store=store)
+            async with trio.open_nursery() as nursery:
+                await nursery.start(node.run)
+                yield node
+                node.close()
+
+    return start
+
+
+def valid(node):
+    return [entry.name for entry in node.tokens.entries() if not entry.revoked]
+
+
+async def test_no_crash_leaves_the_new_key_with_a_token_of_the_removed_machine(start, tmp_path, monkeypatch):
+    crashes = []
+
+    def write_and_copy(path, data):
+        replace_file(path, data)
+        if tmp_path / "a" in path.parents:
+            crashes.append(name := f"crash{len(crashes)}")
+            (tmp_path / name / "data").mkdir(0o700, parents=True)
+            for file in ("key", "data/tokens.jsonl"):
+                shutil.copy(tmp_path / "a" / file, tmp_path / name / file)
+
+    async with start("a") as a, start("gone", a) as gone:
+        await until(lambda: a.cluster.links, "they are linked")
+        for entry in (KEPT, HELD):
+            await a.tokens.add(entry)
+        revoke = a.tokens.revoke
+
+        async def revoke_and_get_one_more(name):
+            confirmation = await revoke(name)
+            gone.cluster.feed(io.ChangeTokens([LATE]))
+            await until(lambda: a.tokens.get(LATE.key), "the late token arrives")
+            return confirmation
+
+        with monkeypatch.context() as patch:
+            patch.setattr(a.tokens, "revoke", revoke_and_get_one_more)
+            for module in (members, saved_tokens):
+                patch.setattr(module, "replace_file", write_and_copy)
+            assert (await Members(a).rekey(REMOVE)).revoked == ["held", "late"]
+
+    finished = 0
+    for name in crashes:
+        async with start(name) as again:
+            if again.cluster.security.fingerprint != OLD.fingerprint:
+                assert valid(again) == ["kept"], name
+                assert (await Members(again).rekey(REMOVE)).revoked == []
+                finished += 1
+    assert finished
+
+
+async def test_the_command_can_be_repeated_after_the_name_is_forgotten(start):
+    async with start("a") as a, start("b", a) as b, start("gone", a) as gone:
+        await until(lambda: len(a.cluster.links) == len(b.cluster.links) == 2, "a full mesh")
+        await a.tokens.add(KEPT)
+        await Members(a).rekey(REMOVE)
+        gone.cluster.dial_now(a.peer_address)
+        (line,) = (await Members(a).rekey(REMOVE)).lines
+        assert (await Members(b).rekey(RekeyRequest(invitation=line))).linked == ["a"]
+        assert (valid(a), valid(b), gone.cluster.links) == (["kept"], ["kept"], {})
+        with pytest.raises(InviteError, match="no peer is called 'typo'"):
+            await Members(a).rekey(RekeyRequest(remove=["typo"]))
