@@ -90,7 +90,8 @@ def make_blueprint(sessions: Sessions, passwords: Passwords) -> Blueprint:
     async def log_out() -> Response:
         """Log out: clear the cookie. A copy of it stays valid until its token is revoked."""
         response = json_response(_view(sessions, sessions.access.anonymous), _HEADERS)
-        for secure in {False, _is_https()}:  # HTTPS also gets the cookie of a login over HTTP
+        # HTTPS also gets the plain cookie, and plain HTTP on the browser's own machine the Secure one.
+        for secure in (False, True):
             cleared = set_cookie(list(request.scope["headers"]), "", 0, secure=secure)
             response.headers.add("set-cookie", cleared)
         return response

@@ -1,14 +1,16 @@
 """The login, in Chromium."""
 
 import json
+import time
 
 import pytest
 from playwright.sync_api import expect
 
 from cluster.keys.cluster_key import ClusterKey
 from node.client.local import running_nodes
+from node.settings.self_signed import new_private_key, self_signed
 from tests.clips import clip, needs_ffmpeg
-from tests.dashboard.conftest import single
+from tests.dashboard.conftest import NAMED_HOST, single
 from tests.dashboard.tab import FOLLOWS_MS, Tab
 from tests.dashboard.test_page import violations
 from tests.processes import cluster
@@ -123,6 +125,35 @@ def test_an_account_uploads_and_plays_a_video(node, tab):
     )
     page.get_by_role("button", name="Upload").click()
     page.wait_for_function("() => document.querySelector('video')?.videoWidth > 0")
+
+
+def test_https_and_plain_http_on_one_port(browser, tmp_path):
+    key, pem = new_private_key(), tmp_path / "https.pem"
+    pem.touch(0o600)
+    pem.write_bytes(self_signed(key, [NAMED_HOST, "127.0.0.1"], round(time.time() * 1000)) + key)
+    flags = "--http-cert", str(pem), "--http-key", str(pem), "--http-plain", "--http-host", NAMED_HOST
+    with single(*flags, "--read-token", "peep") as node, browser.new_context(ignore_https_errors=True) as jar:
+        page = jar.new_page()
+        log_out = page.get_by_role("button", name="Log out")
+        # Over plain HTTP, Chromium sends a Secure cookie only to its own machine.
+        for host, first, second, shared in (
+            ("127.0.0.1", "https", "http", True),
+            (NAMED_HOST, "http", "https", True),
+            (NAMED_HOST, "https", "http", False),
+        ):
+            page.goto(f"{first}://{host}:{node.port}/")
+            log_in(page, "peep")
+            log_out.wait_for()
+            page.reload()
+            log_out.wait_for()
+            assert [cookie["secure"] for cookie in jar.cookies()] == [first == "https"]
+            page.goto(f"{second}://{host}:{node.port}/")
+            if not shared:
+                page.wait_for_selector("#sign-in")
+                page.goto(f"{first}://{host}:{node.port}/")
+            log_out.click()
+            shows(page, "#sign-in-help", "started with")
+            assert jar.cookies() == []
 
 
 def test_nodes_on_two_ports_keep_their_own_logins(node, tab):
