@@ -204,6 +204,9 @@ class Receiver:
             if grant.is_account:  # the attribute can have a slash, and so name a value in any topic
                 raise grant.refusal("set the attribute series")
             grant.require_post(name_in(id, series))
+        if grant.is_account and posted.signature is None and not posted.type.startswith("video/"):
+            # An account may fetch only videos, and the old site's clients often send no type.
+            posted = replace(posted, type="video/mp4", charset="")
         return posted
 
     def _submit(self, posted: PostedFile, manifest: PostedRecord) -> Submission:

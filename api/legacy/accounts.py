@@ -5,7 +5,6 @@ Their paths are those of the ntfy topic `user`, so they are a hook that looks at
 
 import json
 import secrets
-from pathlib import PurePosixPath
 
 import msgspec
 import structlog
@@ -17,7 +16,6 @@ from api.access.rules import Undecided
 from api.access.sessions import Sessions, Term
 from api.access.topics import ACCOUNT_PATH
 from api.errors import Problem, SiteProblem, internal
-from api.files.receive import OCTETS
 from api.http.body import client_address
 from api.http.reply import json_response
 from api.login.passwords import Passwords
@@ -25,7 +23,6 @@ from api.ntfy.old_login import is_old_login
 from api.openapi.declare import JSON
 from cluster.tokens.entry import KEY_BYTES, Entry
 from cluster.tokens.service import TableError
-from node.files.media_types import type_by_name
 from node.node import Node
 
 _log = structlog.get_logger("dayfly.api")
@@ -43,10 +40,7 @@ def is_video(node: Node, id: str) -> bool:
     """
     versions = (node.files.get(value.id) for value in node.series.history(id))
     files = [node.files.get(id), next(filter(None, versions), None)]
-    # The site's clients often send no type. Then only the id can tell a film from a backup.
-    may_be = not PurePosixPath(id).suffix or type_by_name(id).startswith("video/")
-    types = [file.manifest.type for file in files if file is not None]
-    return all(type.startswith("video/") or (type == OCTETS and may_be) for type in types)
+    return all(file.manifest.type.startswith("video/") for file in files if file is not None)
 
 
 class Accounts:

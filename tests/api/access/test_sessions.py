@@ -204,6 +204,7 @@ async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip):
         for name, kind in (
             ("a.txt", "text/plain"),
             ("a.key", "application/octet-stream"),
+            ("backup", "application/octet-stream"),
             ("a/b", "video/mp4"),
         ):
             assert await status(node, "POST", f"/upload/{name}", ADMIN, FORM, body=form(name, kind)) == 201
@@ -234,12 +235,14 @@ async def test_an_account_watches_its_upload_on_the_same_connection():
     async with closed() as node:
         head = f"HTTP/1.1\r\nHost: 127.0.0.1\r\n{await account(node)}\r\n"
         client = await node.server.client()
-        for id in ("film", "film.m2ts"):
-            body = form("blob", "application/octet-stream")  # as Go's CreateFormFile sends it
+        octets = "application/octet-stream"  # as Go's CreateFormFile sends it
+        for id, kind in (("film", octets), ("trip.2024", octets), ("clip", "application/mp4")):
+            body = form("blob", kind)
             upload = f"POST /upload/{id} {head}{FORM}\r\nContent-Length: {len(body)}\r\n\r\n"
             assert (await client.ask(upload.encode() + body)).status == 201
             part = await client.ask(f"GET /videos/{id} {head}Range: bytes=1-\r\n\r\n".encode())
             assert (part.status, part.body) == (206, b"ytes")
+            assert (await client.ask(f"GET /v1/videos/{id} {head}\r\n".encode())).status == 200
 
 
 async def test_an_account_gets_no_other_file_as_the_newest_version_of_a_name():
