@@ -128,7 +128,8 @@ def revoke(name: str, wanted: str, as_json: bool) -> None:
     The exit code is 4 if a node has not confirmed, or if no disk has saved the change. Repeat the command to
     ask again.
 
-    Messages that the token has scheduled are still sent. `dayfly list --waiting` shows all plans.
+    Messages that the token has scheduled are still sent. `dayfly list --waiting` shows all plans, and
+    `dayfly retract NAME` cancels one.
     """
     if not name:
         raise BadOption("NAME is empty; `dayfly token list` shows the names")
@@ -141,11 +142,15 @@ def revoke(name: str, wanted: str, as_json: bool) -> None:
         click.echo(
             wrapped(f"{name}{several} is revoked on {', '.join(confirmation['confirmed']) or 'no node'}")
         )
+        _say("Messages that it has scheduled are still sent; see: dayfly list --waiting")
     _name(confirmation["unconfirmed"], "not confirmed by {}; the token may work there until they have linked")
     _name(confirmation["unable"], "unable to check tokens, because the release is too old: {}; upgrade")
     _name(confirmation["open"], "open to clients without a token: {}; use --private there")
     if not confirmation["saved"]:
-        _say("warning: no disk has saved this; if a stopped node has the token on its disk, it can return")
+        _say(
+            "warning: no disk has saved this, so the token can return from the disk of a stopped node; "
+            "if no node has a --data-dir, it cannot"
+        )
     if confirmation["unconfirmed"] or not confirmation["saved"]:
         sys.exit(EXIT_PARTIAL)
 
