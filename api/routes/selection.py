@@ -13,6 +13,7 @@ from api.access.grant import ALL, Prefixes, minimal
 from api.feeds.backlog import Backlog
 from api.feeds.cursor import Position
 from node.node import Node
+from node.series.values import is_ending
 from validator import Record
 from validator.manifest import manifest_of
 from validator.series import name_of
@@ -39,7 +40,6 @@ class Selection:
         only_newest: leave out the values that are not current. `prefix` then also matches names.
         backlog: needed to apply `position.start_ms`.
         allowed: the part of `prefix` that the client may read. Unlike an empty `prefix`, `()` is nothing.
-        reads_texts: false if the caller ignores the texts, so that long ones need not end a piece.
     """
 
     position: Position
@@ -50,7 +50,6 @@ class Selection:
     backlog: Backlog | None = None
     only_newest: bool = False
     allowed: Prefixes = ALL
-    reads_texts: bool = True
 
     @property
     def prefixes(self) -> Prefixes:
@@ -108,7 +107,7 @@ class Selection:
             if matches and (not self.only_files or manifest_of(record)):
                 found.append((last_seq, record))
             chars += len(record.raw)
-            if chars > PIECE_CHARS and self.reads_texts:
+            if chars > PIECE_CHARS:
                 break
         return found, last_seq
 
@@ -124,9 +123,7 @@ class Selection:
                 end = self.position.quiet_until
             else:
                 kinds += ("tombstone",)
-        prefixes = self.prefixes
-        if self.only_newest:  # a value's id has only the part up to the last slash in common with its name
-            prefixes = minimal(prefix[: prefix.rfind("/") + 1] for prefix in prefixes)
+        prefixes = covering_names(self.prefixes) if self.only_newest else self.prefixes
         arrived = node.arrivals(
             seq,
             PIECE_RECORDS,
@@ -145,8 +142,13 @@ class Selection:
         return arrived
 
 
+def covering_names(prefixes: Prefixes) -> Prefixes:
+    """Widen prefixes of names to those of ids. The two agree only up to the last slash."""
+    return minimal(prefix[: prefix.rfind("/") + 1] for prefix in prefixes)
+
+
 def _is_outdated(record: Record, newest_of: Callable[[str], Record | None]) -> bool:
-    if "ends: " in record.label and record.attributes.get("ends") in ("clear", "delete"):
+    if is_ending(record):
         return False
     newest = newest_of(name_of(record))
     return newest is None or newest.digest != record.digest

@@ -1,29 +1,35 @@
 """`GET /v1/topics`: what the dashboard's list has in each topic, so that a page need not load it to count."""
 
-from bisect import insort
-from contextlib import aclosing
+from collections.abc import Sequence
+from itertools import islice, product
 from typing import Final
 
 import msgspec
 import trio
+from cachetools import LRUCache
 from quart import Blueprint, Response
 
-from api.access.grant import Need, current_grant, needs
+from api.access.grant import Need, Prefixes, current_grant, needs
 from api.feeds.hub import Feeds
 from api.http.reply import json_response
 from api.openapi.declare import JSON, ResponseDoc, operation
-from api.routes.selection import Selection
-from validator import Record
+from api.routes.selection import PIECE_RECORDS, covering_names
+from eventbus import Event, RecordExpired, RecordRetracted, RecordStored, RecordSuperseded
+from node.series.rows import TopicRows
 
 TOPICS_MAX: Final = 200
 KEYS_MAX: Final = 100  # mirrored in api/dashboard/static/topics.js
+
+# For how many different sets of readable prefixes the rows are kept.
+RIGHTS_MAX: Final = 16
 
 _HEADERS: Final = {"content-type": JSON, "cache-control": "no-store"}
 
 
 class TopicView(msgspec.Struct):
     """`prefix` is the ids' beginning through the first slash, and empty for ids without one. `latest` has an
-    opaque key for each of the newest 100 records, oldest first. A record has the same key on every node."""
+    opaque key for each of the 100 records that arrived last. Keys are sorted by time, and are the same on
+    every node."""
 
     prefix: str
     records: int = 0
@@ -42,8 +48,14 @@ class TopicsView(msgspec.Struct):
 
 
 def make_blueprint(feeds: Feeds) -> Blueprint:
-    routes = Blueprint("topics", __name__)
+    routes, node = Blueprint("topics", __name__), feeds.node
     lock = trio.Lock()  # many open pages delay other tasks no more than one
+    by_rights = LRUCache[Prefixes, TopicRows](RIGHTS_MAX)
+
+    def on_events(events: Sequence[Event]) -> None:
+        if ids := [_removed_id(event) for event in events if type(event) is not RecordStored]:
+            for rows, id in product(by_rights.values(), ids):
+                rows.removed(id)
 
     @routes.get("/v1/topics")
     @needs(Need.READ)
@@ -51,36 +63,29 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
     async def list_topics() -> Response:
         """Count the records that you may read, by topic, as the dashboard lists them."""
         allowed = current_grant().require_narrowed([""])
-        selection = Selection(
-            feeds.position(None, "now"), only_newest=True, allowed=allowed, reads_texts=False
-        )
-        tally = _Tally()
-        async with aclosing(selection.records(feeds.node, lock)) as found:
-            async for _, record in found:
-                if record is not None:
-                    tally.add(record, feeds.node.ends_at(record))
-        topics = [topic for _, topic in sorted(tally.topics.items())]
-        return json_response(TopicsView(topics, tally.more, tally.records, tally.next_expiry), _HEADERS)
+        if not by_rights:  # a node that nobody asks needs no listener
+            node.bus.listen(on_events)
+        rows = by_rights.setdefault(allowed, TopicRows(node, allowed, covering_names(allowed)))
+        more = True
+        while more:
+            async with lock:
+                more = rows.read_piece(PIECE_RECORDS)
+        return json_response(_view(rows), _HEADERS)
 
     return routes
 
 
-class _Tally:
-    def __init__(self) -> None:
-        self.topics: dict[str, TopicView] = {}
-        self.more = False
-        self.records = 0
-        self.next_expiry: int | None = None
+def _removed_id(event: Event) -> str:
+    match event:
+        case RecordExpired(record) | RecordSuperseded(record) | RecordRetracted(record):
+            return record.id
+    return ""
 
-    def add(self, record: Record, ends_at: int) -> None:
-        self.records += 1
-        self.next_expiry = min(self.next_expiry or ends_at, ends_at)
-        prefix = record.id[: record.id.find("/") + 1]
-        if (topic := self.topics.get(prefix)) is None:
-            if len(self.topics) == TOPICS_MAX:
-                self.more = True
-                return
-            topic = self.topics[prefix] = TopicView(prefix)
-        topic.records += 1
-        insort(topic.latest, f"{record.time_stamp:012x}{record.digest[:4].hex()}")
-        del topic.latest[:-KEYS_MAX]
+
+def _view(rows: TopicRows) -> TopicsView:
+    topics = []
+    for prefix in sorted(islice(reversed(rows.topics), TOPICS_MAX)):
+        records = rows.topics[prefix].values()
+        keys = [f"{r.time_stamp:012x}{r.digest[:4].hex()}" for r in islice(reversed(records), KEYS_MAX)]
+        topics.append(TopicView(prefix, len(records), sorted(keys)))
+    return TopicsView(topics, len(rows.topics) > TOPICS_MAX, len(rows.keys), rows.next_expiry())

@@ -24,6 +24,11 @@ _LOAD_RECORDS = 10_000
 _Members = dict[str, list[Record]]
 
 
+def is_ending(record: Record) -> bool:
+    """A clear or a delete is no value, so nothing outdates it."""
+    return "ends: " in record.label and record.attributes.get("ends") in ("clear", "delete")
+
+
 class Values:
     """Make it before other listeners of the bus, so that they find it up to date."""
 
@@ -45,7 +50,7 @@ class Values:
 
     def last_value(self, name: str) -> Record | None:
         """Like `newest`, but regardless of `ends: delete`."""
-        last, plain = self._last(self._values, name), self._plain(name)
+        last, plain = self._last(self._values, name), self.plain(name)
         return max(last, plain, key=rank_of) if last and plain else last or plain
 
     def last_member(self, name: str) -> Record | None:
@@ -60,7 +65,7 @@ class Values:
 
     def history(self, name: str, before: Rank | None = None, count_max: int | None = None) -> list[Record]:
         """Return the values that rank below `before`, newest first, also those before a delete."""
-        values, plain = self._values.get(name, []), self._plain(name)
+        values, plain = self._values.get(name, []), self.plain(name)
         end = len(values) if before is None else bisect_left(values, before, key=rank_of)
         found: Iterator[Record] = filter(self._lives, map(values.__getitem__, reversed(range(end))))
         if plain and (before is None or rank_of(plain) < before):
@@ -69,7 +74,7 @@ class Values:
 
     def count(self, name: str) -> int:
         """Expired values count until the sweep removes them."""
-        return len(self._values.get(name, ())) + (self._plain(name) is not None)
+        return len(self._values.get(name, ())) + (self.plain(name) is not None)
 
     def names(self, prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
         """Return the names that have a value with the attribute `series`, sorted."""
@@ -82,7 +87,12 @@ class Values:
         """Whether the name has no member, and is free as an id."""
         return self._store.get(name, self._wall_ms()) is None and self.last_member(name) is None
 
-    def _plain(self, name: str) -> Record | None:
+    def is_shared(self, record: Record) -> bool:
+        """False only if no other record has the same name. Much quicker than `newest`."""
+        return "series: " in record.label or record.id in self._values or record.id in self._deletes
+
+    def plain(self, name: str) -> Record | None:
+        """Return the value whose id is the name."""
         record = self._store.get(name, self._wall_ms())
         if record is None or is_hidden(record):
             return None

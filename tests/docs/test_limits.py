@@ -37,6 +37,7 @@ SOURCES = {
     "`search`": "api.routes.listing:SEARCH_CHARS_MAX",
     "`limit` of a page of records, series or jobs": "api.routes.listing:PAGE_RECORDS_MAX",
     "topics in `/v1/topics`": "api.routes.topics:TOPICS_MAX",
+    "different rights for which `/v1/topics` keeps its counts": "api.routes.topics:RIGHTS_MAX",
     "keys of one topic there": "api.routes.topics:KEYS_MAX",
     "open feeds": "feeds_max feeds_per_address_max",
     "feeds on one `/v1/ws`": "subscriptions_max",

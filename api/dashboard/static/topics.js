@@ -8,7 +8,7 @@ const KEY = "dayfly.read";
 /** How many keys the node sends for a topic. */
 const KEYS_MAX = 100;
 const TICK_MS = 250;
-/** The node reads all records for an answer, so the pause after it is a multiple of the time that it took. */
+/** The pause after an answer is a multiple of the time that it took, which spares a busy node and a slow network. */
 const PAUSE = { leastMs: 500, factor: 20, mostMs: 30_000 };
 
 const $ = (id) => document.getElementById(id);

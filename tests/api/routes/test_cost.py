@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from api.ntfy.message_id import make_id
-from api.routes.selection import PIECE_CHARS, PIECE_RECORDS
+from api.routes.selection import PIECE_RECORDS
 from tests.api.live import live, post
 from validator import Record
 
@@ -102,12 +102,13 @@ async def test_other_tasks_run_while_the_topics_are_counted(running):
     assert 0 < max(steps) <= 2 * PIECE_RECORDS  # trio may reverse the order of tasks between two turns
 
 
-async def test_counting_the_topics_visits_long_texts_once(running):
-    it = Filled(running, 10)
-    for n in range(20):
-        post(it.node, "x" * (PIECE_CHARS + 1), f"long/{n}")
-    await it.get("/v1/topics")
-    assert 20 <= it.visited <= 40
+async def test_the_topics_are_counted_from_the_changes_alone(running):
+    it = Filled(running, 3 * PIECE_RECORDS)
+    before = json.loads(await it.get("/v1/topics"))["records"]
+    it.node.retract("busy/new")
+    post(it.node, "x", "rare/1")
+    post(it.node, "x", "rare/2")
+    assert (json.loads(await it.get("/v1/topics"))["records"], it.visited) == (before + 1, 3)
 
 
 async def test_the_cursor_of_a_filtered_list_passes_all_other_records(running):

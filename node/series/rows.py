@@ -1,0 +1,102 @@
+"""The rows of the dashboard's list, by topic: all records but the older values of series.
+
+The store's index by topic cannot count them: it has hashes for names, and older values among its entries.
+Arrivals are read only when a client asks, which keeps the work away from posts. Removals apply at once, so no
+text outlives its record here.
+"""
+
+from collections.abc import Iterable
+
+from node.node import Node
+from node.series.values import is_ending
+from storage import Index
+from storage.sums import TIME_BYTES
+from validator import Record
+from validator.series import name_of
+
+
+class TopicRows:
+    """What a client that may read the prefixes `allowed` sees. The ids of all that begin with `under`.
+
+    Attributes:
+        topics: by prefix, then by id, both with the latest arrival last. No topic is empty.
+        keys: the keys of all rows.
+    """
+
+    def __init__(self, node: Node, allowed: tuple[str, ...], under: tuple[str, ...]) -> None:
+        self.topics: dict[str, dict[str, Record]] = {}
+        self.keys = Index()
+        self._node = node
+        self._allowed = allowed
+        self._under = under
+        self._values: dict[str, Record] = {}  # by name: the row of each series
+        self._seq = 0
+
+    def next_expiry(self) -> int | None:
+        first = self.keys.first()
+        return None if first is None else int.from_bytes(first[:TIME_BYTES], "big") + self._node.config.ttl_ms
+
+    def read_piece(self, count_max: int) -> bool:
+        """Take in the next arrivals. Return whether more may be left."""
+        node, allowed = self._node, self._allowed
+        arrived = node.arrivals(self._seq, count_max, prefix=self._under)
+        rows, names = list[Record](), dict[str, None]()
+        for _, record in arrived:
+            if record is None:
+                continue
+            if node.series.is_shared(record):
+                names[name := name_of(record)] = None
+                if is_ending(record) and self._may_read(record, name):
+                    rows.append(record)
+            elif record.id.startswith(allowed):
+                rows.append(record)
+        self._add(rows)
+        for name in names:
+            self._settle(name)
+        is_full = len(arrived) == count_max
+        self._seq = arrived[-1][0] if is_full else node.store_statistics().seq
+        return is_full
+
+    def removed(self, id: str) -> None:
+        """A record with this id has left the store."""
+        row = self.topics.get(_prefix(id), {}).get(id)
+        if row is not None and not self._node.has(row.digest):
+            self._discard(row)
+            if self._node.series.is_shared(row):
+                self._settle(name_of(row))
+
+    def _may_read(self, record: Record, name: str) -> bool:
+        return record.id.startswith(self._allowed) or name.startswith(self._allowed)
+
+    def _settle(self, name: str) -> None:
+        """Make the current value the only row of a series."""
+        newest = self._node.series.newest(name)
+        for before in (self._values.pop(name, None), self._node.series.plain(name)):
+            if before is not None and (newest is None or before.key != newest.key):
+                self._discard(before)
+        if newest is not None and self._may_read(newest, name):
+            self._add([newest])
+            if "series" in newest.attributes:
+                self._values[name] = newest
+
+    def _add(self, records: Iterable[Record]) -> None:
+        topics, keys = self.topics, list[bytes]()
+        for record in records:
+            prefix = _prefix(record.id)
+            rows = topics[prefix] = topics.pop(prefix, {})
+            if (before := rows.pop(record.id, None)) is not None:
+                self.keys.discard(before.key)
+            rows[record.id] = record
+            keys.append(record.key)
+        self.keys.extend(keys)
+
+    def _discard(self, record: Record) -> None:
+        if self.keys.discard(record.key):
+            rows = self.topics[prefix := _prefix(record.id)]
+            del rows[record.id]
+            if not rows:
+                del self.topics[prefix]
+
+
+def _prefix(id: str) -> str:
+    return id[: id.find("/") + 1]
