@@ -1,5 +1,6 @@
 """The routes of `/v1/series`."""
 
+from msgspec.structs import replace
 from quart import Blueprint, Response, request
 
 from api.access.grant import Need, current_grant, needs
@@ -53,6 +54,8 @@ from api.series.views import (
 )
 from node.node import Node
 
+BRIEF_CHARS = 200
+
 _NAME = ID._replace(name="name", text="Name of the series, percent-encoded. The rules for ids apply.")
 _SWITCH = {**TEXT, "enum": list(SWITCHES)}
 _LIMIT = Parameter(
@@ -98,6 +101,7 @@ _list = operation(
     parameters=(
         Parameter("prefix", "query", "Only names that begin with this text.", TEXT),
         Parameter("waiting", "query", "`1`: only names that have a plan, or are late.", _SWITCH),
+        Parameter("brief", "query", f"`1`: cut each `raw` after {BRIEF_CHARS} characters.", _SWITCH),
         _LIMIT,
         Parameter("after", "query", "Only names that sort after this one.", TEXT),
         PREFER,
@@ -172,15 +176,16 @@ def _page(node: Node, query: Query) -> SeriesPageView:
     sources = [node.plans.names] if is_on(query, "waiting") else [node.plans.names, node.series.names]
     allowed = current_grant().require_narrowed([prefix])
     names = sorted({name for under in sources for each in allowed for name in under(each, after, limit + 1)})
-    return SeriesPageView(*page_of((_row(node, name) for name in names), limit))
+    chars_max = BRIEF_CHARS if is_on(query, "brief") else None
+    return SeriesPageView(*page_of((_row(node, name, chars_max) for name in names), limit))
 
 
-def _row(node: Node, name: str) -> SeriesView:
+def _row(node: Node, name: str, chars_max: int | None) -> SeriesView:
     newest, plan = node.series.newest(name), node.plans.get(name)
     return SeriesView(
         name,
         node.series.count(name),
-        None if newest is None else record_view(node, newest),
-        None if plan is None else plan_view(plan),
+        None if newest is None else replace(record_view(node, newest), raw=newest.raw[:chars_max]),
+        None if plan is None else replace(plan_view(plan), raw=plan.raw[:chars_max]),
         node.plans.late_since(name),
     )

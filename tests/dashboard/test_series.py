@@ -58,6 +58,19 @@ def test_a_chatty_sensor_has_one_row_and_costs_few_requests(node, open_tab):
     tab.close()
 
 
+def test_long_texts_are_not_fetched_again_by_the_polls(node, open_tab):
+    for query in ("", "in=26h&back=back"):
+        put(node, "backups/log", "long " * 10_000, query)
+    tab = open_tab(node, width=390)
+    has(tab.page.locator("#expected-count"), "1 fine")
+    has(tab.row("backups/log").locator(".count"), " · 1 value")
+    asked = tab.page.evaluate(
+        "performance.getEntriesByType('resource').map(e => [e.name, e.decodedBodySize])"
+    )
+    assert 0 < max(size for url, size in asked if "/v1/series" in url) < 2000
+    tab.close()
+
+
 def test_the_row_follows_pause_retraction_search_and_delete(node, open_tab):
     tab = open_tab(node)
     texts = tab.page.locator(".row .payload", has_text="state")

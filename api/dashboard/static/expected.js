@@ -57,7 +57,7 @@ export class Expected {
       const [entries, askedAt] = [[], [Date.now(), performance.now()]];
       let page;
       do {
-        page = await ask(`/v1/series?${new URLSearchParams({ waiting: 1, limit: PAGE, after: entries.at(-1)?.name ?? "" })}`);
+        page = await ask(`/v1/series?${new URLSearchParams({ waiting: 1, brief: 1, limit: PAGE, after: entries.at(-1)?.name ?? "" })}`);
         entries.push(...page.series.map(lean));
       } while (page.more && page.series.length && entries.length < NAMES_MAX);
       Object.assign(this, { entries: entries.filter((entry) => entry.plan || entry.late_since), more: page.more, answeredAt: askedAt });

@@ -10,9 +10,9 @@ const ASK_MS = { changed: 1000, quiet: 15_000 };
 /** The node reads every value for a plot, so a long series is plotted less often: 10,000 values once a minute. */
 const PLOT_MS_PER_VALUE = 6;
 
-/** Return the node's entry for a name in `/v1/series`, or undefined. */
-export async function listed(name) {
-  const { series: [first] } = await ask(`/v1/series?${new URLSearchParams({ prefix: name, limit: 1 })}`);
+/** Return the node's entry for a name in `/v1/series`, or undefined. With `brief`, its texts are cut. */
+export async function listed(name, { brief = false } = {}) {
+  const { series: [first] } = await ask(`/v1/series?${new URLSearchParams({ prefix: name, limit: 1, brief })}`);
   return first?.name === name ? first : undefined;
 }
 
@@ -41,7 +41,7 @@ export class Summary {
     if (this.asking || document.hidden || performance.now() - this.askedAt < ASK_MS[this.changed ? "changed" : "quiet"]) return;
     Object.assign(this, { asking: true, changed: false, askedAt: performance.now() });
     try {
-      const count = (await listed(this.name))?.count ?? 0;
+      const count = (await listed(this.name, { brief: true }))?.count ?? 0;
       this.element.querySelector(".count").textContent = count ? ` · ${plural(count, this.noun)}` : "";
       if (count < 2 || numberIn(this.record) === null) {
         [this.points, this.plottedAt] = [[], -Infinity];

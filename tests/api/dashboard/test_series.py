@@ -58,3 +58,13 @@ def test_a_day_of_values_becomes_few_points_in_order():
     assert points[-1].time_stamp == 9999 * 8640
     (peak,) = (point.time_stamp for point in points if point.high == 99)
     assert 0 <= peak - 4321 * 8640 < 86_400_000 / 60
+
+
+def test_a_brief_list_cuts_the_texts_that_a_page_polls(node):
+    text = "ü" * 5000
+    for query in ("", "?in=1h"):
+        assert node.ask("PUT", f"/v1/series/long/log{query}", text.encode()).status == 201
+    for query, chars in (("", 5000), ("&brief=1", 200)):
+        (entry,) = node.get(f"/v1/series?prefix=long/{query}")["series"]
+        assert entry["newest"]["raw"] == entry["plan"]["raw"] == text[:chars]
+        assert entry["newest"]["size"] == 10_000
