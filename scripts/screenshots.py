@@ -23,7 +23,7 @@ from tests.processes import Cluster, NodeProcess, cluster, use_temporary_state_f
 
 FOLDER = ROOT / "docs" / "screenshots"
 NAMES = ("laptop", "nas", "raspberry-pi", "web-server")
-SIZES = {"wide": ViewportSize(width=1366, height=920), "narrow": ViewportSize(width=390, height=844)}
+SIZES = {"wide": ViewportSize(width=1366, height=940), "narrow": ViewportSize(width=390, height=844)}
 THEMES = ("light", "dark")
 SCALE = 1.5  # sharp on most screens, and about 300 KB at most
 VALUES = 60
