@@ -133,11 +133,7 @@ class Connector:
             )
             key = self._security.key_of(channel)
             if key is None:
-                raise Refused(
-                    "key",
-                    "the peer's key was just removed from our key file; give both nodes the same key file",
-                    theirs,
-                )
+                raise Refused("key", "the peer's key was just removed from our key file", theirs)
         except Refused as refused:
             if not dialled and refused.theirs is not None:
                 address = format_address(address, refused.theirs.port)

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 # The largest plaintext of a TLS record (RFC 8446, section 5.1).
 TLS_RECORD_BYTES = 16 * 1024
 
-_SAME_KEY = "give both nodes the same key file"
+# A node cannot tell a removed machine from one that has missed the new key.
+_SAME_KEY = "give both nodes the same key file, unless one was removed"
 _OTHER_CLUSTER = (
     "cluster",
     "the peer has our cluster key but another cluster name; give both nodes the same --cluster",

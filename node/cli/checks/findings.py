@@ -38,7 +38,7 @@ FIXES = {
     "clock": _SET_CLOCK,
     "certificate": _SET_CLOCK,
     "version": "install the same version of dayfly on both machines",
-    "key": _SAME_KEY,
+    "key": f"{_SAME_KEY}, unless one was removed; after `dayfly rekey`, see `dayfly invite --rekey`",
     "open": _SAME_KEY,
     "encrypted": _SAME_KEY,
 }

@@ -133,7 +133,7 @@ def test_a_node_that_its_cluster_refuses_gets_the_reason_and_a_fix(tmp_path: Pat
             "key": c.add(*other_key, *join, multicast=False),
             "clock": late,
         }
-        fixes = {"cluster": "--cluster", "key": "--key-file", "clock": "NTP"}
+        fixes = {"cluster": "--cluster", "key": "--key-file, unless one was removed", "clock": "NTP"}
         for code, misfit in misfits.items():
             wait_until(partial(refused, misfit), f"the node is refused because of its {code}")
             result = doctor(misfit)
