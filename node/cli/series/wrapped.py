@@ -27,14 +27,11 @@ LINGER_S = 2.0
 _LINGER_BYTES = 4 << 20
 _POLL_S = 0.05
 
-# The order between two pipes is lost: a full pipe and one read of earlier output can arrive after an error.
-_OVERTAKEN_BYTES_MAX = 2 * 65_536
-_ERROR_BYTES_MAX = TAIL_BYTES_MAX // 4
-
 # As in a POSIX shell.
 EXIT_CANNOT_RUN, EXIT_NOT_FOUND, EXIT_SIGNAL_BASE = 126, 127, 128
 
 _KEYBOARD_SIGNALS = (signal.SIGINT, *QUIT_SIGNALS)
+_CUT = "…"
 _ANSI = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
 
@@ -99,33 +96,38 @@ def _forwarding_signals() -> Generator[tuple[list["subprocess.Popen[bytes]"], li
 
 
 class _Tail:
+    """The streams are kept apart: their order is lost in two pipes, so output can overtake the last error."""
+
     def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._data = self._error = b""
-        self._since_error = 0
+        self._ends = {False: b"", True: b""}
 
     def add(self, data: bytes, is_error: bool) -> None:
-        with self._lock:
-            self._data = (self._data + data)[-TAIL_BYTES_MAX - 1 :]
-            self._since_error = 0 if is_error else self._since_error + len(data)
-            if is_error:
-                self._error = (self._error + data)[-_ERROR_BYTES_MAX:]
+        self._ends[is_error] = (self._ends[is_error] + data)[-TAIL_BYTES_MAX - 1 :]
 
     def text(self) -> str:
-        data = self._data
-        if self._error and TAIL_BYTES_MAX - len(self._error) < self._since_error <= _OVERTAKEN_BYTES_MAX:
-            data = (data + b"\n" + self._error)[-TAIL_BYTES_MAX - 1 :]
-        if is_cut := len(data) > TAIL_BYTES_MAX:
-            data = data[1:].lstrip(bytes(range(0x80, 0xC0)))  # the rest of a UTF-8 sequence
-        try:
-            text = decode(data)
-        except NotText:
-            text = data.decode(errors="replace")
-        # A progress bar redraws its line after a carriage return.
-        lines = [line.rstrip("\r").rpartition("\r")[2] for line in _ANSI.sub("", text).split("\n")]
-        shown = "\n".join(plain(line.expandtabs()) for line in lines).strip().encode()
-        is_cut |= len(shown) > TAIL_BYTES_MAX
-        return "…" * is_cut + shown[-TAIL_BYTES_MAX:].decode(errors="ignore")
+        """Standard output, then standard error. Each gets half of the room, and what the other leaves."""
+        out, error = map(_readable, self._ends.values())
+        room = TAIL_BYTES_MAX - 1
+        error = _last(error, max(room // 2, room - len(out.encode())))
+        return f"{_last(out, room - len(error.encode()))}\n{error}".strip()
+
+
+def _readable(data: bytes) -> str:
+    if is_cut := len(data) > TAIL_BYTES_MAX:
+        data = data[1:].lstrip(bytes(range(0x80, 0xC0)))  # the rest of a UTF-8 sequence
+    try:
+        text = decode(data)
+    except NotText:
+        text = data.decode(errors="replace")
+    # A progress bar redraws its line after a carriage return.
+    lines = [line.rstrip("\r").rpartition("\r")[2] for line in _ANSI.sub("", text).split("\n")]
+    return _CUT * is_cut + "\n".join(plain(line.expandtabs()) for line in lines).strip()
+
+
+def _last(text: str, bytes_max: int) -> str:
+    if len(data := text.encode()) <= bytes_max:
+        return text
+    return _CUT + data[len(_CUT.encode()) - bytes_max :].decode(errors="ignore")
 
 
 class _Pump(threading.Thread):
