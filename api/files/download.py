@@ -59,6 +59,9 @@ DOWNLOAD_PROBLEMS: Final = (
     ),
 )
 RANGE: Final = Parameter("Range", "header", "One range of bytes, such as `bytes=0-1023`.", TEXT)
+EXACT: Final = Parameter(
+    "exact", "query", "`1`: only the file with this id, whatever versions follow it.", TEXT
+)
 
 
 def visible_file(node: Node, id: str) -> File:

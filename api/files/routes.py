@@ -15,6 +15,7 @@ from api.feeds.hub import Feeds
 from api.files.download import (
     DOWNLOAD_ANSWERS,
     DOWNLOAD_PROBLEMS,
+    EXACT,
     RANGE,
     Downloads,
     newest_file,
@@ -78,7 +79,6 @@ UPLOAD_PARAMETERS = (
         text=f"How long to wait for nodes: at most {FILE_TIMEOUT_DEFAULT}, which is the default."
     ),
 )
-_EXACT = Parameter("exact", "query", "`1`: only the file with this id, whatever versions follow it.", TEXT)
 _VERSIONS_MAY_STAY = (
     "only this id is retracted: the node is catching up, and later versions may be on their way;"
     " repeat the request when the node is ready"
@@ -115,7 +115,7 @@ _get = operation(
         ID,
         RANGE,
         Parameter("spread", "query", "Show how much of the file each node holds.", TEXT),
-        _EXACT,
+        EXACT,
     ),
     example="curl {node}/v1/files/hello.txt",
 )
@@ -128,7 +128,7 @@ _delete = retract_operation(
     problems=(*RETRACT_PROBLEMS, "catching-up"),
     parameters=(
         *RETRACT_PARAMETERS,
-        _EXACT,
+        EXACT,
         PREFER._replace(text="`caught-up`: refuse while versions may be missing."),
     ),
     example="curl -X DELETE {node}/v1/files/old.txt",

@@ -10,6 +10,7 @@ from quart import Blueprint, Response, request
 from api.access.grant import Need, needs
 from api.access.visitor import Visitor
 from api.dashboard.page import FOLDER, HEADERS, TYPES, StaticFile, answer_file
+from api.files.download import EXACT
 from api.openapi.declare import NOT_MODIFIED, TEXT, ResponseDoc, operation
 from api.routes.records import ID
 from node.node import Node
@@ -27,7 +28,7 @@ def make_blueprint(node: Node) -> Blueprint:
 
     @routes.get("/play/<any_id:id>")
     @needs(Need.PUBLIC)
-    @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}), NOT_MODIFIED, parameters=(_ANY_ID,))
+    @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}), NOT_MODIFIED, parameters=(_ANY_ID, EXACT))
     async def play(id: str) -> Response:
         """Open a page that plays a video.
 

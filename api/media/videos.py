@@ -7,11 +7,20 @@ import trio
 from quart import Blueprint, Response, request
 from werkzeug.routing import BaseConverter
 
-from api.access.grant import Need, needs
+from api.access.grant import Need, current_grant, needs
 from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.hub import Feeds
-from api.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, newest_file
+from api.files.download import (
+    DOWNLOAD_ANSWERS,
+    DOWNLOAD_PROBLEMS,
+    EXACT,
+    RANGE,
+    Downloads,
+    newest_file,
+    visible_file,
+)
+from api.files.receive import is_set
 from api.http.body import client_address, watching
 from api.http.params import WAIT_FOR_RECORDS, parse_wait_s
 from api.http.reply import json_response
@@ -48,6 +57,7 @@ _show = operation(
     problems=("bad-id", "not-found", "catching-up", "retracted", "not-media"),
     parameters=(
         ID,
+        EXACT,
         WAIT_FOR_RECORDS._replace(text="Wait up to this long until the state of the job changes."),
     ),
 )
@@ -64,6 +74,7 @@ _part = operation(
         ),
         Parameter("result", "query", "Manifests add this, so that a player never mixes two results.", TEXT),
         Parameter("failover", "query", "`yes`: `master.m3u8` also names two other nodes.", TEXT),
+        EXACT,
         RANGE,
     ),
 )
@@ -95,7 +106,8 @@ def make_blueprint(feeds: Feeds, downloads: Downloads) -> Blueprint:
         """Get one file of an encoded video: a playlist, a video or audio track, or the preview image."""
         if request.scope["raw_path"].lower().endswith(f"%2f{name}".encode()):
             return await show_video(f"{id}/{name}")  # this slash belongs to the id
-        video, asked = _ready(node, id), request.args.get("result")
+        asked = request.args.get("result")
+        video = _first_version(node, id, asked) or _ready(node, id)
         if asked not in (None, video.tag):
             raise Problem("not-found", "this node has another result for the video; load the manifest again")
         response = await _answer_part(node, downloads, id, video, name)
@@ -119,12 +131,20 @@ def refuse_unusable(view: VideoView) -> None:
 
 
 def _job(node: Node, id: str) -> Job:
-    file = newest_file(node, id)
+    file = visible_file(node, id) if is_set("exact") else newest_file(node, id)
     job = node.videos.job_of(file)
     if job is None:
         detail = f"this file has the type {file.manifest.type}; if it is a video, send its id to /v1/jobs"
         raise Problem("not-media", detail)
     return job
+
+
+def _first_version(node: Node, id: str, tag: str | None) -> ReadyVideo | None:
+    """The URLs in a manifest have its tag but no `exact`, and the id of a first version is also the name."""
+    file = node.files.get(id) if tag and current_grant().may_read(id) else None
+    job = file and node.videos.job_of(file)
+    video = node.videos.ready(job) if job else None
+    return video if video and video.tag == tag else None
 
 
 def _ready(node: Node, id: str) -> ReadyVideo:

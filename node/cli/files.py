@@ -271,6 +271,7 @@ def _bars(name: str) -> AbstractContextManager[OnFileProgress | None]:
 @click.command()
 @click.argument("record_id", callback=text_to_send, metavar="ID")
 @click.option("--history", is_flag=True, help="List all values of this name, oldest first.")
+@click.option("--exact", is_flag=True, help="Get the record with this id, even if newer values follow it.")
 @click.option(
     "-o",
     "--output",
@@ -281,7 +282,7 @@ def _bars(name: str) -> AbstractContextManager[OnFileProgress | None]:
 @node_options
 @click.option("--json", "as_json", is_flag=True, help="Print the whole record as JSON, not only its text.")
 def get(
-    record_id: str, history: bool, output: str | None, force: bool, client: Client, as_json: bool
+    record_id: str, history: bool, exact: bool, output: str | None, force: bool, client: Client, as_json: bool
 ) -> None:
     """Print a text or the newest value, or download a file or folder.
 
@@ -298,12 +299,13 @@ def get(
     if as_json and output is not None:
         end("give --json or --output, not both", EXIT_USAGE)
     if history:
-        if output is not None:
-            end("give --history or --output, not both", EXIT_USAGE)
+        if output is not None or exact:
+            end(f"give --history or {'--exact' if exact else '--output'}, not both", EXIT_USAGE)
         _print_history(client, record_id, wants_json(as_json))
         return
-    record = current(client, record_id) or find_pasted(client, record_id)
-    if record is None and record_id.endswith("/") and _get_folder(client, record_id, output, force, as_json):
+    record = client.get(record_id) if exact else current(client, record_id) or find_pasted(client, record_id)
+    is_folder = record is None and not exact and record_id.endswith("/")
+    if is_folder and _get_folder(client, record_id, output, force, as_json):
         return
     if record is None:
         end(f"there is no record with the id {record_id!r}; {why_missing(client, record_id)}", EXIT_REFUSED)
@@ -318,7 +320,8 @@ def get(
             _show(manifest.message)
         _save(client, record.id, None if manifest else record.raw, path, force)
     elif manifest:
-        client.fetch(record.id, sys.stdout.buffer)  # no bar: the next program may use the terminal
+        # No bar: the next program may use the terminal.
+        client.fetch(record.id, sys.stdout.buffer, exact=True)
         sys.stdout.buffer.flush()
     elif sys.stdout.isatty():
         _show(record.raw)
@@ -366,6 +369,8 @@ def _print_history(client: Client, name: str, as_json: bool) -> None:
         for value in values
     ]
     print_table(["time", "id", "text"], rows, spare=("id",), cut=True, empty="")
+    if any(value.id == name for value in values[:-1]):
+        click.echo("One id is the name, which means the newest. To get it, add --exact.")
 
 
 def _show(text: str) -> None:
@@ -379,7 +384,7 @@ def _save(client: Client, id: str, text: str | None, path: Path, force: bool) ->
     try:
         if text is None:
             with _bars(path.name) as on_progress:
-                size = client.fetch(id, path, force=force, on_progress=on_progress).size
+                size = client.fetch(id, path, force=force, on_progress=on_progress, exact=True).size
         else:
             with path.open("wb" if force else "xb") as stream:
                 size = stream.write(text.encode())

@@ -338,6 +338,7 @@ class Client:
         *,
         force: bool = False,
         on_progress: OnFileProgress | None = None,
+        exact: bool = False,
     ) -> FileView:
         """Download the newest version of a file and check its SHA-256. A download resumes, on any node.
 
@@ -345,6 +346,7 @@ class Client:
             to: a path, a folder in which to save the file under its name, or a file that is open for writing.
             force: whether to replace a file that exists.
             on_progress: called regularly with the progress. It can raise an exception to stop the download.
+            exact: take the file with this id. The first version needs it, because its id is the name.
 
         Raises:
             NodeRefused: there is no such file, or the nodes refused the request.
@@ -352,7 +354,7 @@ class Client:
             OSError: the file exists, or cannot be written.
         """
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress)
-        file = transfer.retry(lambda: transfer.availability(id, newest=True))
+        file = transfer.retry(lambda: transfer.availability(id, newest=not exact))
         if isinstance(to, str | Path):
             save_file(transfer, file, destination(to, file.name), force)
         else:

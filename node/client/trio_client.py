@@ -177,10 +177,13 @@ class TrioClient:
         *,
         force: bool = False,
         on_progress: OnFileProgress | None = None,
+        exact: bool = False,
     ) -> FileView:
         """Download a file. See `Client.fetch`."""
         report = partial(_report, on_progress)
-        return await _in_thread(partial(self._client.fetch, id, to, force=force, on_progress=report))
+        return await _in_thread(
+            partial(self._client.fetch, id, to, force=force, on_progress=report, exact=exact)
+        )
 
     async def files(
         self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None

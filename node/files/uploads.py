@@ -291,6 +291,9 @@ class Uploads:
             record = posted.record(manifest.text())
         return submit(record) if submit else self._admission.submit_many((record,), self.wall_ms())[0]
 
+    def has_versions(self, id: str) -> bool:
+        return self._values.last_member(id) is not None
+
     def _as_version(self, posted: PostedFile, has_bytes: Callable[[Manifest], bool]) -> PostedFile:
         """Choose the id: the newest version's if it has these bytes and attributes, or else a new one."""
         name, wall_ms = posted.id or "", self.wall_ms()

@@ -58,7 +58,7 @@ class Videos:
         clock: Callable[[], Now],
     ) -> None:
         self._config, self._cluster, self._clock = config, cluster, clock
-        self._opened = uploads.opened
+        self._opened, self._has_versions = uploads.opened, uploads.has_versions
         self._is_off = config.validator == "ed25519"
         self._job_index = JobIndex(lambda id: store.get(id, clock().wall_ms), config.ttl_ms)
         self.worker = Worker(config, self._job_index, admission, uploads, clock, self._ended)
@@ -212,13 +212,14 @@ class Videos:
         if video is None or job.manifest is None:
             raise FileError("not-found", "the video has expired or was taken back")
         tries = [_try_view(job, claim, end) for claim, end in status.tries]
+        query = "?exact=1" if self._has_versions(video.id) else ""  # else the id would mean the newest
         view = VideoView(
             *(video.id, job.manifest.name, job.manifest.size, job.key, status.state),
             *(
                 video.time_stamp,
                 video.ends_at(self._config.ttl_ms),
-                f"/v1/files/{id}",
-                play_path(video.id),
+                f"/v1/files/{id}{query}",
+                play_path(video.id) + query,
                 tries,
             ),
             detail=next((end.detail for _, end in reversed(status.tries) if end and end.counts), ""),
@@ -226,7 +227,7 @@ class Videos:
         if self._is_off:
             return replace(view, state="off", detail=_UNSIGNED)
         if result := _result(job, status):
-            return _with_result(view, result.encoded)
+            return _with_result(view, result.encoded, query)
         if status.state == "encoding":
             return self._with_progress(view, job, next(c for c, end in status.tries if end is None))
         if status.state == "waiting" and not view.detail:
@@ -263,7 +264,7 @@ def _try_view(job: Job, claim: Claim, end: GaveUp | None) -> TryView:
     return view if end is None else replace(view, code=end.code, detail=end.detail)
 
 
-def _with_result(view: VideoView, encoded: Encoded) -> VideoView:
+def _with_result(view: VideoView, encoded: Encoded, query: str) -> VideoView:
     path = video_path(view.id)
     return replace(
         view,
@@ -271,7 +272,7 @@ def _with_result(view: VideoView, encoded: Encoded) -> VideoView:
         node=encoded.node_name,
         duration_s=encoded.duration_s,
         qualities=[QualityView(r.width, r.height, r.bandwidth) for r in encoded.pictures],
-        dash=f"{path}/manifest.mpd",
-        hls=f"{path}/master.m3u8",
-        poster=encoded.poster and f"{path}/{encoded.poster}",
+        dash=f"{path}/manifest.mpd{query}",
+        hls=f"{path}/master.m3u8{query}",
+        poster=encoded.poster and f"{path}/{encoded.poster}{query}",
     )

@@ -28,7 +28,7 @@ export function fileView(id, file) {
     make("a", { href: filePath(id), download: "", textContent: visible(file.name) }),
     make("span", { className: "muted", textContent: ` · ${bytes(file.size)} · ${visible(file.type)}` }),
   );
-  if (file.type.startsWith("video/")) view.append(" · ", make("a", { href: `/play/${encodeURIComponent(id)}`, textContent: "Open the player" }));
+  if (file.type.startsWith("video/")) view.append(" · ", make("a", { href: `/play/${encodeURIComponent(id)}?exact=1`, textContent: "Open the player" }));
   const shown = preview(filePath(id), file);
   shown?.addEventListener("error", () => shown.replaceWith(make("p", { className: "muted", textContent: "This file cannot be shown here." })));
   if (shown) view.append(shown);

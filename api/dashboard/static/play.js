@@ -10,7 +10,8 @@ const ASK_TIMEOUT_MS = 5000;
 
 const $ = (id) => document.getElementById(id);
 const video = $("video");
-const path = `/v1/videos/${location.pathname.slice("/play/".length).replaceAll("/", "%2F")}`;
+const exact = new URLSearchParams(location.search).get("exact");
+const path = `/v1/videos/${location.pathname.slice("/play/".length).replaceAll("/", "%2F")}${exact ? `?${new URLSearchParams({ exact })}` : ""}`;
 const stream = canStream() ? new Stream(video, show) : null;
 
 let info = null; // the latest VideoView
