@@ -145,16 +145,18 @@ async def schedule(
     back: str = "",
     wait: Wait | None = None,
     failure: str = "",
+    report_id: str | None = None,
 ) -> tuple[Plan, Reach]:
     """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
     if (grant := CURRENT_GRANT.get(None)) is not None:
         grant.require_post(name)
+        grant.require_post(report_id or name)
     if posted.id is not None:  # else the planner makes one for the name
         permitted(node, posted)
     brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
     with begin_wait(node, 1, wait or brief) as waiter:
         assert waiter is not None
-        made = node.plans.schedule(name, posted, due_ms, back, failure)
+        made = node.plans.schedule(name, posted, due_ms, back, failure, report_id)
         if isinstance(made, Submission):
             accepted(node, made)
             raise AssertionError("a plan was refused without a reason; this is a bug")

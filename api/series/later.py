@@ -3,6 +3,7 @@
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 from quart import Response, current_app, request
 
 from api.errors import Problem
@@ -61,8 +62,13 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
     failure = Query(request.query_string).get("failure")
     if failure is not None and not (back and failure.strip()):
         raise Problem("empty-field", "`failure` needs a text, and `back` for the next good report")
-    posted = posted if posted.signature else as_value(name, posted, due_ms)  # the planner refuses signatures
-    plan, reach = await schedule(node, name, posted, due_ms, back or "", wait, failure or "")
+    report_id = None
+    if not posted.signature:  # the planner refuses signatures
+        # A report's id is for what it posts now. The alarm gets a new one: a repeat may come after it rang.
+        if back:
+            report_id, posted = as_value(name, posted, node.wall_ms()).id, replace(posted, id=None)
+        posted = as_value(name, posted, due_ms)
+    plan, reach = await schedule(node, name, posted, due_ms, back or "", wait, failure or "", report_id)
     view = ScheduledView(
         **msgspec.structs.asdict(plan_view(plan)),
         name=name,

@@ -55,8 +55,6 @@ def as_value(name: str, posted: PostedRecord, wall_ms: int) -> PostedRecord:
     """Make `posted` a member of the series. A client that signs, or may repeat itself, chooses the id."""
     attributes = posted.attributes or {}
     id, series = new_member(name, wall_ms)
-    if (grant := CURRENT_GRANT.get(None)) is not None and not grant.may_post(id):
-        id = f"{name}~{id.rpartition('/')[2]}"  # ntfy's form, `home/ID`, is not under `home/temp*`
     if posted.id is None and posted.signature is not None:
         fix = f"sign an id such as {id!r} with the attribute series, and send it as Dayfly-Id"
         raise Problem("bad-request", f"a signature covers the id: {fix}, or use `dayfly set --sign`")
@@ -64,6 +62,8 @@ def as_value(name: str, posted: PostedRecord, wall_ms: int) -> PostedRecord:
     if (other := name_in(id, series)) != name:
         fix = "leave out `id` and `series`"
         raise Problem("bad-request", f"this would be a value of {other[:80]!r}, not of {name[:80]!r}; {fix}")
+    if posted.signature is None and (grant := CURRENT_GRANT.get(None)) and not grant.may_post(id):
+        id = f"{name}~{id.rpartition('/')[2]}"  # ntfy's form, `home/ID`, is not under `home/temp*`
     return replace(posted, id=id, attributes={**attributes, "series": series})
 
 

@@ -115,10 +115,13 @@ class SeriesRequests:
         attributes: Mapping[str, str] | None,
         ttl: str | int | None,
     ) -> Plan:
+        """The id is made here, so that a failover posts the message, `back` or `failure` once."""
         from node.client.signing import stored_attributes  # slow import
 
         path = with_query(series_path(name), query)
-        with self._ask("PUT", path, _text(raw), stored_attributes(_own(attributes), ttl)) as response:
+        id, _ = new_member(name, self._posting_ms(query))
+        fields = {**stored_attributes(_own(attributes), ttl), "id": id}
+        with self._ask("PUT", path, _text(raw), fields) as response:
             return response.decode(Plan)
 
     def expect(
@@ -138,6 +141,13 @@ class SeriesRequests:
 
     def ask_retract(self, name: str, query: Mapping[str, object]) -> AbstractContextManager[NodeResponse]:
         return self._ask("DELETE", with_query(series_path(name), query))
+
+    def _posting_ms(self, query: Mapping[str, object]) -> int:
+        """Phones resume from the time in an id, so it must be that of its record."""
+        if "at" in query:
+            return round(float(str(query["at"])) * 1000)
+        delay_s = 0 if "back" in query else duration_s(str(query["in"]), math.inf)
+        return self._now_ms() + round(delay_s * 1000)
 
     @contextmanager
     def _ask(

@@ -93,10 +93,13 @@ class Keeper:
         if "planned: " not in record.label or "planned" not in record.attributes:
             return False
         name, planned = name_of(record), rank_of(record)[0]
-        if any(order.disproves(newer, planned, record.time_stamp) for newer in self.ledger.evidence(name)):
+        # After a failover, two nodes may have planned one message. The repeat is no renewal.
+        evidence, member = self.ledger.evidence(name), self._values.last_member(name)
+        if any(p.id != record.id and order.disproves(p, planned, record.time_stamp) for p in evidence):
             return True
-        member = self._values.last_member(name)
-        return member is not None and planned < rank_of(member)[0] < record.time_stamp
+        return (
+            member is not None and member.id != record.id and planned < rank_of(member)[0] < record.time_stamp
+        )
 
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
@@ -136,7 +139,7 @@ class Keeper:
         if not order.replaces_plans(record) or (plan := self.ledger.get(name_of(record))) is None:
             return
         rank_ms = rank_of(record)[0]
-        if (record.id, rank_ms) == (plan.id, plan.planned):
+        if record.id == plan.id and "planned" in record.attributes:
             self._sent(plan, wall_ms)
         elif rank_ms >= plan.planned and plan.id:
             self._replaced(plan, rank_ms, wall_ms)

@@ -89,7 +89,7 @@ class Ledger:
         else:
             self._release(old)
             if old.planned < plan.since:
-                self._earlier[plan.name] = Plan(old.name, old.planned, old.since, old.gap)
+                self._earlier[plan.name] = Plan(old.name, old.planned, old.since, old.gap, id=old.id)
         self._plans[plan.name] = plan
         self.size += size_of(plan)
         self.copies.set(plan.name, copy_ms)

@@ -20,8 +20,8 @@ DELAY_MS_MIN: Final = 10_000
 # In multiples of `--ttl`.
 DELAY_TTLS_MAX: Final = 7
 
-# A renewal must still be alive when it reaches a node whose clock is as far ahead as a link allows.
-FIRST_MS_MIN: Final = 2 * FUTURE_MS_MAX
+# A renewal or a message must still be alive on a node whose clock is as far ahead as a link allows.
+LIFE_MS_MIN: Final = 2 * FUTURE_MS_MAX
 
 _Time = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
@@ -77,7 +77,7 @@ class Lifetimes:
     @property
     def first_ms(self) -> int:
         """The life of a plan's first record: an hour by default."""
-        return min(max(self.ttl_ms // 24_000 * 1000, FIRST_MS_MIN), self.ttl_ms)
+        return min(max(self.ttl_ms // 24_000 * 1000, LIFE_MS_MIN), self.ttl_ms)
 
     @property
     def delay_ms_max(self) -> int:

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from node.admission import Admission, PostedRecord, PostResult, Submission
 from node.series import order
 from node.series.keeper import Keeper
-from node.series.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, TEXT_BYTES_MAX, Plan
+from node.series.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, LIFE_MS_MIN, TEXT_BYTES_MAX, Plan
 from node.series.values import Values
 from storage import Store
 from validator import ID_BYTES_MAX, Outcome, Record, Verdict
 from validator.label import CONTROL, label_error
 from validator.manifest import FILE_TYPE
-from validator.series import FAILED_TAG, member, name_of
+from validator.series import FAILED_TAG, member, name_of, rank_of
 
 CLAIM_PREFIX = ".later/claim-v1/"
 
@@ -70,26 +70,36 @@ class Planner:
         return len(self._ledger.due), sum(map(_is_late, self._ledger.under("")))
 
     def schedule(
-        self, name: str, posted: PostedRecord, due_ms: int, back: str = "", failure: str = ""
+        self,
+        name: str,
+        posted: PostedRecord,
+        due_ms: int,
+        back: str = "",
+        failure: str = "",
+        report_id: str | None = None,
     ) -> Scheduled | Submission:
-        """Replace the plan of `name`, or return the refusal.
+        """Replace the plan of `name`, or return the refusal. With the same ids, a repeat posts nothing twice.
 
         Args:
             posted: the message. Without an id it gets one, and `series`. With an id it must belong to `name`.
             back: makes the plan an expectation. Posted first if the report is late, or follows a failure.
             failure: posted first in place of `back`, with the attributes of the message.
+            report_id: the id for `back` or `failure`. It must belong to `name`, with the message's `series`.
         """
         wall_ms = self._wall_ms()
         verdict = _name_error(name) or _message_error(posted, back) or self._time_error(due_ms, wall_ms)
         if verdict := verdict or self._order_error(name, wall_ms):
             return self._admission.refuse(verdict)
+        if repeated := self._repeated(name, posted, report_id, failure, wall_ms):
+            return repeated
         planned, value = self._rank(name, wall_ms), None
+        attributes = posted.attributes or {}
         if failure:
-            attributes = posted.attributes or {}
             tags = ",".join(filter(None, (attributes.get("tags"), FAILED_TAG)))
             posted = replace(posted, attributes={**attributes, "tags": tags})
         if failure or (back and self._is_back(name, planned)):
-            first = replace(posted, id=None, raw=failure) if failure else PostedRecord(back)
+            bare = PostedRecord(back, attributes={"series": attributes.get("series", "")})
+            first = replace(posted if failure else bare, id=report_id, raw=failure or back)
             value = self._admission.rehearse(_as_member(name, first, planned), wall_ms)
             if isinstance(value, Submission):
                 return value
@@ -139,6 +149,21 @@ class Planner:
         claimed = self._admission.store_own(id, "claimed", "", message.time_stamp, wall_ms)
         return claimed.result is not PostResult.EXISTS
 
+    def _repeated(
+        self, name: str, posted: PostedRecord, report_id: str | None, failure: str, wall_ms: int
+    ) -> Scheduled | Submission | None:
+        """Return the result if the message or failure is posted already. A good report just renews again."""
+        id, raw = (report_id, failure) if failure else (posted.id, posted.raw)
+        if id is None or (held := self._store.get(id, wall_ms)) is None:
+            return None
+        if (held.raw, name_of(held), "planned" in held.attributes) != (raw, name, not failure):
+            return self._admission.refuse(_ID_TAKEN)
+        if not failure:
+            planned = rank_of(held)[0]
+            return Scheduled(Plan(name, planned, planned, 0, held.time_stamp, id, raw, held.label), (held,))
+        plan = self.get(name)  # the failure may have arrived without its plan
+        return Scheduled(plan, (held,)) if plan and plan.expects and plan.planned > held.time_stamp else None
+
     def _make(
         self, name: str, posted: PostedRecord, planned: int, due_ms: int, wall_ms: int, *, expects: bool
     ) -> Plan | Submission:
@@ -149,7 +174,8 @@ class Planner:
             return message
         attributes = message.attributes | {"planned": str(planned)}
         label = "".join(f"{key}: {attributes[key]}\n" for key in sorted(attributes))
-        if verdict := self._id_error(name, message, wall_ms) or _label_error(label):
+        life_ms = message.ends_at(self.keeper.lifetimes.ttl_ms) - message.time_stamp
+        if verdict := self._id_error(name, message, wall_ms) or _label_error(label) or _ttl_error(life_ms):
             return self._admission.refuse(verdict)
         since, gap = order.continuity(self._ledger.get(name), planned)
         return Plan(name, planned, since, gap, due_ms, message.id, message.raw, label, expects)
@@ -188,7 +214,7 @@ class Planner:
         if name_of(message) != name:
             return _reject("bad-attribute", f"the id and the attribute series do not make the name {name}")
         if self._store.get(message.id, wall_ms) is not None:
-            return Verdict(Outcome.IGNORE, "id-conflict", "a record already has this id; use another id")
+            return _ID_TAKEN
         return None
 
 
@@ -228,6 +254,15 @@ def _label_error(label: str) -> Verdict | None:
     return _reject("bad-attribute", f"{error}, with `planned`, which the node adds") if error else None
 
 
+def _ttl_error(life_ms: int) -> Verdict | None:
+    if life_ms >= LIFE_MS_MIN:
+        return None
+    need = f"a message for later needs a TTL of at least {_span(LIFE_MS_MIN)}, because clocks differ"
+    return _reject(
+        "bad-ttl", f"{need}, and this one has {_span(life_ms)}; raise its ttl, or the nodes' --ttl"
+    )
+
+
 def _span(ms: int) -> str:
     seconds = max(ms, 0) // 1000
     parts = zip(
@@ -239,6 +274,8 @@ def _span(ms: int) -> str:
 def _reject(code: str, reason: str) -> Verdict:
     return Verdict(Outcome.REJECT, code, reason)
 
+
+_ID_TAKEN = Verdict(Outcome.IGNORE, "id-conflict", "a record already has this id; use another id")
 
 _UNSIGNED = _reject(
     "unsigned",

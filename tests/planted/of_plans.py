@@ -74,7 +74,7 @@ BUGS = (
     Bug(
         "a plan shorter than the skew",
         "with a short TTL, a renewal has expired when it reaches a node whose clock is ahead",
-        lambda patch: patch.setattr("node.series.plan.FIRST_MS_MIN", 10_000),
+        lambda patch: patch.setattr("node.series.plan.LIFE_MS_MIN", 10_000),
         story(stories.test_with_a_short_ttl_a_renewal_still_reaches_a_clock_that_is_far_ahead),
         "false alarm",
     ),

@@ -274,6 +274,9 @@ async def test_a_token_for_one_series_can_set_and_follow_it():
         assert await it.status(token, "PUT /v1/series/home/door", "open") == 403
         assert (await it.get_json(token, "/v1/series/home/temp"))["raw"] == "21"
         assert len(await it.ids(token)) == 1
+        for query, status in (("1", 201), ("1", 200), ("2&in=1h", 201), ("3&in=1h&back=b&failure=f", 201)):
+            assert await it.status(token, f"PUT /v1/series/home/temp?id=home/{query}", "22") == status
+        assert (await it.ids(token))[1:] == ["home/temp~1", "home/temp~3"]
 
 
 async def test_the_state_of_the_node_needs_the_right_to_read_everything():

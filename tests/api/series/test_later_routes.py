@@ -55,6 +55,19 @@ async def test_a_time_may_be_absolute_and_a_plan_may_wait_for_nodes():
         assert [plan.name for plan in it.node.plans.waiting()] == ["a", "a b"]
 
 
+async def test_a_repeated_request_sends_nothing_again():
+    async with live() as it:
+        later, failed = "/v1/series/a/b?in=30s&id=a/1", "/v1/series/a/c?in=1h&back=up&id=a/2&failure="
+        first = await say(it, "PUT", later, "x")
+        fire(it.node, "a/b")
+        assert await say(it, "PUT", later, "x") == first
+        assert await say(it, "PUT", f"{failed}broke", "x") == await say(it, "PUT", f"{failed}broke", "x")
+        alarm = it.node.plans.get("a/c")
+        for path in (later, f"{failed}other"):
+            assert (await ask(it, "PUT", path, body=b"other")).status == 409
+        assert (it.node.plans.waiting(), it.node.series.count("a/c")) == ([alarm], 1)
+
+
 async def test_a_bad_plan_is_refused_and_nothing_is_stored():
     async with live() as it:
         for query, code, words in (
@@ -64,6 +77,7 @@ async def test_a_bad_plan_is_refused_and_nothing_is_stored():
             ("delay=8d", "bad-delay", "--ttl"),
             ("at=2001-01-01", "bad-delay", "past"),
             ("in=1h&at=10am", "bad-request", "two times"),
+            ("in=1h&ttl=119s", "bad-ttl", "at least 2m"),
             ("back=x", "bad-request", "in=26h"),
             ("in=1h&back=", "empty-field", "back"),
             ("in=1h&id=other", "bad-request", "leave out `id`"),

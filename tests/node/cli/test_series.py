@@ -5,6 +5,7 @@ import signal
 import socket
 import subprocess
 import sys
+from contextlib import contextmanager
 from datetime import datetime, timedelta, timezone
 from io import BytesIO
 
@@ -71,10 +72,11 @@ def test_histories_and_listings_go_on_after_a_page(client, monkeypatch):
     assert [row.count for row in client.series(prefix="paged/")] == [5, 1, 1, 1, 1, 1]
 
 
-def test_a_request_that_arrives_late_neither_repeats_nor_reorders_a_value(node, client):
+@contextmanager
+def repeated_late(node):
+    """Yield a client whose first node freezes. On exit, the request that this node got reaches `node`."""
     with socket.create_server(("127.0.0.1", 0)) as frozen:
-        Client(f"127.0.0.1:{frozen.getsockname()[1]}", node.url, timeout_s=0.5).set("late/v", "1")
-        client.set("late/v", "2")
+        yield Client(f"127.0.0.1:{frozen.getsockname()[1]}", node.url, timeout_s=0.5)
         held, _ = frozen.accept()
         with (
             held,
@@ -82,8 +84,26 @@ def test_a_request_that_arrives_late_neither_repeats_nor_reorders_a_value(node, 
             socket.create_connection(("127.0.0.1", node.port)) as again,
         ):
             again.sendall(request.read())
-            assert again.recv(12) == b"HTTP/1.1 200"
+            assert again.recv(12) in (b"HTTP/1.1 200", b"HTTP/1.1 201")
+
+
+def test_a_request_that_arrives_late_neither_repeats_nor_reorders_a_value(node, client):
+    with repeated_late(node) as failing_over:
+        failing_over.set("late/v", "1")
+        client.set("late/v", "2")
     assert texts(client, "late/v") == ["1", "2"]
+
+
+@heavy
+def test_a_request_that_arrives_late_repeats_no_failure_and_no_message(node, client):
+    with repeated_late(node) as failing_over:
+        failing_over.expect("late/job", "1h", failure="broke")
+        alarm = client.expect("late/job", "1h")
+    assert state(client, "late/job").plan.id == alarm.id
+    assert texts(client, "late/job") == ["broke", "late/job reports again"]
+    with repeated_late(node) as failing_over:
+        plan = failing_over.schedule("bins", delay="1h", name="late/bins")
+    assert state(client, "late/bins").plan.id == plan.id
 
 
 def test_a_failure_is_followed_by_one_back_and_the_alarm_keeps_waiting(client):
@@ -165,7 +185,7 @@ def test_set_get_list_and_retract(run, node, client):
 
 
 @heavy
-def test_a_changed_file_is_a_new_version(run, client, tmp_path):
+def test_a_changed_file_is_a_new_version(run, node, client, tmp_path):
     path = tmp_path / "a.txt"
     for text in ("one", "two", "two", "one"):
         path.write_text(text)
@@ -179,6 +199,11 @@ def test_a_changed_file_is_a_new_version(run, client, tmp_path):
     client.send(path, version=True)
     client.fetch("a.txt", tmp_path / "copy")
     assert (tmp_path / "copy").read_text() == "three"
+    listed = [each["id"] for each in run("get", "a.txt", "--history").lines]
+    assert [run("get", id, "--exact").out for id in listed] == ["one", "two", "one", "three"]
+    assert run("get", "a.txt", "--exact", "-o", str(tmp_path / "first")).code == 0
+    assert (tmp_path / "first").read_text() == "one"
+    assert "--exact" in on_terminal("get", "a.txt", "--history", "--node", node.url)
     for _ in range(2):
         assert run("retract", "a.txt").code == 0
         assert run("get", "a.txt").code == 1
@@ -225,8 +250,8 @@ def test_expect_passes_output_and_exit_code_through(run, client):
     failed = run(*expect, *python(loud), stdin=b"\x1b[31mthe end\n")
     assert (failed.code, failed.out) == (7, "ü" * 300_000 + "\n")
     head, tail = client.newest("job/b").raw.split("\n", 1)
-    assert (head, tail[:2], "the end" in tail) == ("job/b failed: exit code 7", "…ü", True)
-    assert len(tail.encode()) <= TAIL_BYTES_MAX + 3
+    assert (head, tail[:2], tail[-9:]) == ("job/b failed: exit code 7", "…ü", "ü\nthe end")
+    assert len(tail.encode()) <= TAIL_BYTES_MAX
     missing = run(*expect, "--", "no-such-program")
     assert (missing.code, "no-such-program" in missing.err) == (127, True)
     assert "cannot run 'no-such-program'" in client.newest("job/b").raw
@@ -276,9 +301,20 @@ def test_a_node_that_is_catching_up_gives_and_retracts_what_it_holds():
 
 def test_output_that_was_still_in_its_pipe_does_not_push_the_error_out():
     tail = _Tail()
-    tail.add(b"disk full", True)
-    tail.add(b"x" * 65_536, False)
-    assert tail.text().endswith("x\ndisk full")
+    for data, is_error in ((b"disk full", True), ("ü".encode() * 32_768 + b"\xc3", False), (b"\n", True)):
+        tail.add(data, is_error)
+    tail.add(b"\xbc\n", False)
+    assert tail.text().endswith("üü\ndisk full")
+
+
+@pytest.mark.parametrize(("out", "error"), [(9_000, 9_000), (9_000, 0), (0, 9_000), (10, 9_000), (9_000, 10)])
+def test_both_streams_share_the_tail(out, error):
+    tail = _Tail()
+    tail.add(b"e" * error, True)
+    tail.add(b"o" * out, False)
+    text = tail.text()
+    assert TAIL_BYTES_MAX - 8 <= len(text.encode()) <= TAIL_BYTES_MAX
+    assert (text.count("o") >= min(out, 1_000), text.count("e") >= min(error, 1_000)) == (True, True)
 
 
 def started(node, name, code, **streams):

@@ -279,3 +279,32 @@ def test_a_plan_that_the_store_takes_is_noted_even_if_the_ledger_is_full():
         small.take(*a.expect(TTL_MS, f"a/{number}").records)
         a.wall_ms = small.wall_ms = a.wall_ms + 2 * HOUR_MS
     assert small.plans.counts() == (5, 0)
+
+
+@pytest.mark.parametrize(("ttl_ms", "code"), [(2 * MINUTE_MS - 1, "bad-ttl"), (2 * MINUTE_MS, None)])
+def test_a_ttl_that_clock_skew_could_use_up_takes_no_plans(ttl_ms, code):
+    a = Host(ttl_ms=ttl_ms)
+    done = a.plans.schedule(NAME, PostedRecord("alarm"), a.wall_ms + MINUTE_MS, "back", "failed")
+    assert (done.verdict.code if isinstance(done, Submission) else None) == code
+    assert bool(a.records()) == (code is None)
+
+
+@pytest.mark.parametrize(("heals_ms", "set_later"), [(0, False), (20_000, False), (20_000, True)])
+def test_a_message_that_two_nodes_took_across_a_cut_comes_once(heals_ms, set_later):
+    """The second plan looks like a renewal, and must not prove their common message false."""
+    a, b, posted = Host(), Host(), PostedRecord("bins", "backups/1", None, {"series": "nightly"})
+    b.wall_ms += 10_000
+    for host in (a, b):
+        host.plans.schedule(NAME, posted, host.wall_ms + MINUTE_MS)
+    a.tick(MINUTE_MS + heals_ms)
+    b.tick(a.wall_ms - b.wall_ms)
+    if set_later:
+        b.admission.submit_many([PostedRecord("done", "backups/2", None, {"series": "nightly"})], b.wall_ms)
+    for _ in range(2):
+        ours, theirs = a.records(), b.records()
+        b.take(*ours)
+        a.take(*theirs)
+        for host in (a, b):
+            host.tick(MINUTE_MS)
+    assert [sorted(host.shown()) for host in (a, b)] == [["bins", *["done"] * set_later]] * 2
+    assert [host.keeper.totals[key] for host in (a, b) for key in ("missed", "withdrawn")] == [0] * 4
