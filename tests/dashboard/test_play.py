@@ -93,11 +93,13 @@ def test_the_original_plays_before_any_job_and_gives_way_in_a_pause(cinema: Cine
 
 def test_the_first_version_plays_after_a_second(cinema: Cinema, tab: Tab) -> None:
     studio = cinema.nodes.nodes[0]
-    put(studio, "cut.mp4?version=1", numbered(clip("plain.mp4"), 71))
-    first = wait_video(cinema.screen, "cut.mp4")
-    put(studio, "cut.mp4?version=1&encode=no", numbered(clip("plain.mp4"), 72))
-    wait_until(lambda: cinema.screen.ask("GET", "/v1/videos/cut.mp4").json()["id"] != "cut.mp4", "it arrives")
-    view = cinema.screen.ask("GET", "/v1/videos/cut.mp4?exact=1").json()
+    put(studio, "redone.mp4?version=1", numbered(clip("plain.mp4"), 71))
+    first = wait_video(cinema.screen, "redone.mp4")
+    put(studio, "redone.mp4?version=1&encode=no", numbered(clip("plain.mp4"), 72))
+    wait_until(
+        lambda: cinema.screen.ask("GET", "/v1/videos/redone.mp4").json()["id"] != "redone.mp4", "it arrives"
+    )
+    view = cinema.screen.ask("GET", "/v1/videos/redone.mp4?exact=1").json()
     assert view["key"] == first["key"]
     assert cinema.screen.ask("GET", view["original"]).body == numbered(clip("plain.mp4"), 71)
     assert [cinema.screen.ask("GET", view[part]).status for part in ("hls", "poster")] == [200, 200]
