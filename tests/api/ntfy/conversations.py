@@ -97,7 +97,10 @@ def filtered_feed(talk):
 
 
 def feed_with_history(talk):
-    talk.post(body="old")
+    # ntfy fans out after it has answered, so a feed that opens before that gets the message twice.
+    with talk.feed("/TOPIC/json") as receive:
+        talk.post(body="old")
+        receive()
     with talk.feed("/TOPIC/json?since=all") as receive:
         receive()
         talk.post(body="new")
