@@ -42,7 +42,8 @@ class Readiness:
 
     def link_up(self, event: LinkUp) -> None:
         # A peer without records may have just started too, so it does not end the grace.
-        if event.hello.records and not self.ready:
+        # When both sides dial, the second link of an awaited peer can have a Hello from before its records.
+        if not self.ready and (event.hello.records or event.hello.node_id in self._catch_up):
             self._met_records = True
             self._catch_up.link_up(event)
 

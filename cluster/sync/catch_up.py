@@ -40,6 +40,9 @@ class CatchUp:
     def __bool__(self) -> bool:
         return bool(self._sources)
 
+    def __contains__(self, peer: bytes) -> bool:
+        return peer in self._sources
+
     @property
     def lost_s(self) -> float | None:
         """When the earliest link ended that is still awaited."""

@@ -121,6 +121,20 @@ def test_a_node_that_loses_its_peer_while_it_copies_is_not_ready() -> None:
     assert len(node) == RECORDS
 
 
+def test_a_peer_is_back_even_if_its_second_hello_is_older_than_its_records():
+    """When both nodes dial at once, the link that wins can have the earlier Hello."""
+    mesh, old = with_an_old_node()
+    node = mesh.add(2, join=(old.address,))
+    mesh.run_until(lambda: node.engine.session_peer is not None, 1)
+    earlier = msgspec.structs.replace(old.hello(), records=0)
+    old.hello = lambda *_: earlier
+    mesh.disconnect(node, old.node_id, "reset")
+    node.feed(LinkDown(old.node_id, "reset"))
+
+    assert wait_ready(mesh, node) < 5
+    assert (len(node), node.engine.gaps) == (RECORDS, {})
+
+
 def test_in_a_large_cluster_any_peer_is_enough() -> None:
     """A node there has links to only a few others, and perhaps none to the node that it was told to join."""
     mesh, peer = with_an_old_node()
