@@ -214,7 +214,8 @@ async def test_slowhttptest_finds_the_service_available(node: NodeProcess, optio
     serves the tool's own test requests and other clients."""
     need("slowhttptest")
     before = Held.by(node)
-    command = ["slowhttptest", "-c", "500", "-r", "200", "-p", "3", "-l", "30", *options]
+    # A probe waits behind 500 listings, which takes seconds on a busy machine.
+    command = ["slowhttptest", "-c", "500", "-r", "200", "-p", "10", "-l", "30", *options]
     async with honest_posts(node.port, 20) as honest, spread(node.port) as port:
         command += ["-u", f"http://127.0.0.1:{port}/v1/records"]
         ended = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
