@@ -78,6 +78,7 @@ def check_files(node, noted):
 
 
 @pytest.mark.parametrize("release", sorted({"39f914c", "1ab1b01", *(p.stem for p in DATA.glob("*.json"))}))
+@pytest.mark.heavy
 def test_the_data_of_a_release_opens_whole(release, tmp_path):
     noted = json.loads((DATA / f"{release}.json").read_text())
     with opened(release, noted, tmp_path) as (node, peer):

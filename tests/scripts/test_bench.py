@@ -216,6 +216,7 @@ def test_a_size_that_cannot_be_measured_is_a_usage_error(arguments: tuple[str, .
     assert bench(*arguments).returncode == 2
 
 
+@pytest.mark.heavy
 def test_help_names_every_measurement() -> None:
     """`--help` lists all measurements and the exit codes."""
     shown = bench("--help").stdout

@@ -130,6 +130,7 @@ def test_a_node_whose_join_address_never_answers_is_ready_after_a_time_limit() -
         assert unanswered(node) == {address: "no handshake within 3 s"}
 
 
+@pytest.mark.heavy
 def test_a_joiner_holds_ten_thousand_records_before_it_is_ready() -> None:
     """A new node gets all records before it says that it is ready."""
     with cluster() as c:

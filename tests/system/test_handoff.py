@@ -91,6 +91,7 @@ def test_a_large_text_outlives_the_node_that_acknowledged_it(pair, post):
         assert peer.records == before + 1
 
 
+@pytest.mark.heavy
 def test_frozen_peers_delay_only_large_texts_and_only_if_no_peer_is_healthy():
     with cluster() as c:
         origin, first, second = c.start(3)

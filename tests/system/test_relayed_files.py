@@ -59,6 +59,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[NodeProcess
         assert not any("Traceback" in node.log.read_text() for node in c.nodes)
 
 
+@pytest.mark.heavy
 def test_more_files_cross_the_server_than_it_can_hold(nodes: list[NodeProcess]) -> None:
     server, a, b, laptop, _ = nodes
     for id in "123":

@@ -49,6 +49,7 @@ def representations(node: NodeProcess) -> list[tuple[str, Any]]:
     return [(urljoin(f"{VIDEO}/", r[0].text), r[1]) for r in root.findall(".//{*}Representation")]
 
 
+@pytest.mark.heavy
 def test_the_manifest_for_dash_names_exactly_the_bytes_of_each_index(node: NodeProcess) -> None:
     assert len(representations(node)) == 2
     for path, base in representations(node):

@@ -37,6 +37,7 @@ def failure(made: Encoder) -> EncodeError:
     return caught.value
 
 
+@pytest.mark.heavy
 def test_no_file_says_where_the_video_was_made(tmp_path: Path) -> None:
     assert b"loci" in clip("plain.mp4")
     made, shares = encoder(tmp_path, clip("plain.mp4")), list[float]()

@@ -87,6 +87,7 @@ def with_long_last_frame(original, seconds):
     return bytes(data)
 
 
+@pytest.mark.heavy
 def test_the_last_picture_stays_for_its_time(make, encode, out):
     result = encode(make("last-picture-stays.mp4", ""))
     assert (result.duration_s, result.warning) == (pytest.approx(7.96, abs=0.05), "")

@@ -89,6 +89,7 @@ def test_the_file_does_not_grow_with_records_that_come_and_go(tmp_path: Path) ->
     assert sizes[1] <= sizes[0] * 1.3
 
 
+@pytest.mark.heavy
 def test_a_file_that_is_nearly_empty_gives_space_back(tmp_path: Path) -> None:
     """The disk gets its space back without a restart."""
     with closing(open_journal(tmp_path)) as store:
