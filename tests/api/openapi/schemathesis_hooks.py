@@ -31,13 +31,15 @@ EXCUSED = [
     (r"\S+ /$", 413, "bytes together"),
     # Fields that ntfy has and a node refuses by design: e-mail, attachment, call.
     (r"\S+ /$", 400, '"code":400(01|14|32)'),
-    # ntfy's priority, actions, icon and sequence id: trimmed and folded first, and the fields that an action
-    # needs depend on its kind.
-    (r"\S+ /$", 400, '"code":400(07|18|21|49)'),
+    # ntfy's priority, attachment, actions, icon and sequence id: trimmed and folded first, and the fields
+    # that an action needs depend on its kind.
+    (r"\S+ /$", 400, '"code":400(07|13|18|21|49)'),
     # One parameter excludes or replaces another.
     ("GET /v1/(records|files)", 400, "before"),
     ("POST /v1/records", 400, "belong into the JSON"),
     ("POST /v1/uploads", 400, "Upload-Length is ''"),
+    # The values of Upload-Metadata must decode.
+    ("POST /v1/uploads", 400, "Upload-Metadata"),
     # schemathesis makes no WebSocket handshake.
     ("GET /(websocket|v1/ws)", 426, ""),
     ("GET /{topic}/ws", 400, '"code":40016'),
