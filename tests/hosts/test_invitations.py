@@ -90,6 +90,8 @@ def wait_linked(*machines):
     for each in machines:
         others = [other.name for other in machines if other is not each]
         wait_until(lambda e=each, o=others: e.linked() == o, f"{each.name} is linked with {others}", 60)
+        # Until then it answers named tokens with 503.
+        wait_until(lambda e=each: e.ask(e, "/readyz")[0] == 200, f"{each.name} is ready", 60)
 
 
 @pytest.fixture(scope="module")
