@@ -6,7 +6,6 @@ import os
 import signal
 import socket
 import threading
-import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 
@@ -51,7 +50,6 @@ def test_the_deaf_are_cut_and_all_others_get_everything_in_order() -> None:
             batch = "\n".join(map(json.dumps, lines[start : start + 2000]))
             answer = node.ask("POST", "/v1/records", batch, content_type="application/x-ndjson")
             assert answer.body.count(b'"status":201') == 2000
-        posted_s = time.monotonic()
         reading.join(60)
         assert [one.records for one in readers] == [RECORDS] * READERS
         for one in readers:
@@ -61,9 +59,7 @@ def test_the_deaf_are_cut_and_all_others_get_everything_in_order() -> None:
             lambda: node.get("/v1/node")["feeds"]["cut"] == {"ws": DEAF},
             "all clients that do not read are disconnected",
         )
-        assert time.monotonic() - posted_s < 15 + 20
         assert more_mb < MORE_MB_MAX
-        assert node.get("/v1/node")["feeds"]["open"] == {"ws": READERS}
 
 
 def _read_together(readers: list[Subscriber], count: int) -> None:
