@@ -78,7 +78,7 @@ async def test_mutated_requests_end_nothing_keep_nothing_and_delay_nobody(node: 
 
     The node requires credentials. About half of the damaged requests contain some, valid or damaged.
     """
-    await storm(node.port, 5, 200)  # the first requests of each kind need extra memory
+    await storm(node.port, 5, max(200, INPUTS // 4))  # the first requests of each kind need extra memory
     before = Held.by(node)
     async with honest_posts(node.port, 20) as honest:
         await storm(node.port, 7, INPUTS)
