@@ -25,6 +25,7 @@ def test_no_generated_request_finds_an_answer_that_the_document_does_not_have() 
                 "schemathesis", "--config-file", "tests/api/openapi/schemathesis.toml", "run",
                 f"{node.url}/openapi.json", "--checks", "all", "--max-examples", EXAMPLES, "--seed", "2026",
                 "--continue-on-failure", "--no-color", "--generation-database", "none",
+                "--suppress-health-check", "filter_too_much",  # of the generator, for PUT /v1/series
             ],
             cwd=ROOT, capture_output=True, text=True, check=False,
         )  # fmt: skip
