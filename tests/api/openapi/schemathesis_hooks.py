@@ -24,6 +24,8 @@ EXCUSED = [
     # A time must be understood and lie in a span from now. There is only one, and `back` needs it.
     ("", 400, 'bad-delay|"code":4000[456]'),
     ("PUT /v1/series", 400, "two times|`back`"),
+    # The name's pattern excludes this, but schemathesis sends it as valid.
+    ("PUT /v1/series", 400, "the name has a control character"),
     # The signature must fit the text, and the time stamp the clock.
     (r"\S+ /(postNewData|v1/records|v1/files)", 400, "bad-signature|bad-time|expired|Invalid data"),
     # Attributes have a limit in bytes for all together, and their headers must be UTF-8.
