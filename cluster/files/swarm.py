@@ -295,7 +295,9 @@ class Swarm:
     def decide(self, now_s: float) -> list[AskPeer | Send]:
         effects: list[AskPeer | Send] = []
         for file in self._fetched():
-            effects += self._ask(file, now_s)
+            effects += (asks := self._ask(file, now_s))
+            if asks and file in self._read:  # to the back, or the first download would starve the others
+                self._read[file] = self._read.pop(file)
         effects += self._send_haves(now_s)
         news = self._news
         self.deadline_s = min(

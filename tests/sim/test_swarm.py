@@ -42,3 +42,17 @@ def test_a_reader_and_a_small_file_do_not_wait_for_a_large_file() -> None:
     node.swarm.reads(large, "client", 100)
     world.run(4 * CHUNK_S)
     assert large.holds(100)
+
+
+def test_readers_of_two_files_take_turns():
+    world = SwarmWorld(0)
+    origin, node = world.join(), world.join()
+    for chunks in (CHUNKS, CHUNKS + 1):
+        world.upload(origin, chunks)
+    world.run(1)
+    files = [*node.swarm.files.values()]
+    before = [file.count(file.bits) for file in files]
+    for file in files:
+        node.swarm.reads(file, "client", 100)
+    world.run(20 * CHUNK_S)
+    assert min(file.count(file.bits) - count for file, count in zip(files, before, strict=True)) >= 8
