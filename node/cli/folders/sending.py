@@ -284,13 +284,26 @@ class FolderSender:
                 files[name] = files[name][0], result
 
     def _wait(self, name: str, move: OnFileProgress) -> FileView:
-        id, transfer, began_s = self._outcome.files[name][1].id, self._transfer(move), time.monotonic()
+        id, transfer = self._outcome.files[name][1].id, self._transfer(move)
         if (file := self._listed.get(id)) and self._is_enough(reach := reach_of(file, self._seen)):
             return replace(file, reach=reach)
         wait = self._options["wait"]
-        file = transfer.retry(lambda: wait_for_nodes(transfer, id, wait, self._left_s(), self._seen))
-        self._give_up_if_stalled(file, began_s)
-        return file
+        while True:
+            began_s = time.monotonic()
+            file = transfer.retry(lambda: wait_for_nodes(transfer, id, wait, self._left_s(), self._seen))
+            if not (self._has_stalled(file, began_s) and self._waits_its_turn(file)):
+                self._give_up_if_stalled(file, began_s)
+                return file
+
+    def _waits_its_turn(self, file: FileView) -> bool:
+        """Whether the nodes that lack it have fetched other files of the folder since the last listing."""
+        late = {node.name for node in file.nodes if node.state != "complete"}
+
+        def chunks() -> int:
+            return sum(n.chunks for other in self._listed.values() for n in other.nodes if n.name in late)
+
+        before, self._listed = chunks(), self._availabilities()
+        return chunks() > before
 
     def _left_s(self) -> float | None:
         """`--timeout` is for the whole folder, and begins with the first wait."""
@@ -300,9 +313,13 @@ class FolderSender:
 
     def _give_up_if_stalled(self, file: FileView, began_s: float) -> None:
         """A node that hangs costs one wait, not one for each file."""
+        if self._has_stalled(file, began_s):
+            self._deadline_s = time.monotonic()
+
+    def _has_stalled(self, file: FileView, began_s: float) -> bool:
         assert file.reach is not None
-        if not self._is_enough(file.reach) and time.monotonic() - began_s >= STALL_S:
-            self._deadline_s = self._deadline_s or time.monotonic()
+        waited = self._deadline_s is None and time.monotonic() - began_s >= STALL_S
+        return waited and not self._is_enough(file.reach)
 
     def _is_enough(self, reach: Reach) -> bool:
         wanted: int = reach.of if self._options["wait"] == "all" else self._options["wait"]

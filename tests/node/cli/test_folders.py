@@ -7,6 +7,7 @@ import subprocess
 import time
 
 import pytest
+from msgspec.structs import replace
 
 from node.cli.folders import sending
 from node.cli.folders.walk import walk
@@ -131,6 +132,31 @@ def test_an_unchanged_folder_costs_no_request_for_each_file(nodes, tmp_path, mon
     monkeypatch.setattr(FileTransfer, "ask", lambda *given: paths.append(given[2]) or ask(*given))
     assert send() == [("unchanged", 2, 2)] * 3
     assert [path for path in paths if path.startswith("/v1/files/")] == []
+
+
+@pytest.mark.parametrize(("other_chunks", "ok"), [(1, 2), (0, 1)], ids=["busy", "hung"])
+def test_a_file_that_waits_its_turn_has_not_stalled(nodes, tmp_path, monkeypatch, other_chunks, ok):
+    """The first wait ends without a copy on birch. Meanwhile birch fetches the other file, or nothing."""
+    root = write(tmp_path / tmp_path.name, {"a": b"first", "b": b"second"})
+    listed, wait, waits = FileTransfer.availabilities, sending.wait_for_nodes, []
+
+    def behind(file, chunks):
+        late = replace(file.nodes[0], name="birch", state="fetching", chunks=chunks)
+        return replace(file, nodes=[file.nodes[0], late], reach=file.reach and replace(file.reach, ok=1))
+
+    def availabilities(*given):
+        files = listed(*given).items()
+        return {id: behind(file, other_chunks if waits and id != waits[0].id else 0) for id, file in files}
+
+    def wait_for_nodes(*given):
+        waits.append(file := wait(*given))
+        return behind(file, 0) if len(waits) == 1 else file
+
+    monkeypatch.setattr(FileTransfer, "availabilities", availabilities)
+    monkeypatch.setattr(sending, "wait_for_nodes", wait_for_nodes)
+    monkeypatch.setattr(sending, "STALL_S", 0)
+    outcome = sending.FolderSender(Client(nodes[0].url), root, OPTIONS | {"wait": "all"}, None).send(None)
+    assert (outcome.stop, outcome.files[waits[0].id][1].reach.ok) == (None, ok)
 
 
 @heavy
