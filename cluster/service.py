@@ -211,9 +211,7 @@ class ClusterService:
             self.tokens.keys_changed()
         for link in self.links.values():
             if link.key not in self.security.accepted:
-                link.close(
-                    "key", "link closed: its key was removed from a key file; give both nodes the same file"
-                )
+                link.close("key", "link closed: its key was removed from a key file")
 
     def dial_now(self, address: str) -> None:
         """Try an address once, whatever its backoff."""
