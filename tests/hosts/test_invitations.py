@@ -165,7 +165,10 @@ def test_a_removed_machine_can_neither_link_nor_read(machines):
     wait_until(lambda: second.has("afterwards"), "the record arrives")
 
     def refused():
-        return [peer.get("code") for peer in third.admin("/v1/peers")["peers"]].count("key") == 2
+        # A host whose own dial was refused is listed once more, without a port.
+        peers = third.admin("/v1/peers")["peers"]
+        hosts = {peer["address"].partition(":")[0] for peer in peers if peer.get("code") == "key"}
+        return hosts >= {first.host.address, second.host.address}
 
     wait_until(refused, "both nodes refuse the old key", 60)
     assert third.linked() == []
