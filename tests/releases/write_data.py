@@ -79,10 +79,12 @@ def write_texts(node, dayfly, folder):
     node.post('Tür 🚪\n"two" lines\0', "text/ünïcode")
     node.post("large " * 12_000, "text/large")
     node.ask("PUT", "/v1/records/.env", "a leading dot")  # 1ab1b01 refuses this
-    command = [*dayfly, "watch", "--node", node.url, "--since", "all", "--state", folder / "watch.json"]
+    state, end = folder / "watch.json", node.get("/v1/records?since=now")["next"].rpartition(".")[0]
+    command = [*dayfly, "watch", "--node", node.url, "--since", "all", "--state", state]
     with subprocess.Popen(command, cwd=node.code, stdout=subprocess.PIPE) as watch:
         for _ in records(node):
             assert watch.stdout.readline()
+        wait_until(lambda: state.exists() and end in state.read_text(), "the watch has saved what it printed")
         stop(watch)
     node.post("the watch has not seen this", "after-the-watch")
 
