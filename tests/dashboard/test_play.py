@@ -58,11 +58,12 @@ def test_every_kind_of_film_plays_and_seeks_from_a_node_that_did_not_encode_it(
     assert (view["node"], "poster" in view, "detail" in view) == ("studio", bool(sizes), "damaged" in name)
     viewer = Viewer(tab.page, tab.url + view["play"])
     viewer.seek(6.5)
-    viewer.seek(2.5)
     for width, height in sizes:
         if len(sizes) > 1:
+            viewer.pause(2.5)
             tab.page.select_option("#quality", str(height))
         viewer.wait(f"video.videoWidth === {width} && video.videoHeight === {height}")
+    viewer.seek(4.5)
     assert viewer.streams
 
 

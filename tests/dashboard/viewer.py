@@ -35,6 +35,11 @@ class Viewer:
         self.page.evaluate(f"() => {{ video.currentTime = {to_s}; video.play(); }}")
         self.wait(f"!video.seeking && video.readyState >= 3 && video.currentTime > {to_s} + 0.1")
 
+    def pause(self, at_s: float) -> None:
+        """Stop at a time, and wait until its picture is there."""
+        self.page.evaluate(f"() => {{ video.pause(); video.currentTime = {at_s}; }}")
+        self.wait("!video.seeking && video.readyState >= 3")
+
     @property
     def loaded_s(self) -> float:
         """Up to which second the video is loaded."""

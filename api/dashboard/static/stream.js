@@ -13,11 +13,18 @@ export class Stream {
     this.video = video;
     this.host = location.host; // the node that has answered last
     this.failed = false;
+    this.chosenHeight = 0; // 0 is "Auto"
     this.player = new shaka.Player();
     this.player.configure({ manifest: { retryParameters: RETRY }, streaming: { retryParameters: RETRY, bufferingGoal: AHEAD_S } });
     this.player.addEventListener("error", ({ detail }) => {
       this.failed ||= detail.severity === shaka.util.Error.Severity.CRITICAL;
       onChange();
+    });
+    // Chromium keeps the frames that it has decoded, so a paused video would keep its old quality. A seek drops them.
+    this.player.addEventListener("segmentappended", ({ contentType, start, end }) => {
+      const now = video.currentTime;
+      const isStale = this.chosenHeight && this.chosenHeight !== video.videoHeight;
+      if (isStale && contentType === "video" && start <= now && now <= end) video.currentTime = now;
     });
     const network = this.player.getNetworkingEngine();
     const isLast = (uri) => new URL(uri).host === this.host;
@@ -45,6 +52,7 @@ export class Stream {
   /** Play the quality with this height. With 0, choose one that fits the connection. */
   choose(height) {
     const track = this.player.getVariantTracks().find((each) => each.height === height);
+    this.chosenHeight = track ? height : 0;
     this.player.configure({ abr: { enabled: !track } });
     if (track) this.player.selectVariantTrack(track, true);
   }
