@@ -13,8 +13,8 @@ from node.inputs.duration import CHARS_MAX, duration_s
 
 EXAMPLES = "30m, 2 days, 10am, 'tomorrow, 20:30', 'friday 9am', 2031-05-17T10:00Z or Unix seconds"
 
-# The year 5138. More is most likely in milliseconds.
-_UNIX_S_MAX = 10**11
+# The year 10000, which no date reaches. More is most likely in milliseconds.
+_UNIX_S_MAX = 253_402_300_800
 
 _WEEKDAYS = {
     name: number

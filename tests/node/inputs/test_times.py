@@ -41,6 +41,7 @@ UNDERSTOOD = {
     "2031-05-15T12:00+02:00": ["12pm", "noon", "tomorrow", "thursday"],
     "2031-05-21T10:00+02:00": ["Wednesday, 10am"],
     "2031-05-21T20:00+02:00": ["next wednesday 8pm"],
+    "9999-01-01T00:00Z": ["253370764800"],
 }
 
 REFUSED = {
