@@ -254,6 +254,10 @@ class NodeProcess:
         wait_until(ready, f"the node on {self.port} is ready", START_TIMEOUT_S)
         return self
 
+    def wait_logged(self, text: str) -> None:
+        """Wait for a text in the log. A thread writes it, so a line can come after the response."""
+        wait_until(lambda: text in self.log.read_text(), f"the node on {self.port} logs {text!r}")
+
     def signal(self, number: int) -> None:
         """Send the process a signal."""
         os.kill(self.pid, number)

@@ -297,7 +297,7 @@ def test_a_wrong_token_locks_out_only_its_client(kind, tmp_path) -> None:
         assert 429 in [post(30, "old", x_forwarded_for=f"192.0.2.{n}") for n in range(14)]
         assert post(31, "pen") == 201
         assert dayfly("post", "hello", "--node", site.node.url, "--token", "pen").code == 0
-        wait_until(lambda: "127.0.1.30" in site.node.log.read_text(), "the log names the client", 10)
+        site.node.wait_logged("127.0.1.30")
 
 
 def test_doctor_checks_the_node_through_the_proxy(site) -> None:

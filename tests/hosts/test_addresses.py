@@ -57,7 +57,8 @@ def test_nodes_link_through_a_firewall_that_allows_the_documented_ports():
         peers = {p["name"]: p["address"] for p in attic.get("/v1/peers")["peers"]}
         assert peers.keys() == {"desk", "desk-8081"}
         assert peers["desk"] == "10.77.0.1:7946"
-        assert ["7946 is taken" in n.log.read_text() for n in (desk, attic, second)] == [False, False, True]
+        second.wait_logged("7946 is taken")
+        assert not any("7946 is taken" in n.log.read_text() for n in (desk, attic))
         desk.post("text", "id")
         assert ask(two, one.address, "DELETE", "/v1/records/id")[0] == 403
         assert ask(one, "127.0.0.1", "DELETE", "/v1/records/id")[0] == 200
@@ -77,7 +78,7 @@ def test_hosts_with_ipv6_only():
         cluster.wait_listening()
         multicast = doctor(one)["multicast"]
         assert (multicast["level"], "only loopback" in multicast["found"]) == ("warning", True)
-        assert "http://[2001:db8::1]:8080" in first.log.read_text()
+        first.wait_logged("http://[2001:db8::1]:8080")
 
         lan_node(cluster, two, "two", "--join", "[2001:db8::1]:7946", "--files", "off")
         cluster.wait_listening()

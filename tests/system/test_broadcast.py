@@ -136,7 +136,7 @@ def test_a_target_that_hangs_is_dropped_before_the_other_gives_up():
             with uploading(node, data, chunked=True) as finish:
                 assert finish() == (False, 207, 504, 200)
             assert peak_mb(node) - idle_mb < 80
-            wait_until(lambda: "was dropped" in node.log.read_text(), "the log names the target")
+            node.wait_logged("was dropped")
         assert contents(reader) == [data]
 
 

@@ -113,7 +113,6 @@ def unanswered(node: NodeProcess) -> dict[str, str]:
         written = node.log.read_text().splitlines(keepends=True)
         return [line for line in written if "no --join address has answered" in line and line[-1] == "\n"]
 
-    # The node writes its log in a thread of its own, so the line can come a moment after the node is ready.
     wait_until(lambda: len(lines()) == 1, "the node logs the reasons")
     return dict(json.loads(lines()[0])["join"])
 

@@ -114,6 +114,7 @@ def test_reading_a_journal_is_logged(tmp_path: Path) -> None:
     """This takes ten seconds for a million records, so the node must show that it is working."""
     fill_journal(tmp_path, 3)
     with running(durable_node(tmp_path)) as node:
+        node.wait_logged("journal read")
         (reading,) = log_lines(node, "reading the journal")
         (read,) = log_lines(node, "journal read")
         assert (reading["done"], reading["total"], read["restored"]) == (0, 3, 3)
@@ -124,6 +125,7 @@ def test_records_left_out_by_lower_limits_are_an_error_that_says_what_may_follow
     must warn the operator."""
     fill_journal(tmp_path, 30)
     with running(durable_node(tmp_path, "--records-max", "15")) as node:
+        node.wait_logged("the journal has more")
         (told,) = log_lines(node, "the journal has more records than the limits allow")
         assert (told["level"], told["left_out"]) == ("error", 15)
         assert "the restart deletes the new record" in told["event"]
@@ -165,7 +167,7 @@ def test_a_node_can_be_stopped_while_it_reads_its_journal(tmp_path: Path) -> Non
     node = durable_node(tmp_path)
     try:
         node.start()
-        wait_until(lambda: "reading the journal" in node.log.read_text(), "it reads")
+        node.wait_logged("reading the journal")
         node.signal(signal.SIGTERM)
         assert node.process is not None
         assert node.process.wait(60) == 0

@@ -95,6 +95,7 @@ def test_on_a_full_disk_posts_are_refused_and_all_else_goes_on(small_disk: Path)
         assert node.ask("PUT", "/v1/records/while", "while " * 1_000).status == 200
         assert node.get("/v1/node")["journal"]["waiting"] == 0
         assert node.ask("GET", "/healthz").body == b"ok\n"
+        node.wait_logged("the journal can be written again")
         assert len(log_lines(node, "the journal cannot be written")) == 1
         assert len(log_lines(node, "the journal can be written again")) == 1
         other.kill()
@@ -151,6 +152,7 @@ def test_a_node_whose_files_are_damaged_serves_what_is_whole_and_says_so(tmp_pat
         listed = {r["id"]: r["raw"] for r in node.listing()}
         assert set(load.acknowledged) - listed.keys() == {"a-2-7"}
         assert all(load.posted[id] == raw for id, raw in listed.items())
+        node.wait_logged("the journal was damaged")
         (told,) = log_lines(node, "the journal was damaged")
         assert told["level"] == "error"
         assert Path(told["set_aside"]).read_bytes() == damaged

@@ -158,6 +158,7 @@ def test_a_long_video_is_encoded_once_by_a_home_that_can(tmp_path: Path) -> None
         gate.hold.unlink()
         view = wait_video(a, "film.mp4")
         assert (view["node"] in ("b", "laptop"), len(view["tries"])) == (True, 1)
+        (b if view["node"] == "b" else laptop).wait_logged("encoded a video")
         assert (job_events(b) + job_events(laptop)).count("encoded a video") == 1
         assert all(node.ask("GET", "/v1/videos/film.mp4/v0.m3u8").status == 200 for node in (a, server))
 

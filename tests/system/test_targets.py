@@ -120,7 +120,7 @@ def test_a_full_queue_is_a_result() -> None:
     ):
         for number in range(TARGET_QUEUE_MAX + 12):  # every 30 s, one file leaves the queue
             put(node, str(number), b"")
-        wait_until(lambda: "1000 files wait for this target" in node.log.read_text(), "the queue is full")
+        node.wait_logged("1000 files wait for this target")
 
 
 @pytest.mark.heavy

@@ -10,7 +10,7 @@ import pytest
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.node.commands import dayfly
-from tests.processes import NodeProcess, wait_until
+from tests.processes import NodeProcess
 from validator import sign
 
 PEN, EYE = "pen-7c1f", "eye-93ab"
@@ -148,6 +148,7 @@ def test_too_many_wrong_passwords_are_429() -> None:
         assert {a.headers["retry-after"] for a in answers if a.status == 429} <= {"1", "2", "3", "4", "5"}
         # reading needs no credentials here, so the limit does not apply
         assert node.ask("GET", "/v1/records").status == 200
+        node.wait_logged("wrong password or token")
         assert node.log.read_text().count("wrong password or token") == 1
 
 
@@ -171,7 +172,7 @@ def test_the_whole_way_over_https(tmp_path: Path) -> None:
     certificate, key = make_certificate(tmp_path)
     with lone_node("--http-cert", str(certificate), "--http-key", str(key), tls=True) as node:
         url = f"https://127.0.0.1:{node.port}"
-        assert f'"http": "{url}"' in node.log.read_text()
+        node.wait_logged(f'"http": "{url}"')
         assert dayfly("post", "hello", "--node", url, "--ca", str(certificate)).code == 0
         assert dayfly("list", "--node", url, DAYFLY_CA=str(certificate)).lines[0]["raw"] == "hello"
         for command in ("list", "watch"):
@@ -202,6 +203,6 @@ def test_a_certificate_that_cannot_be_used_stops_the_start(tmp_path: Path) -> No
 def test_a_node_that_others_can_reach_warns_about_open_access(options: tuple[str, ...], note: str) -> None:
     """A node that other machines can reach warns once at its start if it is not protected."""
     with lone_node(*options, host="0.0.0.0") as node:  # noqa: S104 - others must reach it
-        wait_until(lambda: note in node.log.read_text(), "the note is in the log")
+        node.wait_logged(note)
         lines = [json.loads(line) for line in node.log.read_text().splitlines()]
         assert sum(note in line["event"] for line in lines if line["level"] == "warning") == 1

@@ -119,7 +119,7 @@ def test_the_client_retracts_on_the_machine_of_the_proxy(node) -> None:
 
 
 def test_a_node_on_loopback_warns_that_its_proxy_makes_it_public(node) -> None:
-    wait_until(lambda: "anybody who can reach the proxy can post;" in node.log.read_text(), "it warns", 10)
+    node.wait_logged("anybody who can reach the proxy can post;")
 
 
 def test_doctor_takes_a_url_without_a_port_and_refuses_a_path(tmp_path) -> None:

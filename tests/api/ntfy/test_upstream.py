@@ -70,7 +70,7 @@ def test_a_failure_is_repeated_and_shown(tmp_path):
             assert sent == [(id, "Bearer tk_hidden", b"")] * 2
             assert b'dayfly_upstream_requests_total{result="failed"} 1' in node.ask("GET", "/metrics").body
             assert "wakes no iPhones: it answered 401" in dayfly("doctor", "--node", node.url)
-            assert "cannot wake iPhones" in node.log.read_text()
+            node.wait_logged("cannot wake iPhones")
             assert "tk_hidden" not in node.log.read_text() + str(node.get("/v1/node"))
             node.ask("POST", "/alerts", "secret")  # any web server can answer 200
             wait_until(lambda: "not as an ntfy server" in counts(node)["error"], "it saw through the 200")

@@ -99,7 +99,7 @@ def test_two_nodes_with_different_keys_say_that_they_have_found_each_other(tmp_p
         for node, other in (c.nodes, c.nodes[::-1]):
             address = other.wait_ready().get("/v1/node")["peer"]
             wait_until(partial(finds, node, address), "the other node is found")
-            assert f'"address": "{address}"' in node.log.read_text()
+            node.wait_logged(f'"address": "{address}"')
             assert f"other clusters here: {address} (another --key-file" in on_terminal(
                 "peers", "--node", node.url
             )

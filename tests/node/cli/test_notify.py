@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.api.nodes import lone_node
-from tests.processes import START_TIMEOUT_S, wait_until
+from tests.processes import START_TIMEOUT_S
 
 
 @pytest.mark.parametrize("abstract", [False, True])
@@ -24,7 +24,7 @@ def test_the_service_manager_learns_what_the_node_does(
             assert manager.recv(100) == b"READY=1"
             assert node.answers
             node.signal(signal.SIGHUP)  # `systemctl reload` often sends this
-            wait_until(lambda: "nothing to reload" in node.log.read_text(), "the node has the signal")
+            node.wait_logged("nothing to reload")
             assert node.answers
             node.signal(signal.SIGTERM)
             assert manager.recv(100) == b"STOPPING=1"
@@ -36,5 +36,5 @@ def test_a_node_works_without_its_service_manager(tmp_path: Path, monkeypatch: p
     """If nobody listens on the socket, the node logs a warning and goes on."""
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "nobody"))
     with lone_node() as node:
-        wait_until(lambda: "cannot send to NOTIFY_SOCKET" in node.log.read_text(), "the node warns")
+        node.wait_logged("cannot send to NOTIFY_SOCKET")
         assert node.answers

@@ -13,7 +13,7 @@ from node.cli.peer_words import Peer
 from node.cli.running.greeting import greeting, start_warnings
 from tests.cluster.peer import config
 from tests.node.commands import dayfly, on_terminal
-from tests.processes import cluster, wait_until
+from tests.processes import cluster
 
 KEY = ClusterKey(bytes(32)).line
 LAN, PRIVATE, KEYED = ("lan", "true"), ("private", "true"), ("key_file", "cluster.key")
@@ -99,7 +99,7 @@ def test_a_closed_node_names_the_peer_that_got_only_the_key(tmp_path):
         closed = c.add("--private", "--write-token", "pen", "--name", "amber").wait_ready()
         c.add("--name", "birch").wait_ready()
         words = "clients without a token can post and read on birch"
-        wait_until(lambda: words in closed.log.read_text(), "the log names the open peer")
+        closed.wait_logged(words)
         at = ("--node", closed.url, "--token", "pen")
         result = dayfly("doctor", *at, "--no-multicast")
         assert (result.code, [f["found"] for f in result.lines if f["check"] == "open peer"]) == (1, [words])

@@ -58,7 +58,7 @@ def test_a_node_that_should_have_peers_says_so():
         server, home = start_hub(c, "ha")
         assert (home.get("/v1/node")["isolated"], words in home.log.read_text()) == (False, False)
         server.kill()
-        wait_until(lambda: words in home.log.read_text(), "the node warns")
+        home.wait_logged(words)
         assert home.get("/v1/node")["isolated"]
         assert b"\ndayfly_isolated 1.0" in home.ask("GET", "/metrics").body
         assert any(words in fault for fault in faults(home))

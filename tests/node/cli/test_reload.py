@@ -13,7 +13,6 @@ from node.client import NodeUnreachable
 from node.client.local import LocalNode, nodes_folder, registered, reload_node, running_nodes, stop_node
 from tests.api.nodes import lone_node
 from tests.node.commands import dayfly
-from tests.processes import wait_until
 
 WRITE, READ = "w" * 32, "r" * 32
 
@@ -133,7 +132,7 @@ def test_several_nodes_are_listed_and_node_chooses(keys, reload):
 def test_a_node_that_cannot_write_its_file_runs(state, reload):
     state.write_text("not a folder")
     with lone_node() as node:
-        wait_until(lambda: "will not find this node" in node.log.read_text(), "the node says so")
+        node.wait_logged("will not find this node")
         done = reload()
         assert (done.code, "kill -HUP" in done.err) == (3, True)
 

@@ -11,7 +11,7 @@ from node.settings.key_files import KeyFileError
 from node.settings.signing_keys import new_keys, read_signature
 from tests.api.nodes import lone_node
 from tests.node.commands import dayfly
-from tests.processes import NodeProcess, cluster, wait_until
+from tests.processes import NodeProcess, cluster
 
 ED25519, HMAC = ("--validator", "ed25519", "--validator-key-file"), ("--validator", "hmac-sha256")
 
@@ -155,7 +155,7 @@ def test_nodes_with_one_secret_sign_for_clients_and_others_do_not_link(keys: Pat
         assert (wrong.code, "(bad-signature)" in wrong.err) == (1, True)
         c.nodes.append(stranger)
         for node in (a, stranger):
-            wait_until(lambda: "use the same on every" in node.log.read_text(), "the refusal is logged")  # noqa: B023
+            node.wait_logged("use the same on every")
         assert stranger.wait_ready().records == 0
         secrets = [(keys / name).read_text().strip().partition(":")[2] for name in ("one", "two")]
         shown = "".join(n.log.read_text() + str(n.get("/v1/node")) + str(n.get("/v1/peers")) for n in c.nodes)
