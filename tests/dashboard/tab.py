@@ -7,6 +7,8 @@ from playwright.sync_api import ConsoleMessage, Locator, Page, Request, WebSocke
 FOLLOWS_MS = 15_000
 """How long to wait for something to appear. This is long because the machine may be busy with other tests."""
 
+expect.set_options(timeout=FOLLOWS_MS)  # it ignores the default of the page
+
 BROWSER_SAYS = (
     "ERR_CONNECTION_REFUSED",
     "ERR_CONNECTION_RESET",
@@ -90,7 +92,7 @@ class Tab:
 
     def wait_rows(self, id: str, count: int) -> None:
         """Wait until this many rows have an id that contains this text."""
-        expect(self.row(id)).to_have_count(count, timeout=FOLLOWS_MS)
+        expect(self.row(id)).to_have_count(count)
 
     def _console(self, message: ConsoleMessage) -> None:
         if message.type not in ("error", "warning"):

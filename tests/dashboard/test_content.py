@@ -1,6 +1,7 @@
 """What a row makes of a text: links, Markdown, emoji and *Copy*."""
 
 import json
+from functools import partial
 
 import pytest
 from playwright.sync_api import expect
@@ -119,6 +120,17 @@ def test_huge_texts_make_few_elements(node, open_tab):
         node.ask("DELETE", f"/v1/records/huge/{number}")
 
 
+def copy_result(button, press):
+    """The button shows its result only briefly, so the page notes it."""
+    button.evaluate(
+        "b => { window.said = ''; "
+        "new MutationObserver(() => { if (b.dataset.copied) said ||= b.firstChild.textContent })"
+        ".observe(b, {attributes: true}) }"
+    )
+    press()
+    return button.page.wait_for_function("() => said").json_value()
+
+
 @pytest.mark.parametrize("host", ["127.0.0.1", NAMED_HOST])
 def test_copy_takes_the_whole_text_or_says_that_it_failed(browser, node, host):
     texts = {f"copy/{host}/short": "**a**\r\n\u202e\tb 😀", f"copy/{host}/long": f"{host} " * 5000}
@@ -131,15 +143,12 @@ def test_copy_takes_the_whole_text_or_says_that_it_failed(browser, node, host):
         for id, text in texts.items():
             post(node, id, text, type=MARKDOWN)
             button = tab.row(id).locator(".copy")
-            button.press("Enter")
-            expect(button).to_have_text("Copied")
+            assert copy_result(button, partial(button.press, "Enter")) == "Copied"
             expect(button).to_be_focused()
             assert witness.evaluate("navigator.clipboard.readText()") == text
         assert [trouble for trouble in tab.troubles if "Cross-Origin-Opener-Policy" not in trouble] == []
         tab.page.route("**/v1/records/copy*", lambda route: route.fulfill(status=404, json={}))
-        button.click()
-        expect(button).to_have_text("Not copied")
+        assert copy_result(button, button.click) == "Not copied"
         tab.page.evaluate("() => { delete Navigator.prototype.clipboard; document.execCommand = () => true }")
         button = tab.row(f"copy/{host}/short").locator(".copy")
-        button.click()
-        expect(button).to_have_text("Not copied")
+        assert copy_result(button, button.click) == "Not copied"

@@ -99,7 +99,7 @@ def test_a_sound_plays_and_a_false_manifest_is_text(demo: Cluster, open_tab: Ope
     put(demo.nodes[0], "tone.wav", made_by_ffmpeg(tmp_path / "tone.wav", "sine=duration=2"))
     demo.nodes[0].ask("PUT", "/v1/records/no-file", "null", dayfly_type=FILE_TYPE)
     tab = open_tab(demo.nodes[1])
-    expect(tab.row("no-file").locator(".payload")).to_have_text("null", timeout=FOLLOWS_MS)
+    expect(tab.row("no-file").locator(".payload")).to_have_text("null")
     tab.row("tone.wav").locator("audio").press("Space")
     tab.page.wait_for_function("() => document.querySelector('audio').currentTime > 0")
 

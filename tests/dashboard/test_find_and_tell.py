@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from tests.dashboard.conftest import NAMED_HOST, OpenTab, single
-from tests.dashboard.tab import FOLLOWS_MS, Tab
+from tests.dashboard.tab import Tab
 from tests.dashboard.test_page import violations
 from tests.processes import NodeProcess
 
@@ -27,20 +27,20 @@ def test_older_records_are_loaded_by_scrolling_and_searching(open_tab: OpenTab) 
         node.post_batch([f"line {n}" for n in range(250)], "old/")
         tab = open_tab(node)
         count = tab.page.locator("#feed-count")
-        expect(count).to_have_text("100 shown", timeout=FOLLOWS_MS)
+        expect(count).to_have_text("100 shown")
         assert tab.page.locator(".row .whence").last.inner_text() == "posted here"
         assert tab.page.locator(".row time").count() == 100
         tab.page.fill("#feed-search", "LINE 7")
-        expect(count).to_have_text("11 shown", timeout=FOLLOWS_MS)
+        expect(count).to_have_text("11 shown")
         node.post("line 8", "new/8")
         node.post("line 7", "new/7")
         tab.wait_rows("new/", 1)
         tab.page.fill("#feed-search", "")
-        expect(count).to_have_text("100 shown", timeout=FOLLOWS_MS)
+        expect(count).to_have_text("100 shown")
         tab.page.focus("#feed-body")
         for shown in (200, 252):
             tab.page.keyboard.press("End")
-            expect(count).to_have_text(f"{shown} shown", timeout=FOLLOWS_MS)
+            expect(count).to_have_text(f"{shown} shown")
         ids = tab.page.locator(".row .id").all_inner_texts()
         assert ids == [record["id"] for record in reversed(node.listing())]
         tab.close()
@@ -57,7 +57,7 @@ def test_alerts_come_by_priority_while_another_tab_is_in_front(browser: Browser)
             "document.hasFocus = () => false"
         )  # Playwright makes every tab believe that it is in front
         _post(node, "first", "max")
-        expect(page).to_have_title(f"(1) {node.get('/v1/node')['name']} · Dayfly", timeout=FOLLOWS_MS)
+        expect(page).to_have_title(f"(1) {node.get('/v1/node')['name']} · Dayfly")
         page.click("#alerts-open")
         page.select_option("#alerts-notify", "high")
         page.select_option("#alerts-sound", "high")

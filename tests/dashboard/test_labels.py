@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.dashboard.conftest import OpenTab, single
-from tests.dashboard.tab import FOLLOWS_MS, Tab
+from tests.dashboard.tab import Tab
 from tests.dashboard.test_page import violations
 from tests.processes import Cluster, NodeProcess
 
@@ -37,7 +37,7 @@ def test_a_row_shows_title_priority_and_tags(demo: Cluster, open_tab: OpenTab) -
     for sent, name in {"urgent": "max", "HIGH": "high", "5": "max", "asap": "asap"}.items():
         post(demo.nodes[1], f"level/{sent}", priority=sent)
         badge = tab.row(f"level/{sent}").locator(f".priority[data-priority={name}]")
-        expect(badge).to_have_text(name, timeout=FOLLOWS_MS)
+        expect(badge).to_have_text(name)
     assert tab.row("label/1").locator(".label > *").all_inner_texts() == ["high", "Door", "garage", "night"]
     link = tab.row("label/1").locator(".label a")
     assert (link.get_attribute("href"), link.get_attribute("rel")) == ("https://example.org/", "noopener")
@@ -69,7 +69,7 @@ def test_a_text_is_taken_back_after_one_question(demo: Cluster, open_tab: OpenTa
     assert demo.nodes[0].ask("GET", "/v1/records/back%2F1").status == 200
     button.press("Enter")
     dialog.get_by_role("button", name="Take back").press("Enter")
-    expect(tab.page.locator("#feed-result")).to_contain_text("Taken back on 3/3 nodes", timeout=FOLLOWS_MS)
+    expect(tab.page.locator("#feed-result")).to_contain_text("Taken back on 3/3 nodes")
     for each in (tab, other):
         each.wait_rows("back/1", 0)
         each.wait_rows("back/2", 1)
@@ -88,7 +88,7 @@ def test_a_page_on_another_machine_says_why_it_cannot_take_back(open_tab: OpenTa
         tab.page.set_extra_http_headers({"x-forwarded-for": "10.0.0.9"})
         tab.page.get_by_role("button", name="Take back stays").click()
         tab.page.locator("#retract").get_by_role("button", name="Take back").click()
-        expect(tab.page.locator("#feed-result")).to_contain_text("--open-retract", timeout=FOLLOWS_MS)
+        expect(tab.page.locator("#feed-result")).to_contain_text("--open-retract")
         tab.wait_rows("stays", 1)
         tab.close()
 

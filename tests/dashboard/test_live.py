@@ -2,10 +2,11 @@
 
 import re
 import signal
+import time
 from functools import partial
 
 import pytest
-from playwright.sync_api import Browser, expect
+from playwright.sync_api import Browser, Route, expect
 
 from tests.dashboard.conftest import OpenTab, single
 from tests.dashboard.tab import FOLLOWS_MS, Tab
@@ -32,7 +33,7 @@ def test_a_post_from_one_page_is_seen_on_the_page_of_the_third_node(demo: Cluste
     whence = third.row("seen/everywhere").locator(".whence").inner_text()
     assert whence.startswith("from amber · arrived after ")
     assert "left" in third.row("seen/everywhere").locator(".left").inner_text()
-    expect(third.page.locator("#health-words")).to_contain_text("3 nodes", timeout=FOLLOWS_MS)
+    expect(third.page.locator("#health-words")).to_contain_text("3 nodes")
     expect(third.page.locator("#fact-peers")).to_have_text("2/2")
     expect(third.page.locator("#fact-links")).to_have_text("not encrypted")
 
@@ -52,9 +53,9 @@ def test_a_page_goes_on_after_its_node_came_back_without_loss_or_doubles(
     other.post("before", "again/1")
     tab.wait_rows("again/", 1)
     node.kill()
-    expect(tab.page.locator("#health-words")).to_contain_text("No connection", timeout=FOLLOWS_MS)
+    expect(tab.page.locator("#health-words")).to_contain_text("No connection")
     map_node = onlooker.page.locator("#map .node", has_text="cedar")
-    expect(map_node).to_have_attribute("aria-label", "cedar: cannot be reached", timeout=FOLLOWS_MS)
+    expect(map_node).to_have_attribute("aria-label", "cedar: cannot be reached")
     other.post("meanwhile", "again/2")
     node.start().wait_ready()
     tab.wait_rows("again/", 2)
@@ -65,7 +66,7 @@ def test_a_page_goes_on_after_its_node_came_back_without_loss_or_doubles(
     ids = tab.page.locator(".row .id").all_inner_texts()
     assert len(ids) == len(set(ids)) == len(node.listing())
     assert tab.page.evaluate("window.notReloaded") is True
-    expect(map_node).to_have_attribute("aria-label", "cedar: up", timeout=FOLLOWS_MS)
+    expect(map_node).to_have_attribute("aria-label", "cedar: up")
     onlooker.page.wait_for_function("() => document.getElementById('health').dataset.state === 'up'")
 
 
@@ -90,22 +91,37 @@ def test_late_timers_break_no_connection_and_a_silent_node_does(browser: Browser
         node.signal(signal.SIGSTOP)
         for _ in range(2):
             page.clock.fast_forward(20_000)  # the page has sent a question, and the node has not answered
-        expect(page.locator("#health-words")).to_contain_text("No connection", timeout=FOLLOWS_MS)
+        expect(page.locator("#health-words")).to_contain_text("No connection")
         node.signal(signal.SIGCONT)
         tab.close()
 
 
 @pytest.mark.heavy
+def test_a_slow_first_response_does_not_hide_how_long_a_record_took(browser: Browser, demo: Cluster) -> None:
+    """A request that is slow on its way to the node makes the node's clock seem ahead."""
+
+    def delay(route: Route) -> None:
+        time.sleep(1.5)
+        route.continue_()
+
+    with browser.new_page() as page:
+        page.route("**/v1/node", delay, times=1)
+        tab = Tab(page, demo.nodes[2].url).open()
+        demo.nodes[0].post("text", "after/slow")
+        expect(tab.row("after/slow").locator(".whence")).to_contain_text("arrived after")
+
+
+@pytest.mark.heavy
 def test_a_record_goes_from_the_page_when_its_life_is_over(open_tab: OpenTab) -> None:
-    """A record that lives three seconds appears and disappears.
+    """A record that lives ten seconds appears and disappears.
 
     The page then says that there are no records.
     """
-    with single("--ttl", "3s") as node:
+    with single("--ttl", "10s") as node:
         tab = open_tab(node)
         node.post("short", "short")
         tab.wait_rows("short", 1)
-        tab.wait_rows("short", 0)
+        expect(tab.row("short")).to_have_count(0, timeout=10_000 + FOLLOWS_MS)
         expect(tab.page.locator("#feed-empty")).to_be_visible()
         tab.close()
 
@@ -122,14 +138,14 @@ def test_new_records_do_not_move_a_paused_list(demo: Cluster, open_tab: OpenTab)
     tab.wait_rows("many/", 60)
     tab.page.click("#feed-pause")
     node.post("x", "later/1")
-    expect(tab.page.locator("#feed-new")).to_have_text("1 new", timeout=FOLLOWS_MS)
+    expect(tab.page.locator("#feed-new")).to_have_text("1 new")
     tab.page.click("#feed-pause")
     tab.wait_rows("later/1", 1)
     tab.page.evaluate("document.getElementById('feed-body').scrollTop = 800")
     tab.page.wait_for_function("() => document.getElementById('feed-body').scrollTop === 800")
     tab.page.evaluate("() => new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
     node.post("x", "later/2")
-    expect(tab.page.locator("#feed-new")).to_have_text("1 new", timeout=FOLLOWS_MS)
+    expect(tab.page.locator("#feed-new")).to_have_text("1 new")
     assert tab.page.evaluate("document.getElementById('feed-body').scrollTop") == 800
     tab.page.click("#feed-new")
     tab.wait_rows("later/2", 1)
@@ -148,11 +164,11 @@ def test_records_are_found_by_id_prefix_and_by_text(demo: Cluster, open_tab: Ope
     node.post("a window", "find/window")
     node.post("other", "lost/other")
     tab.page.fill("#feed-prefix", "find/")
-    expect(tab.page.locator("#feed-count")).to_have_text("2 shown", timeout=FOLLOWS_MS)
+    expect(tab.page.locator("#feed-count")).to_have_text("2 shown")
     node.post("a chimney", "find/chimney")
     tab.wait_rows("find/chimney", 1)
     tab.page.fill("#feed-search", "OPEN")
-    expect(tab.page.locator("#feed-count")).to_have_text("1 shown", timeout=FOLLOWS_MS)
+    expect(tab.page.locator("#feed-count")).to_have_text("1 shown")
     payload = partial(tab.row("find/door").locator(".payload").inner_text)
     assert payload() == '{"door":"open","n":[1.0,{}]}'
     tab.page.select_option("#feed-format", "json")

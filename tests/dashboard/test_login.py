@@ -11,7 +11,7 @@ from node.client.local import running_nodes
 from node.settings.self_signed import new_private_key, self_signed
 from tests.clips import clip, needs_ffmpeg
 from tests.dashboard.conftest import NAMED_HOST, single
-from tests.dashboard.tab import FOLLOWS_MS, Tab
+from tests.dashboard.tab import Tab
 from tests.dashboard.test_page import violations
 from tests.processes import cluster
 
@@ -24,7 +24,7 @@ def node(browser, tmp_path_factory):
     key = tmp_path_factory.mktemp("login") / "key"
     key.touch(0o600)
     key.write_text(ClusterKey(b"k" * 32).line)
-    with cluster("--key-file", str(key)) as nodes:
+    with cluster("--key-file", str(key), "--encoders", "0") as nodes:
         door = nodes.add("--name", "door").wait_ready()
         closed = nodes.add("--private", "--name", "closed").wait_ready()
         door.post("for the pager", "alerts/1")
@@ -55,7 +55,7 @@ def log_in(page, secret, user=""):
 
 
 def shows(page, selector, text):
-    expect(page.locator(selector)).to_contain_text(text, timeout=FOLLOWS_MS)
+    expect(page.locator(selector)).to_contain_text(text)
 
 
 def test_a_new_user_learns_how_to_get_in_and_stays_in_until_the_logout(node, tab):
@@ -103,7 +103,7 @@ def test_a_token_that_only_posts_can_use_the_forms(node, tab, tmp_path):
     page.set_input_files("#files-input", {"name": "a.bin", "mimeType": "", "buffer": b"abc"})
     shows(page, "#uploads", "Stored on this node as backups/a.bin")
     page.set_input_files("#files-input", {"name": "a.bin", "mimeType": "", "buffer": b"changed"})
-    expect(page.locator('.upload [data-kind="good"]')).to_have_count(2, timeout=FOLLOWS_MS)
+    expect(page.locator('.upload [data-kind="good"]')).to_have_count(2)
     (tmp_path / "DIR").mkdir()
     (tmp_path / "DIR" / "b").write_bytes(b"b")
     page.set_input_files("#folder-input", tmp_path / "DIR")

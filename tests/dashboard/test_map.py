@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.dashboard.conftest import OpenTab, single
-from tests.dashboard.tab import FOLLOWS_MS, Tab
+from tests.dashboard.tab import Tab
 from tests.hostile.insider import Insider
 from tests.hub import start_hub
 from tests.processes import Cluster, cluster
@@ -54,14 +54,14 @@ def test_up_to_32_nodes_stand_in_a_ring_and_more_in_a_grid(demo: Cluster, open_t
 def test_a_node_that_is_stopped_is_no_fault_and_comes_back(demo: Cluster, open_tab: OpenTab) -> None:
     tab, node = open_tab(demo.nodes[0]), demo.nodes[1]
     mark = tab.page.locator("#map .node", has_text="birch")
-    expect(mark).to_have_attribute("aria-label", "birch: up", timeout=FOLLOWS_MS)
+    expect(mark).to_have_attribute("aria-label", "birch: up")
     node.signal(signal.SIGTERM)
-    expect(mark).to_have_attribute("aria-label", re.compile(r"birch: stopped \d+ s ago"), timeout=FOLLOWS_MS)
-    expect(tab.page.locator("#fact-peers")).to_have_text("1/1", timeout=FOLLOWS_MS)
-    expect(tab.page.locator("#health")).to_have_attribute("data-state", "up", timeout=FOLLOWS_MS)
+    expect(mark).to_have_attribute("aria-label", re.compile(r"birch: stopped \d+ s ago"))
+    expect(tab.page.locator("#fact-peers")).to_have_text("1/1")
+    expect(tab.page.locator("#health")).to_have_attribute("data-state", "up")
     node.kill()  # the process has ended already; this only waits for it
     node.start().wait_ready()
-    expect(mark).to_have_attribute("aria-label", "birch: up", timeout=FOLLOWS_MS)
+    expect(mark).to_have_attribute("aria-label", "birch: up")
 
 
 def test_a_home_shows_the_nodes_behind_the_server_and_its_own_isolation(open_tab):
@@ -69,12 +69,12 @@ def test_a_home_shows_the_nodes_behind_the_server_and_its_own_isolation(open_tab
         server, home, *_ = start_hub(c, "ha", "hb", "hc")
         tab = open_tab(home)
         words, mark = tab.page.locator("#health-words"), tab.page.locator("#map .node", has_text="hb")
-        expect(words).to_have_text("Healthy: 4 nodes, 2 through server", timeout=FOLLOWS_MS)
+        expect(words).to_have_text("Healthy: 4 nodes, 2 through server")
         expect(tab.page.locator("#fact-peers")).to_have_text("3/3")
         expect(mark).to_have_attribute("aria-label", "hb: up, through server")
         expect(tab.page.locator("#map .links line")).to_have_count(3)
         server.kill()
-        expect(words).to_have_text("This node should have peers and has none", timeout=FOLLOWS_MS)
+        expect(words).to_have_text("This node should have peers and has none")
         tab.close()
 
 
@@ -82,7 +82,7 @@ def test_a_new_record_shows_a_moving_dot_unless_motion_is_unwanted(demo: Cluster
     """A record from another node shows as a moving dot, unless the user asked the browser for less motion."""
     moving, still = open_tab(demo.nodes[0]), open_tab(demo.nodes[0], motion="reduce")
     for tab in (moving, still):
-        expect(tab.page.locator("#map .node")).to_have_count(3, timeout=FOLLOWS_MS)
+        expect(tab.page.locator("#map .node")).to_have_count(3)
         tab.page.evaluate(COUNT_PULSES)
     demo.nodes[1].post("tick", "pulse/1")
     for tab in (moving, still):
@@ -99,7 +99,5 @@ def test_a_peers_name_gives_no_orders_to_the_page(open_tab: OpenTab) -> None:
             insider.hello = msgspec.structs.replace(insider.hello, name="a\u202eb\x1b")
             insider.link()
             mark = tab.page.locator("#map .node").nth(1)
-            expect(mark).to_have_attribute(
-                "aria-label", re.compile(r"^a\\u202eb\u241b: "), timeout=FOLLOWS_MS
-            )
+            expect(mark).to_have_attribute("aria-label", re.compile(r"^a\\u202eb\u241b: "))
         tab.close()

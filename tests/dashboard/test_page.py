@@ -10,7 +10,7 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, expect
 
 from tests.dashboard.conftest import OpenTab, single
-from tests.dashboard.tab import FOLLOWS_MS, Tab
+from tests.dashboard.tab import Tab
 from tests.processes import Cluster
 
 pytestmark = pytest.mark.heavy
@@ -134,12 +134,12 @@ def test_the_page_asks_for_credentials_when_the_node_needs_them(open_tab: OpenTa
         tab.page.click("#post-send")
         # an HTTP header cannot contain the first one
         for secret in ("s\N{EURO SIGN}same", "wrong", "sesame"):
-            expect(tab.page.locator("#sign-in")).to_be_visible(timeout=FOLLOWS_MS)
+            expect(tab.page.locator("#sign-in")).to_be_visible()
             tab.page.fill("#sign-in-secret", secret)
             tab.page.press("#sign-in-secret", "Enter")
             if secret != "sesame":
-                expect(tab.page.locator("#sign-in-why")).to_contain_text("wrong", timeout=FOLLOWS_MS)
-        expect(tab.page.locator("#post-result")).to_contain_text("1/1 node", timeout=FOLLOWS_MS)
+                expect(tab.page.locator("#sign-in-why")).to_contain_text("wrong")
+        expect(tab.page.locator("#post-result")).to_contain_text("1/1 node")
         assert node.records == 1
         assert tab.post("again").startswith("1/1 node in ")
         assert node.records == 2

@@ -78,7 +78,8 @@ def test_the_original_plays_before_any_job_and_gives_way_in_a_pause(cinema: Cine
     view = wait_video(cinema.screen, "trip/day%201.mp4", "cancelled")
     viewer = Viewer(tab.page, f"{tab.url}/play/trip/day%201.mp4")
     assert (view["tries"], viewer.streams) == ([], False)
-    tab.page.evaluate("() => { video.loop = true; }")
+    viewer.wait("video.readyState === 4")
+    tab.page.evaluate("() => { video.playbackRate = 0; }")  # it counts as playing, and never ends
     cinema.screen.ask("POST", f"/v1/jobs/{view['key']}/retry")
     expect(tab.page.locator("#job")).to_contain_text("Ready: 90p", timeout=WAIT_MS)
     assert not viewer.streams

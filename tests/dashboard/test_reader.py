@@ -14,7 +14,8 @@ pytestmark = pytest.mark.heavy
 
 
 def has(page, selector, text):
-    expect(page.locator(selector)).to_have_text(text, timeout=FOLLOWS_MS)
+    # After a slow response, the page waits up to 30 s before it counts the topics again.
+    expect(page.locator(selector)).to_have_text(text, timeout=30_000 + FOLLOWS_MS)
 
 
 def unread(page, **counts):

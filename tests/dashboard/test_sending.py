@@ -7,7 +7,6 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.dashboard.conftest import single
-from tests.dashboard.tab import FOLLOWS_MS
 from tests.dashboard.test_files import says
 from tests.dashboard.test_page import violations
 from tests.files import MIB
@@ -61,7 +60,7 @@ def test_a_chosen_folder_reaches_all_nodes_and_only_changes_are_new(demo, open_t
         chooser.value.set_files(root)
         says(tab, f"2 files ({len(content) + 4} bytes) on 3/3 nodes.")
         assert demo.nodes[2].ask("GET", "/v1/files/chosen/sub/a.txt").body == content
-    expect(tab.row("chosen/sub/a.txt").locator(".count")).to_have_text("· 2 versions", timeout=FOLLOWS_MS)
+    expect(tab.row("chosen/sub/a.txt").locator(".count")).to_have_text("· 2 versions")
     tab.page.fill("#feed-search", "chosen/")
     tab.wait_rows("chosen/sub/a.txt", 2)
     tab.wait_rows("chosen/b.txt", 1)

@@ -18,7 +18,7 @@ MARKUP = "<img src=x onerror=window.owned=1>"
 
 
 def has(locator, text):
-    expect(locator).to_have_text(text, timeout=FOLLOWS_MS)
+    expect(locator).to_have_text(text)
 
 
 def put(node, name, raw, query=""):
@@ -101,7 +101,7 @@ def test_the_panel_lists_what_is_expected_and_is_never_fine_without_an_answer(no
     tab = open_tab(node, width=390)
     page, states = tab.page, tab.page.locator("#expected .state")
     expect(page.locator("#expected")).to_be_hidden()
-    put(node, "z/pump", "no report", "in=10s&back=back")
+    put(node, "z/pump", "no report", "in=26h&back=back")
     put(node, "backups/nightly", "no backup", "in=26h&back=back")
     for raw in ("1", "2"):
         put(node, f"{MARKUP} 100% ", raw)
@@ -112,6 +112,8 @@ def test_the_panel_lists_what_is_expected_and_is_never_fine_without_an_answer(no
     has(tab.row(f"{MARKUP} 100%").locator("figcaption"), re.compile("^1 to 2"))
     assert page.locator("img").count() == 0
     assert page.evaluate("document.documentElement.scrollWidth") <= 390
+    put(node, "z/pump", "no report", "in=10s&back=back")
+    expect(states.first).to_contain_text("late since", timeout=10_000 + FOLLOWS_MS)
     has(
         states,
         [re.compile(words) for words in ("^late since", "^fine, due in 25 h 59", "^will be posted in")],
@@ -138,5 +140,5 @@ def test_the_panel_lists_what_is_expected_and_is_never_fine_without_an_answer(no
     has(page.locator("#expected-doubt"), re.compile("^No connection"))
     has(states, [re.compile("^unknown, was due")])
     node.start()
-    expect(page.locator("#expected")).to_be_hidden(timeout=FOLLOWS_MS)
+    expect(page.locator("#expected")).to_be_hidden()
     tab.close()

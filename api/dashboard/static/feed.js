@@ -69,7 +69,7 @@ export class Feed {
    * @param {boolean} again whether records may be missing, so that the list has to be loaded again
    */
   subscribed(again) {
-    this.caughtUpAt = this.node.now() - 50;
+    this.caughtUpAt = this.node.now() - this.node.offsetErrorMs - 50;
     if (again) this.#reload();
     else this.#watchEnd();
   }

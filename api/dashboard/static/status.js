@@ -32,6 +32,7 @@ export class Status {
     this.follows = true; // false if the page may not read, and so has no WebSocket
     this.refusals = 0; // failed WebSocket handshakes since a plain request last failed
     this.offsetMs = 0; // the node's clock minus the browser's
+    this.offsetErrorMs = 0; // half the round trip of that measurement
     this.clocks = [];
     this.names = new Map();
     this.totals = null; // of `/v1/topics`; those of `/v1/node` include hidden records
@@ -92,7 +93,9 @@ export class Status {
     if (Math.abs(offsetMs - this.offsetMs) > 1000) this.clocks = []; // one of the clocks was changed: measure again
     this.clocks.push({ offsetMs, tripMs });
     this.clocks = this.clocks.slice(-CLOCKS_MAX);
-    this.offsetMs = this.clocks.reduce((best, one) => (one.tripMs < best.tripMs ? one : best)).offsetMs;
+    const quickest = this.clocks.reduce((best, one) => (one.tripMs < best.tripMs ? one : best));
+    this.offsetMs = quickest.offsetMs;
+    this.offsetErrorMs = quickest.tripMs / 2;
   }
 
   #remember(node, peers) {
