@@ -4,10 +4,12 @@ A thread does the writing, so that a full disk or pipe never blocks the node. Ne
 """
 
 import logging
+import math
 import os
 import re
 import shutil
 import sys
+import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -36,6 +38,9 @@ LAST_LINES_S = 1.0
 
 # For a log file, and again for its one predecessor.
 LOG_FILE_BYTES_MAX = 5 * 2**20
+
+# Without file descriptors, trio reports ten times a second that it cannot accept a peer.
+ACCEPT_LOG_EVERY_S = 60.0
 
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
@@ -169,5 +174,11 @@ def _fit_terminal(text: str) -> str:
 class _Forward(logging.Handler):
     """Routes `logging` records, such as trio's, through structlog."""
 
+    _quiet_until_s = -math.inf
+
     def emit(self, record: logging.LogRecord) -> None:
+        if record.name == "trio.serve_listeners":
+            if time.monotonic() < self._quiet_until_s:
+                return
+            self._quiet_until_s = time.monotonic() + ACCEPT_LOG_EVERY_S
         structlog.get_logger(record.name).log(record.levelno, record.getMessage(), exc_info=record.exc_info)

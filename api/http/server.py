@@ -11,6 +11,7 @@ A request passes through these modules:
 docs/decisions/0004 says why this replaces hypercorn's own server.
 """
 
+import math
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
@@ -23,7 +24,7 @@ import trio
 from hypercorn.app_wrappers import ASGIWrapper
 from hypercorn.typing import ASGIFramework
 
-from api.access.rules import Access
+from api.access.rules import LOG_EVERY_S, Access
 from api.http.connection import ClientConnection
 from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler
@@ -124,6 +125,7 @@ async def accept_clients(
         with trio.socket.from_stdlib_socket(connection) as wrapped:
             await serve_one(trio.SocketStream(wrapped))
 
+    logged_s = -math.inf
     while True:
         await trio.lowlevel.wait_readable(listener)
         try:
@@ -132,7 +134,9 @@ async def accept_clients(
         except (BlockingIOError, ConnectionError):
             pass
         except OSError as error:  # for example, too many files are open
-            _log.warning("cannot accept a client; trying again", reason=error.strerror)
+            if trio.current_time() >= logged_s + LOG_EVERY_S:
+                logged_s = trio.current_time()
+                _log.warning("cannot accept a client; trying again", reason=error.strerror)
             await trio.sleep(0.1)
 
 
