@@ -74,6 +74,8 @@ def test_a_new_user_learns_how_to_get_in_and_stays_in_until_the_logout(node, tab
     shows(page, "#access", "Open without a token: door.")
     assert tab.post("hello").startswith("2/2 nodes")
     assert violations(tab) == []
+    assert tab.troubles == []
+    tab.refusals = tab.node_goes = True  # the page asks on until it has reloaded
     page.get_by_role("button", name="Log out").click()
     shows(page, "#sign-in-help", "dayfly token add")
     assert (page.context.cookies(), page.locator(".row").count()) == ([], 0)

@@ -32,8 +32,8 @@ class Siege:
     _over: threading.Event = field(default_factory=threading.Event)
 
     def post(self) -> None:
-        """Post until the client is stopped. Note refused posts, and the time of the slowest answer."""
-        while not self._over.wait(POST_EVERY_S):
+        """Post at least once, and until the client is stopped. Note refused posts and the slowest answer."""
+        while not (self.posted and self._over.wait(POST_EVERY_S)):
             id, began = f"honest-{self.name}-{len(self.posted)}", time.monotonic()
             try:
                 answer = self.node.ask("PUT", f"/v1/records/{id}", "hello")

@@ -17,7 +17,7 @@ from cluster.discovery.beacon import BEACON_BYTES, Beacon, BeaconCodec, open_bea
 from cluster.membership.candidates import BEACON_DIALS_PER_S
 from tests.background import Background
 from tests.hostile.siege import LONG, besieged, two_nodes
-from tests.processes import Cluster
+from tests.processes import Cluster, wait_until
 
 BEACONS = 20_000 if LONG else 3_000
 
@@ -85,6 +85,7 @@ def test_damaged_and_forged_beacons_cost_a_dial_now_and_then(nodes: Cluster) -> 
                 # send slowly, because beacons that do not fit into the socket's buffer would be lost
                 if number % 100 == 99:
                     nodes.nodes[0].get("/v1/peers")
+        wait_until(lambda: end.dials > 0, "a node dials the wrong address")
         lasted_s = time.monotonic() - began
         out.setblocking(False)
         with pytest.raises(BlockingIOError):
@@ -92,5 +93,5 @@ def test_damaged_and_forged_beacons_cost_a_dial_now_and_then(nodes: Cluster) -> 
     print(
         f"{end.dials} attempts to connect to a wrong address in {lasted_s:.1f} s by {len(nodes.nodes)} nodes"
     )
-    assert 0 < end.dials <= len(nodes.nodes) * BEACON_DIALS_PER_S * (lasted_s + 2)
+    assert end.dials <= len(nodes.nodes) * BEACON_DIALS_PER_S * (lasted_s + 2)
     assert all(len(node.peers) == 1 for node in nodes.nodes)

@@ -125,7 +125,7 @@ async def test_one_address_gets_no_more_than_its_share(node: NodeProcess) -> Non
     clients = [await RawClient.connect(node.port, "127.0.1.1") for _ in range(100)]
     try:
         await eventually(lambda: clients_of(node)["connections_refused"] == 36)
-        assert clients_of(node)["connections_open"] == 65  # and the connection of this request
+        await eventually(lambda: clients_of(node)["connections_open"] == 65)  # with that of this request
     finally:
         for client in clients:
             await trio.aclose_forcefully(client.stream)

@@ -215,7 +215,7 @@ def test_members_that_do_not_read_and_are_let_go_hold_nothing(nodes: Cluster) ->
 def test_a_flood_fills_the_store_and_no_more_and_room_comes_back() -> None:
     """When the store is full, posts get status 507 at once, and all stored records stay. When records have
     expired, posts succeed again."""
-    ttl_s, records_max = (4, 5_000) if LONG else (3, 2_000)
+    ttl_s, records_max = 8, 5_000 if LONG else 2_000
     with two_nodes("--ttl", f"{ttl_s}s", "--records-max", str(records_max)) as nodes:
         node, other = nodes.nodes
         posted_s = time.monotonic()
