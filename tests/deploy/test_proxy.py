@@ -323,7 +323,7 @@ def test_peers_link_through_port_443(tmp_path) -> None:
             home.wait_ready()
         wait_until(lambda: len(site.node.peers) == 2, "both homes are linked")
         wait_until(lambda: len(homes[0].get("/v1/peers")["peers"]) == 2, "the homes know each other")
-        answer = homes[0].ask("POST", "/v1/records?wait=all", "from home")
+        answer = homes[0].ask("POST", "/v1/records?wait=all&timeout=30s", "from home")
         assert (answer.status, answer.json()["reach"]["of"]) == (201, 3), answer
         assert homes[1].records == 1
         for node in site.nodes.nodes:

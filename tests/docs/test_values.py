@@ -8,7 +8,7 @@ import pytest
 from node.client import Client
 from tests.api.nodes import lone_node
 from tests.foreign import need
-from tests.processes import ROOT
+from tests.processes import ROOT, wait_until
 from tests.programs import running
 
 pytestmark = pytest.mark.heavy
@@ -77,15 +77,21 @@ def test_python(twice):
 
 
 def test_one_of_two_watchers_acts(installed, tmp_path):
-    (tmp_path / "page").write_text("#!/bin/sh\necho $DELAY >> paged\n")
-    (tmp_path / "page").chmod(0o755)
+    """The first watcher may need more than 5 s to start and act, so the test ends the second one's delay."""
+    sleep = 'until [ "$1" = 0 ] || [ -e over ]; do /bin/sleep 0.05; done'
+    for name, line in (("page", "echo $DELAY >> paged"), ("sleep", f'touch "slept-$1"; {sleep}')):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{line}\n")
+        (tmp_path / name).chmod(0o755)
     first = f"cd {tmp_path}; " + blocks("sh")[-1].replace("watch", "watch --since all")
     with lone_node() as node:
         node.post("fire", "alerts/1")
-        environment = {"PATH": installed.environment["PATH"], "DAYFLY_NODE": node.url}
+        environment = {"PATH": f"{tmp_path}:{installed.environment['PATH']}", "DAYFLY_NODE": node.url}
         with (
             running("sh", "-c", first, port=0, **environment),
             running("sh", "-c", first.replace("DELAY=0", "DELAY=5"), port=0, **environment) as second,
         ):
+            wait_until((tmp_path / "slept-5").exists, "the second watcher waits")
+            wait_until(lambda: node.ask("GET", "/v1/records/done/alerts/1").status == 200, "the first acts")
+            (tmp_path / "over").touch()
             second.wait_for("ok")
     assert (tmp_path / "paged").read_text() == "0\n"
