@@ -8,6 +8,7 @@ that the first node had confirmed before the question.
 """
 
 import json
+import math
 import threading
 import time
 from dataclasses import dataclass, field
@@ -77,6 +78,7 @@ def measure_catchup(records: int, step: Step) -> Figures:
         begin_s, begin_cpu_s = time.monotonic(), cpu_s(serving.pid)
         poster.start()
         time.sleep(BEFORE_S)
+        wait_until(lambda: bool(poster.spans), "the first node takes a post")
         start_s, posts = time.monotonic(), len(poster.spans)
         post_cpu_s = (cpu_s(serving.pid) - begin_cpu_s) / posts
         fresh = made.add()
@@ -87,6 +89,7 @@ def measure_catchup(records: int, step: Step) -> Figures:
         equal_s = time.monotonic()
         served_s, took_s = cpu_s(serving.pid) - served_s, cpu_s(fresh.pid) - took_s
         served_s -= (len(poster.spans) - posts) * post_cpu_s
+        wait_until(lambda: not poster.is_alive() or poster.spans[-1][0] >= listens_s, "one more post")
         if not poster.is_alive():
             raise AssertionError("posting to the first node failed")
         poster.stopped = True
@@ -98,7 +101,8 @@ def measure_catchup(records: int, step: Step) -> Figures:
         gossip = fresh.get("/v1/node")["gossip"]
         memory_mb = rss_mb(fresh.pid)
     before = poster.between(begin_s, start_s)
-    during = poster.between(listens_s, equal_s)
+    # A small store can be copied between two posts.
+    during = poster.between(listens_s, equal_s) or poster.between(listens_s, math.inf)[:1]
     return {
         "equal_s": equal_s - listens_s,
         "start_to_equal_s": equal_s - start_s,

@@ -106,7 +106,7 @@ def _deliver(
         "deliveries_per_s": deliveries / span_s,
         "deliveries_per_cpu_s": deliveries / used_s,
         "records_per_s": records / span_s,
-        "rss_mb_more": peak_mb - before_mb,
+        "rss_mb_more": max(peak_mb - before_mb, 0.0),
     }
 
 

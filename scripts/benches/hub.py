@@ -37,7 +37,7 @@ def measure_hub(homes: int, posts: int, step: Step) -> Figures:
             step("posting", number / (WARM_UP_POSTS + posts))
             time.sleep(INTERVAL_S)
             rows.append(_arrivals_ms(client, feeds, f"hub-{number:05d}"))
-        client.send("POST", "/v1/records?wait=all", b'{"raw": "to all"}')
+        client.send("POST", "/v1/records?wait=all&timeout=15s", b'{"raw": "to all"}')
         reach = json.loads(client.receive()[1])["reach"]
         if (reach["ok"], reach["of"]) != (homes + 1, homes + 1):
             raise AssertionError(f"not all {homes + 1} nodes confirmed a post: {reach}")

@@ -52,7 +52,7 @@ def _run(port: int) -> None:
         times_ms.append((time.perf_counter() - start_s) * 1000)
         if len(times_ms) == 1:
             print("begun", flush=True)
-        if select([sys.stdin], [], [], INTERVAL_S)[0]:
+        if select([sys.stdin], [], [], INTERVAL_S)[0] and len(times_ms) > 1:
             break
     print("\n".join(f"{t:.3f}" for t in times_ms[1:]))
 

@@ -22,7 +22,7 @@ def measure_receipts(count: int, posts: int, interval_s: float, step: Step) -> F
     """`interval_s` is the mean pause between posts, with 30 % of jitter."""
     rng = Random()
     step("starting nodes", 0.0)
-    spans_ms: dict[str, list[float]] = {"/v1/records": [], "/v1/records?wait=all": []}
+    spans_ms: dict[str, list[float]] = {"/v1/records": [], "/v1/records?wait=all&timeout=15s": []}
     told_ms: list[float] = []
     with cluster() as made:
         nodes = made.start(count)
