@@ -20,9 +20,9 @@ def test_a_folder_arrives_whole_although_both_commands_are_killed(net, tmp_path)
     source, inbox = write_folder(tmp_path / "tree", COUNT, MIB), tmp_path / "inbox"
     own = ENVIRONMENT | {"XDG_CACHE_HOME": str(tmp_path / "cache"), "XDG_STATE_HOME": str(tmp_path / "state")}
 
-    def start(node, *arguments):
-        with node.host.space.entered():
-            command = [*COMMAND, *arguments, "--node", node.url]
+    def start(host, node, *arguments):
+        with host.space.entered():
+            command = [*COMMAND, *arguments, "--node", f"http://{node.host.address}:{node.port}"]
             process = stack.enter_context(subprocess.Popen(command, env=own, stdout=subprocess.DEVNULL))
         stack.callback(process.kill)
         return process
@@ -38,14 +38,18 @@ def test_a_folder_arrives_whole_although_both_commands_are_killed(net, tmp_path)
         one, other = (cluster.add_on(h, "--data-dir", f"{tmp_path}/{h.number}") for h in net.hosts[:2])
         cluster.wait_listening()
         cluster.wait_up()
-        receiver, sender = start(other, "inbox", str(inbox)), start(one, "send", str(source))
+        # At full speed, the command can be done before it is killed.
+        net.slow(one.host, "40mbit")
+        receiver = start(other.host, other, "inbox", str(inbox))
+        sender = start(net.hosts[2], one, "send", str(source))
         wait_until(lambda: one.records >= COUNT // 10, "a tenth is sent", WAIT_S)
         kill(sender)
         assert one.records <= COUNT
-        sender = start(one, "send", str(source))
+        net.heal()
+        sender = start(net.hosts[2], one, "send", str(source))
         wait_until(lambda: any(inbox.rglob("large.bin*")), "the large file is being saved", WAIT_S)
         kill(receiver)
-        start(other, "inbox", str(inbox))
+        start(other.host, other, "inbox", str(inbox))
         assert sender.wait(WAIT_S) == 0
         wait_until(lambda: saved() > COUNT, "all files are saved", WAIT_S)
         assert one.records == COUNT + 1, "a file was stored twice"

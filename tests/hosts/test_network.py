@@ -107,26 +107,30 @@ def test_loss_is_loss_of_the_share_that_was_asked_for(net: Network) -> None:
 
 
 def test_a_rate_is_kept(net: Network) -> None:
-    """Sending 200 kB takes almost a second at 2 Mbit/s, and hardly any time without the limit."""
+    """Sending 200 kB takes almost a second at 2 Mbit/s, and hardly any time without the limit.
+
+    Without the limit ten times as much is sent, so that a pause of this process does not look like a limit.
+    """
     seconds: list[float] = []
-    for rate in ("2mbit", ""):
+    for rate, size in (("2mbit", 200_000), ("", 2_000_000)):
         if rate:
             net.slow(net.hosts[1], rate)
         with connection(net.hosts[0], net.hosts[1]) as (near, far):
+            near.settimeout(10)
             far.settimeout(10)
-            sender = threading.Thread(target=near.sendall, args=(bytes(200_000),))
+            sender = threading.Thread(target=near.sendall, args=(bytes(size),))
             began = time.monotonic()
             sender.start()
-            left = 200_000
+            left = size
             while left:
                 left -= len(far.recv(left))
             seconds.append(time.monotonic() - began)
             sender.join()
         net.heal()
 
-    print(f"\n200 kB: {seconds[0]:.2f} s at 2 Mbit/s, {seconds[1]:.3f} s without a limit")
+    print(f"\n200 kB: {seconds[0]:.2f} s at 2 Mbit/s; 2 MB: {seconds[1]:.3f} s without a limit")
     assert seconds[0] > 0.6
-    assert seconds[1] < seconds[0] / 2
+    assert seconds[1] / 10 < seconds[0] / 2
 
 
 def test_nothing_of_it_is_seen_outside_and_nothing_stays() -> None:
