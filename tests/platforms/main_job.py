@@ -70,7 +70,7 @@ def main_job(machine: Machine) -> str:
         node.wait_ready()
     wait_until(lambda: bool(first.peers and second.peers), "the nodes are linked")
 
-    posted = machine.run("post", "--node", first.url, "--id", "door", "--wait", "all", TEXT)
+    posted = machine.run("post", "--node", first.url, "--id=door", "--wait=all", "--timeout=30s", TEXT)
     assert json.loads(posted)["reach"]["ok"] == 2
     data = b"\r\n\x1a\n" + noise(3 * MIB)
     (machine.folder / "data.bin").write_bytes(data)
@@ -79,6 +79,8 @@ def main_job(machine: Machine) -> str:
         client.publish("alerts", "from Redis")
     wait_until(lambda: second.records == 3, "the Redis message has arrived")
     assert "from Redis" in [record["raw"] for record in second.listing()]
+    # A node confirms a peer's record before it has saved it.
+    wait_until(lambda: second.get("/v1/node")["journal"]["waiting"] == 0, "the records are saved")
 
     first.kill()
     second.kill()

@@ -176,8 +176,13 @@ def test_the_python_client(wine, pair):
 
 
 def test_doctor_finds_nothing_bad(wine, pair):
-    done = wine.dayfly("doctor", "--config", "node.toml", "--http", pair.windows.port)
-    found = {finding["check"]: finding for finding in map(json.loads, done.stdout.splitlines())}
+    done = wine.dayfly("doctor", "--config", "node.toml", "--http", pair.windows.port, code=None)
+    findings = [json.loads(line) for line in done.stdout.splitlines()]
+    found = {finding["check"]: finding for finding in findings}
+    bad = [finding for finding in findings if finding["level"] == "bad"]
+    # The lag depends on what else the machine is doing.
+    assert [finding for finding in bad if finding["check"] != "loop lag"] == []
+    assert done.returncode == len(bad), done.stderr
     assert [found[check]["level"] for check in ("multicast", "peers", "links", "journal")] == ["good"] * 4
     assert "encodes none" in found["videos"]["found"]
 

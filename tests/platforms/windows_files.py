@@ -4,8 +4,10 @@ import io
 import os
 import sys
 import tempfile
-import threading
+import time
+from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 from node.client.upload import read_file
 from storage import DataDir, StoreUnusable, open_store, read_peers, write_peers
@@ -42,18 +44,35 @@ def chunks_arrive_in_any_order(folder):
     assert copy.path.read_bytes() == DATA
 
 
+@contextmanager
+def closing_soon(reader):
+    """Close `reader` once the block has slept for 0.1 s. A timer's thread could come after the last try."""
+    slept_s = 0.0
+
+    def sleep(pause_s):
+        nonlocal slept_s
+        real_sleep(pause_s)
+        slept_s += pause_s
+        if slept_s >= 0.1:
+            reader.close()
+
+    real_sleep = time.sleep
+    with reader, patch("time.sleep", sleep):
+        yield
+
+
 def a_blob_is_deleted_under_its_reader(folder):
     blob, _ = uploaded(folder)
-    with open(open_file(blob.path, os.O_RDONLY), "rb") as reader:
-        threading.Timer(0.1, reader.close).start()  # before Windows 10, the name stays until then
+    # Before Windows 10, the name stays until the reader is closed.
+    with open(open_file(blob.path, os.O_RDONLY), "rb") as reader, closing_soon(reader):
         blob.remove()
     assert not blob.folder.exists()
 
 
 def a_file_is_replaced_under_a_brief_reader(folder):
     write_peers(folder / "peers.json", ["a:1"])
-    threading.Timer(0.1, (folder / "peers.json").open("rb").close).start()
-    write_peers(folder / "peers.json", ["b:2"])
+    with closing_soon((folder / "peers.json").open("rb")):
+        write_peers(folder / "peers.json", ["b:2"])
     assert read_peers(folder / "peers.json") == ["b:2"]
 
 
