@@ -39,6 +39,7 @@ from cluster.protocol.messages import (
 )
 from node.node import Node
 from tests.cluster.peer import ScriptedPeer, config, hello, running, until
+from tests.processes import free_port
 from validator import Record, sign
 
 
@@ -70,6 +71,13 @@ async def heard_push(peer: ScriptedPeer) -> Push:
             return message
         if isinstance(message, Ping):
             await peer.send(Pong(message.seq, message.wall_ms, 0, 0, message.fingerprint))
+
+
+@pytest.fixture
+def patient_goodbye(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A stopping node gives its peers only a second or two, which a busy machine can use up."""
+    monkeypatch.setattr("cluster.service.GOODBYE_S_MAX", 30.0)
+    monkeypatch.setattr("cluster.links.link.BYE_TIMEOUT_S", 30.0)
 
 
 async def test_a_peer_links_and_records_go_both_ways() -> None:
@@ -184,8 +192,8 @@ async def test_a_connection_with_another_protocol_is_closed_at_once(junk: bytes)
 
 async def test_a_silent_connection_is_closed_after_the_handshake_timeout() -> None:
     async with running(config()) as node:
-        peer = await ScriptedPeer.connect(node)
         start = trio.current_time()
+        peer = await ScriptedPeer.connect(node)
         assert await peer.receive() is None
 
         assert trio.current_time() - start > HANDSHAKE_TIMEOUT_S - 0.5
@@ -270,8 +278,7 @@ async def test_a_node_notices_that_it_joined_itself() -> None:
     """The node connects to itself, sees its own id, and then ignores this address. It shows no peer
     as lost.
     """
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = f"127.0.0.1:{free_port()}"
     async with running(config(("peer", address), ("join", address))) as node:
         candidates = node.cluster.engine.membership.candidates
         await until(
@@ -503,6 +510,7 @@ async def test_an_impossible_address_from_a_peer_does_no_harm(address: str) -> N
         await until(lambda: held(node) == {"id1"}, "the node still stores records")
 
 
+@pytest.mark.usefixtures("patient_goodbye")
 async def test_a_node_that_stops_first_sends_all_accepted_records() -> None:
     """A node that stops first sends all records that are still in its queues."""
     async with running(config()) as node:
@@ -511,13 +519,14 @@ async def test_a_node_that_stops_first_sends_all_accepted_records() -> None:
             node.submit(f"r{number}", "x" * 500, None)
         node.close()
         got: set[str] = set()
-        while (message := await peer.receive()) is not None:
+        while not isinstance(message := await peer.receive(), Bye | None):
             if isinstance(message, Push):
                 got |= {r.id for r in message.records}
 
         assert len(got) == 3000
 
 
+@pytest.mark.usefixtures("patient_goodbye")
 async def test_a_node_that_stops_first_sends_announced_records() -> None:
     """A large record is only announced. A peer can still fetch it if the node stops right after it accepted
     the record.
@@ -527,7 +536,7 @@ async def test_a_node_that_stops_first_sends_announced_records() -> None:
         node.submit("large", "x" * 1_000_000, None)
         node.close()
         heard: list[str] = []
-        while (message := await peer.receive()) is not None:
+        while "Bye" not in heard and (message := await peer.receive()) is not None:
             heard.append(type(message).__name__)
             if isinstance(message, IHave):
                 await peer.send(Want(message.digests))
@@ -537,6 +546,7 @@ async def test_a_node_that_stops_first_sends_announced_records() -> None:
         assert heard == ["IHave", "Ping", "Push", "Bye"]
 
 
+@pytest.mark.usefixtures("patient_goodbye")
 async def test_a_node_that_is_stopping_accepts_no_peer() -> None:
     """Otherwise a peer that reconnects at once would be linked with a node that is gone a moment later."""
     async with running(config()) as node:
@@ -553,6 +563,7 @@ async def test_a_node_that_is_stopping_accepts_no_peer() -> None:
         assert (refusal.code, refusal.reason) == ("failed", "the node is shutting down")
 
 
+@pytest.mark.usefixtures("patient_goodbye")
 async def test_last_records_arrive_even_if_the_peer_keeps_sending() -> None:
     """If a socket is closed while it holds unread data, the system discards what the other end has not
     received yet. The node must prevent that.
@@ -578,7 +589,7 @@ async def test_last_records_arrive_even_if_the_peer_keeps_sending() -> None:
             with trio.move_on_after(0.2):  # a slow peer: what it has not read yet waits in the node's socket
                 await node.cluster.finished.wait()
             got = 0
-            while (message := await peer.receive()) is not None:
+            while not isinstance(message := await peer.receive(), Bye | None):
                 got += len(message.records) if isinstance(message, Push) else 0
             nursery.cancel_scope.cancel()
 

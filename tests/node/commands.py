@@ -63,7 +63,8 @@ def on_terminal(*arguments: str) -> str:
     """
     script = ["/bin/sh", "-c", '"$@"; echo "ends with $?"', "sh", *COMMAND, *arguments]
     with in_terminal(script, ENVIRONMENT) as terminal:
-        wait_until(lambda: "ends with " in terminal.shown, "the command ends")
+        # A terminal can deliver the end of a line apart from its text.
+        wait_until(lambda: "\n" in terminal.shown.partition("ends with ")[2], "the command ends")
         shown = terminal.shown.replace("\r\n", "\n")
     plain, _, code = shown.rpartition("ends with ")
     assert code == "0\n", shown

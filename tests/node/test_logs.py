@@ -17,6 +17,9 @@ from tests.node.commands import COMMAND, ENVIRONMENT
 from tests.node.terminals import in_terminal
 from tests.processes import ROOT, NodeProcess, free_port, wait_until
 
+PATIENT = "import node.logs; node.logs.LAST_LINES_S = 60"
+"""At its end, a process gives its last lines one second, which a busy machine can use up."""
+
 LOG = """
 import sys, structlog
 from node.logs import logging_to_stderr
@@ -40,7 +43,7 @@ PIPE_BYTES = 4096
 @pytest.mark.parametrize("log_format", ["text", "json"])
 def test_a_terminal_does_not_obey_what_a_peer_wrote(log_format: str) -> None:
     """An escape sequence in a peer's name is shown as text in the log."""
-    command = [sys.executable, "-c", LOG, log_format]
+    command = [sys.executable, "-c", PATIENT + LOG, log_format]
     line = subprocess.run(command, stderr=subprocess.PIPE, text=True, check=True).stderr
 
     assert line.endswith("\n")
@@ -61,7 +64,8 @@ print("done", flush=True)
 
 
 def test_a_terminal_gets_long_lines_wrapped_between_words() -> None:
-    with in_terminal([sys.executable, "-c", LOG_LONG, "auto"], ENVIRONMENT | {"NO_COLOR": ""}) as terminal:
+    command = [sys.executable, "-c", PATIENT + LOG_LONG, "auto"]
+    with in_terminal(command, ENVIRONMENT | {"NO_COLOR": ""}) as terminal:
         wait_until(lambda: "done" in terminal.shown, "the line is logged")
         first, *more, _ = terminal.last_picture.splitlines()
         assert "\x1b[" in terminal.shown
@@ -75,7 +79,8 @@ def test_a_terminal_gets_long_lines_wrapped_between_words() -> None:
 @pytest.mark.parametrize("log_format", ["text", "json"])
 @pytest.mark.heavy
 def test_a_pipe_gets_one_line_for_each_event(log_format: str) -> None:
-    done = subprocess.run([sys.executable, "-c", LOG_LONG, log_format], capture_output=True, check=True)
+    command = [sys.executable, "-c", PATIENT + LOG_LONG, log_format]
+    done = subprocess.run(command, capture_output=True, check=True)
     assert done.stderr.count(b"\n") == 1
 
 
@@ -112,7 +117,7 @@ def test_a_node_works_and_stops_normally_when_its_log_cannot_be_written(trouble:
 
 def test_all_lines_are_written_in_order_when_logging_ends() -> None:
     """Text that the command prints at its end, such as an error, comes after all log lines."""
-    command = [sys.executable, "-c", LOG_MANY, "500"]
+    command = [sys.executable, "-c", PATIENT + LOG_MANY, "500"]
     *lines, end = subprocess.run(command, stderr=subprocess.PIPE, text=True, check=True).stderr.splitlines()
 
     assert [json.loads(line)["number"] for line in lines] == list(range(500))

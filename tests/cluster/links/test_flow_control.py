@@ -207,8 +207,12 @@ async def read(peer: ScriptedPeer, ids: set[str]) -> None:
             await peer.send(Pong(message.seq, message.wall_ms, 0, 0, message.fingerprint))
 
 
-async def test_a_batch_is_posted_no_faster_than_the_peers_can_store_it() -> None:
+async def test_a_batch_is_posted_no_faster_than_the_peers_can_store_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The batch is four times as large as the outbox. Every record is pushed, none is only announced."""
+    # Otherwise a short stall of this process makes the peer count as silent.
+    monkeypatch.setattr("cluster.links.flow_control.BATCH_WAIT_S_MAX", 5.0)
     async with running(config()) as node, trio.open_nursery() as nursery:
         ids = set[str]()
         nursery.start_soon(read, await ScriptedPeer.linked(node), ids)

@@ -44,6 +44,9 @@ def start(tmp_path, monkeypatch):
                 await nursery.start(node.run)
                 if ready:
                     await until(lambda: node.tokens.is_ready, f"{name} is ready")
+                    # The side that dials has its link first. Above `mesh_max` the link need not stay.
+                    if join is not None and not more:
+                        await until(lambda: node.id in join.cluster.links, f"{name} is linked")
                 yield node
                 node.close()
 

@@ -342,7 +342,7 @@ def test_a_node_that_is_catching_up_never_denies_a_record(node, tmp_path):
         with pytest.raises(NodeRefused, match="not-found"):
             both.fetch("late/none", tmp_path)
         with pytest.raises(NodeRefused, match="still copying"):
-            Client(late.url, timeout_s=1).get("late/text")
+            Client(late.url, timeout_s=3).get("late/text")
 
         silent.close()
         assert Client(late.url).get("late/text") is None

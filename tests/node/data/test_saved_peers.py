@@ -1,6 +1,7 @@
 """The file with the addresses of known peers: when a node reads it and when it writes it."""
 
 import json
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -48,10 +49,11 @@ async def test_the_file_follows_the_cluster(tmp_path: Path, autojump_clock: trio
 
 
 async def _until(condition: Callable[[], bool]) -> None:
-    """Wait on trio's virtual clock, which may run faster than the thread that writes the file."""
-    with trio.fail_after(SAVE_EVERY_S * 1_000):
-        while not condition():  # noqa: ASYNC110 - nothing signals that a file has changed
-            await trio.sleep(SAVE_EVERY_S / 10)
+    """The limit is in real time, because trio's virtual clock runs on while a thread writes the file."""
+    end_s = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < end_s, "the file was not written"
+        await trio.sleep(SAVE_EVERY_S / 10)
 
 
 def _saved(directory: Path) -> list[str]:

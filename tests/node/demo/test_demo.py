@@ -154,7 +154,7 @@ def test_a_reader_that_leaves_ends_the_demo() -> None:
             os.kill(pids[0], signal.SIGKILL)
         assert demo.wait(30) == 0
         assert demo.stderr.read() == ""
-        assert len(pids) == 3
+        assert len(set(pids)) == 3  # a node that was slow to answer is reported as up again
         assert not any(map(is_alive, pids))
 
 

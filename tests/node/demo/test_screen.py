@@ -26,8 +26,15 @@ def wait_shown(terminal: Terminal, pattern: str) -> None:
 
 
 def pids(terminal: Terminal) -> list[int]:
-    """Read the process ids from the table on the screen."""
-    return [int(pid) for pid in re.findall(r" \d+ +(\d+) +up ", terminal.last_picture)]
+    """Read the process ids of three nodes from the table. The newest screen may be only half drawn."""
+    found: list[int] = []
+
+    def is_whole() -> bool:
+        found[:] = map(int, re.findall(r" \d+ +(\d+) +up ", terminal.last_picture))
+        return len(found) == 3
+
+    wait_until(is_whole, "the table shows three nodes that are up", START_TIMEOUT_S)
+    return found
 
 
 @pytest.fixture
@@ -67,12 +74,11 @@ def test_the_table_shows_three_nodes_and_the_terminal_is_given_back(
 ) -> None:
     """Each way to end the demo restores the terminal, stops all nodes and exits with 0."""
     with in_terminal(demo_command(free_port(count=8)), environment) as terminal:
-        found = terminal.state
+        found = terminal.first_state
         for name in ("amber", "birch", "cedar"):
             wait_shown(terminal, rf"{name} +\d+ +\d+ +up +2/2 +0 +yes")
         assert terminal.state != found, "keys are read one by one"
         running = pids(terminal)
-        assert len(running) == 3
         leave(terminal)
         assert terminal.process.wait(10) == 0
         assert terminal.state == found

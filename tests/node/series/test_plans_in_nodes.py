@@ -60,7 +60,10 @@ async def test_linked_nodes_show_one_message(tmp_path, no_minimum):
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("wakers", [1, 3])
-async def test_a_message_that_all_nodes_fire_wakes_a_phone_once(tmp_path, no_minimum, wakers):
+async def test_a_message_that_all_nodes_fire_wakes_a_phone_once(tmp_path, no_minimum, monkeypatch, wakers):
+    monkeypatch.setattr("cluster.engine.readiness.ALONE_GRACE_S", 0.05)
+    if wakers > 1:  # a stall that is longer than a turn lets two nodes claim at once
+        monkeypatch.setattr("api.ntfy.upstream.TURN_S", 2.0)
     with hook() as (url, requests):
         settings = {"ntfy_upstream": url.rpartition("/")[0], "public_url": "https://phone.example"}
         async with (
@@ -74,7 +77,8 @@ async def test_a_message_that_all_nodes_fire_wakes_a_phone_once(tmp_path, no_min
             upstreams = [Upstream(node, lambda path: True) for node in nodes[:wakers]]
             for upstream in upstreams:
                 nursery.start_soon(upstream.run, stopped)
-            await until(lambda: all(len(node.cluster.links) == 2 for node in nodes))
+            # A node counts its turn only from when it is ready.
+            await until(lambda: all(len(node.cluster.links) == 2 and node.cluster.ready for node in nodes))
             plan, _ = c.plans.schedule("home/bins", PostedRecord("put them out"), c.wall_ms() + 10_000_000)
             await until(lambda: all(node.plans.get("home/bins") for node in nodes))
             # Without a checkpoint between them, so that no node hears of another's message first.

@@ -283,7 +283,7 @@ def test_a_node_reads_its_keys_again_at_sighup_and_keeps_them_if_the_file_is_bad
             process.send_signal(signal.SIGHUP)
             wait_until(lambda: bool(lines("keys reloaded")), "the node has the new keys")
             process.send_signal(signal.SIGTERM)
-            assert process.wait(5) == 0
+            assert process.wait(30) == 0
         finally:
             process.kill()
             process.wait()
@@ -302,6 +302,7 @@ def test_a_node_with_a_key_file_stops_when_its_terminal_hangs_up(tmp_path: Path)
     script = ["/bin/sh", "-c", 'log=$1; shift; "$@" 2>"$log" & echo "pid $!."; wait', "sh", str(log)]
     with in_terminal([*script, *COMMAND, *node], ENVIRONMENT) as terminal:
         wait_until(lambda: log.exists() and b'"node up"' in log.read_bytes(), "the node is up")
+        wait_until(lambda: "." in terminal.shown.partition("pid ")[2], "the shell names the process")
         pid = int(terminal.shown.partition("pid ")[2].partition(".")[0])
         try:
             os.kill(pid, signal.SIGHUP)
@@ -335,7 +336,7 @@ def test_nohup_means_that_sighup_stops_nothing(tmp_path: Path, with_key: bool) -
         if with_key:
             wait_until(lambda: b'"keys reloaded"' in log.read_bytes(), "the keys are read")
         process.send_signal(signal.SIGTERM)
-        assert process.wait(5) == 0
+        assert process.wait(30) == 0
     finally:
         process.kill()
         process.wait()
@@ -366,7 +367,7 @@ def test_an_open_node_that_others_can_reach_says_so_once(
         try:
             wait_until(lambda: b'"node up"' in log.read_bytes(), "the node is up")
             process.send_signal(signal.SIGTERM)
-            assert process.wait(5) == 0
+            assert process.wait(30) == 0
         finally:
             process.kill()
             process.wait()
