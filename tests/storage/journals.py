@@ -39,10 +39,14 @@ def held(store: JournalStore, wall_ms: int = T0) -> list[Record]:
 
 
 def add(store: JournalStore, *records: Record) -> None:
-    """Add records and wait until they are on the disk."""
+    """Add records and wait until they are on the disk, and until the writer has finished with them.
+
+    After the commit, it may still remove the rows that they replace, or move the log into the file.
+    """
     for record in records:
         store.add(record, T0)
     wait_durable(store.writer, store.statistics().seq)
+    wait_for(lambda: not store.writer._queue and store.writer._begun_s == math.inf)
 
 
 def wait_for(condition: Callable[[], object]) -> None:

@@ -53,7 +53,8 @@ def ntfy(folder, verb, *arguments):
 
 def stored(node):
     folder = Path(node.arguments[node.arguments.index("--data-dir") + 1])
-    return {path for path in (folder / "files").rglob("*") if path.is_file()}
+    # Unlike `rglob`, `os.walk` passes over a folder that the node deletes meanwhile.
+    return {Path(parent, name) for parent, _, names in os.walk(folder / "files") for name in names}
 
 
 @pytest.fixture(scope="module")

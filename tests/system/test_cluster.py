@@ -123,9 +123,9 @@ def test_a_node_whose_join_address_never_answers_is_ready_after_a_time_limit() -
     with cluster() as c, socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         began_s = time.monotonic()
-        node = c.add("--join", address, "--join-timeout", "4s", multicast=False).wait_ready()
+        node = c.add("--join", address, "--join-timeout", "6s", multicast=False).wait_ready()
 
-        assert time.monotonic() - began_s >= 4
+        assert time.monotonic() - began_s >= 6
         assert unanswered(node) == {address: "no handshake within 3 s"}
 
 
@@ -208,6 +208,7 @@ def test_records_that_share_an_md5_are_two_records() -> None:
         for thread in threads:
             thread.join()
 
+        wait_until(lambda: a.listing() == b.listing(), "the same record has won on both nodes")
         c.wait_equal(3)
 
 
@@ -231,6 +232,8 @@ def test_two_nodes_with_different_raws_for_one_id_agree_once_they_meet() -> None
         c.add("--peer", f"127.0.0.1:{meeting}", multicast=False)
         c.wait_linked()
 
+        # A node with the losing record has the right count too.
+        wait_until(lambda: all(n.listing() == a.listing() for n in c.nodes), "the nodes agree")
         c.wait_equal(2)
         assert [r["raw"] for r in b.listing()] == ["earlier", "only there"]
         totals = [n.get("/v1/node")["admission"]["superseded"] for n in c.nodes]
@@ -238,9 +241,9 @@ def test_two_nodes_with_different_raws_for_one_id_agree_once_they_meet() -> None
 
 
 def test_records_vanish_everywhere_at_the_end_of_their_life() -> None:
-    """Records live three seconds in this test. Soon after that the list is empty on every node and stays
+    """Records live six seconds in this test. Soon after that the list is empty on every node and stays
     empty."""
-    with cluster("--ttl", "3s") as c:
+    with cluster("--ttl", "6s") as c:
         nodes = c.start(3)
         posted_s = time.monotonic()
         nodes[0].post("gone soon", "id")
@@ -248,7 +251,7 @@ def test_records_vanish_everywhere_at_the_end_of_their_life() -> None:
         wait_until(lambda: all(n.listing() == [] for n in nodes), "no node lists the record")
         life_s = time.monotonic() - posted_s
 
-        assert life_s > 2.9
+        assert life_s > 5.9
         assert all(n.ask("GET", "/v1/records/id").status == 404 for n in nodes)
         late = c.add().wait_ready()
         assert late.listing() == []

@@ -139,14 +139,16 @@ def test_a_node_whose_files_are_damaged_serves_what_is_whole_and_says_so(tmp_pat
     journal, log = tmp_path / "journal.sqlite", tmp_path / "journal.sqlite-wal"
     with running(durable_node(tmp_path)) as node:
         load = Load(node, "a")
-        wait_until(lambda: len(load.acknowledged) > 500, "many records are confirmed")
+        wait_until(
+            lambda: len(load.acknowledged) > 500 and "a-2-7" in load.acknowledged,
+            "many records are confirmed, also the one to damage",
+        )
         node.signal(signal.SIGTERM)
         load.wait()
         assert node.process is not None
         node.process.wait(60)
-    held = journal.read_bytes()
-    at = held.index(b"raw of a-2-7 ")
-    damaged = held[:at] + b"R" + held[at + 1 :]
+    # Everywhere, because SQLite can leave a dead copy behind when it moves a row to another page.
+    damaged = journal.read_bytes().replace(b"raw of a-2-7 ", b"Raw of a-2-7 ")
     journal.write_bytes(damaged)
     with running(durable_node(tmp_path)) as node:
         listed = {r["id"]: r["raw"] for r in node.listing()}

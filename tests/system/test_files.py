@@ -64,6 +64,7 @@ def test_a_file_reaches_every_node_and_leaves_every_disk(nodes: list[NodeProcess
         assert (reach["ok"], reach["of"]) == (3, 3)
         assert all(copy_on(node, id)["state"] == "complete" for node in nodes[:3])
         assert all(node.ask("GET", f"/v1/files/{id}").body == data for node in nodes[:3])
+        wait_state(nodes[3], id, "off")  # `wait` does not count this node
         nodes[3].ask("DELETE", f"/v1/files/{id}?wait=all&timeout=60s")
     wait_until(lambda: not any("bytes" in names for _, _, names in os.walk(home)), "all copies are deleted")
 
@@ -211,7 +212,8 @@ def test_neither_a_lying_nor_a_frozen_peer_stops_a_file(tmp_path: Path) -> None:
         c.wait_linked()
         put(liar, "file", data)
         wait_until(lambda: totals(honest)["wrong_chunks"] > 0, "the lie is noticed")
-        assert (copy_on(honest, "file")["chunks"], folders(tmp_path / "c")) == (0, [])
+        wait_until(lambda: not folders(tmp_path / "c"), "nothing of the lie is kept")
+        assert copy_on(honest, "file")["chunks"] == 0
         assert honest.ask("PUT", "/v1/files/file", data).status == 200
         wait_state(frozen, "file")
         put(honest, "long", long := noise(8 * MIB))

@@ -98,11 +98,14 @@ def test_the_server_of_ntfy_gives_the_values_that_we_expect() -> None:
 
 
 PYTHON_NTFY = """
-import json, sys
+import json, sys, time
 from python_ntfy import NtfyClient, ViewAction
 posting, reading = (NtfyClient("pyntfy", server=f"http://127.0.0.1:{port}") for port in sys.argv[1:])
 sent = posting.send("hello", title="Hi", tags=["a"], actions=[ViewAction("Open", "https://a.b")])
-print(json.dumps([sent, reading.get_cached_messages()]))
+end_s = time.monotonic() + 30  # the answer to a post does not wait for the other node
+while not (read := reading.get_cached_messages()) and time.monotonic() < end_s:
+    time.sleep(0.05)
+print(json.dumps([sent, read]))
 """
 
 

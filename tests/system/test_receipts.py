@@ -68,6 +68,8 @@ def test_a_node_killed_or_stopped_during_the_wait_is_counted_for_what_it_holds()
         nodes = c.start(4)
         first, stopped, killed = nodes[0], nodes[1], nodes[2]
         alive = {_name(stopped), _name(nodes[3])}
+        # A link ends six seconds after its last message, and this one must last through three posts.
+        assert reach(first.ask("PUT", "/v1/records/all?wait=all&timeout=60s", "raw")) == (201, 4, 4)
         stopped.signal(signal.SIGSTOP)
         assert reach(first.ask("PUT", "/v1/records/a?wait=all&timeout=3s", "raw")) == (202, 3, 4)
         assert reach(first.ask("PUT", "/v1/records/b?wait=3&timeout=60s", "raw")) == (201, 3, 4)

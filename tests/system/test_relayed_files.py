@@ -1,9 +1,11 @@
 """Files and videos cross nodes in the middle, between real nodes that cannot reach each other."""
 
 import json
+import os
 import signal
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -65,8 +67,10 @@ def test_more_files_cross_the_server_than_it_can_hold(nodes: list[NodeProcess]) 
     for id in "123":
         put(a, id, noise(3 * MIB, id))
         wait_state(b, id)
+        wait_state(server, id)
     assert [copy_on(server, id)["state"] for id in "123"] == ["on-demand", "complete", "complete"]
-    assert laptop.get("/v1/node")["files"]["no_source"] == 0
+    wait_state(laptop, "3", "on-demand")
+    wait_until(lambda: laptop.get("/v1/node")["files"]["no_source"] == 0, "the laptop knows the sources")
     assert laptop.ask("GET", "/v1/files/1").body == noise(3 * MIB, "1")
     assert copy_on(laptop, "2")["state"] == "on-demand"
 
@@ -98,7 +102,7 @@ def test_a_server_without_room_is_named(nodes: list[NodeProcess], tmp_path: Path
         assert file_warnings(node) == [
             "server has no room for 1 of the files, so they do not reach b, laptop"
         ]
-    a.ask("DELETE", "/v1/files/large?wait=all")
+    a.ask("DELETE", "/v1/files/large?wait=all&timeout=60s")
     assert file_warnings(b) == []
 
 
@@ -126,6 +130,7 @@ def test_a_reader_waits_while_the_server_fetches_over_a_slow_uplink() -> None:
         _, a, laptop = hub(c, (), a=("--file-rate", "500kB"), laptop=())
         a.ask("PUT", "/v1/files/smaller?wait=all&timeout=0s", noise(3 * MIB))  # takes the uplink for 6 s
         put(a, "slow", data := noise(4 * MIB))
+        wait_state(laptop, "slow", "on-demand")
         assert laptop.ask("GET", "/v1/files/slow", range="bytes=-9").body == data[-9:]
 
 
@@ -141,6 +146,7 @@ def test_the_first_peer_of_a_node_that_joins_a_mesh_fetches_nothing(tmp_path: Pa
         time.sleep(SETTLE_S + 1)
         put(first, "new", noise(2 * MIB))
         wait_state(c.nodes[2], "new")
+        wait_state(seed, "new", "on-demand")
         assert seed.get("/v1/node")["files"]["states"] == {"on-demand": 2}
 
 
@@ -165,8 +171,13 @@ def test_a_long_video_is_encoded_once_by_a_home_that_can(tmp_path: Path) -> None
 
 @pytest.mark.heavy
 def test_send_counts_and_names_a_node_that_dies_while_it_waits(tmp_path) -> None:
-    with cluster() as c:
+    # The command can take longer to start than a frozen node stays linked. A pipe tells when it has started.
+    os.mkfifo(tmp_path / "file")
+    with cluster() as c, ThreadPoolExecutor() as pool:
         _, a, b = hub(c, (), a=(), b=())
-        b.signal(signal.SIGSTOP)
-        sent = send(a, tmp_path, "file", 1000)
+        sending = pool.submit(dayfly, "send", "file", cwd=tmp_path, DAYFLY_NODE=a.url)
+        with (tmp_path / "file").open("wb") as pipe:
+            b.signal(signal.SIGSTOP)
+            pipe.write(noise(1000))
+        sent = sending.result()
         assert (sent.code, "2 of 3" in sent.err, "b is lost" in sent.err) == (4, True, True)

@@ -1,7 +1,9 @@
 """Take a text back in a cluster of real nodes: soon it is on no node, in no file, and it does not come
 back."""
 
+import os
 import secrets
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -22,7 +24,12 @@ def durable(c: Cluster, folder: Path, count: int) -> list[NodeProcess]:
 
 def in_files(folder: Path, text: str) -> list[str]:
     """Return the names of all files that contain a text."""
-    return [str(path) for path in folder.rglob("*") if path.is_file() and text.encode() in path.read_bytes()]
+    found = []
+    for path in (Path(parent, name) for parent, _, names in os.walk(folder) for name in names):
+        with suppress(FileNotFoundError):  # a running node renames its temporary files
+            if path.is_file() and text.encode() in path.read_bytes():
+                found.append(str(path))
+    return found
 
 
 def test_a_text_that_was_taken_back_is_gone_from_all_nodes_and_their_disks(tmp_path: Path) -> None:

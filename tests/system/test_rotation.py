@@ -99,7 +99,7 @@ def test_a_key_is_replaced_under_load_and_nothing_is_lost(tmp_path: Path) -> Non
             for node in made.nodes:
                 wait_until(lambda node=node: all_on(node, NEW), f"all links of {node.port} use the new key")
             time.sleep(STEP_S)
+            wait_until(lambda: sum(len(poster.answers) for poster in posters) > 20, "many posts are answered")
         answers = [status for poster in posters for status in poster.answers]
-        assert len(answers) > 20
         assert set(answers) == {201}
         made.wait_equal(len(answers), timeout_s=40)

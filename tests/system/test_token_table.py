@@ -7,12 +7,20 @@ import pytest
 from cluster.keys.cluster_key import ClusterKey
 from node.client.local import running_nodes
 from tests.mounts import mounted
-from tests.processes import cluster
+from tests.processes import cluster, wait_until
+
+
+def admin_header(node):
+    (local,) = (each for each in running_nodes() if each.pid == node.pid)
+    return {"authorization": f"Bearer {local.token}"}
+
+
+def is_linked(node):
+    return node.ask("GET", "/v1/node", **admin_header(node)).json()["peers_up"] == 1
 
 
 def as_admin(node, method, path, body=None):
-    (local,) = (each for each in running_nodes() if each.pid == node.pid)
-    headers = {"authorization": f"Bearer {local.token}", "content_type": "application/json"}
+    headers = admin_header(node) | {"content_type": "application/json"}
     answer = node.ask(method, f"/v1/admin/tokens{path}", body and json.dumps(body), **headers)
     assert answer.status == 200, answer
     return answer.json()
@@ -35,6 +43,7 @@ def test_what_was_confirmed_survives_a_kill_and_a_full_disk_confirms_nothing(tmp
         options = ("--name", "b", "--data-dir", str(disk / "data"))
         a = c.add("--name", "a").wait_ready()
         b = c.add(*options).wait_ready()
+        wait_until(lambda: is_linked(a) and is_linked(b), "the nodes are linked")
         kept, ended = (
             as_admin(a, "POST", "", {"name": n, "read": ["alerts/"]})["token"] for n in ("kept", "ended")
         )

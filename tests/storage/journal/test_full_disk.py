@@ -86,8 +86,7 @@ def test_a_store_survives_a_full_disk(small_disk: Path, monkeypatch: pytest.Monk
         assert isinstance(full.value, JournalBehind)
         assert store.statistics() == before
         (small_disk / "ballast").unlink()
-        watch.wait(lambda: store.writer.durable_seq == count + 3)
-        assert store.writer.trouble == ""
+        watch.wait(lambda: store.writer.durable_seq == count + 3 and not store.writer.trouble)
         add(store, make_record(count + 4))
         expected = held(store)
     with closing(open_journal(small_disk / "data")) as store:
@@ -105,7 +104,7 @@ def test_on_a_full_disk_expired_records_make_space(small_disk: Path) -> None:
         ended = len(store.expire(T0 + TTL_MS + count * 9 // 10, count))
         assert ended >= count // 2
         clean(store, T0 + TTL_MS + count * 9 // 10)
-        assert store.writer.trouble == ""
+        wait_for(lambda: not store.writer.trouble)
         expected = held(store)
         assert expected
     with closing(open_journal(small_disk / "data")) as store:
@@ -182,8 +181,7 @@ def test_a_store_survives_while_its_directory_is_gone(tmp_path: Path) -> None:
         watch = Watch(store)
         watch.wait(lambda: "cannot be written" in store.writer.trouble)
         (tmp_path / "elsewhere").rename(tmp_path / "data")
-        watch.wait(lambda: store.writer.durable_seq == 2)
-        assert store.writer.trouble == ""
+        watch.wait(lambda: store.writer.durable_seq == 2 and not store.writer.trouble)
         add(store, make_record(3))
     with closing(open_journal(tmp_path / "data")) as store:
         assert held(store) == [make_record(n) for n in (1, 2, 3)]
@@ -216,7 +214,7 @@ def main() -> None:
     assert "journal.sqlite cannot be written" in store.writer.trouble, store.writer.trouble
     resource.setrlimit(resource.RLIMIT_FSIZE, (hard, hard))
     wait_durable(store.writer, count)
-    assert store.writer.trouble == ""
+    wait_for(lambda: not store.writer.trouble)  # it ends a moment after the commit
     store.close()
     os.write(1, b"%d\n" % count)
 
