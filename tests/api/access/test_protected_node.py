@@ -32,7 +32,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     secret.chmod(0o600)
     options = ("--auth-user", "ann", "--auth-password", f"file:{secret}", "--read-token", EYE)
     with lone_node(*options, "--write-token", f"file:{secret}") as node:
-        yield node
+        yield node.wait_ready()  # until then, a miss can be 503 instead of 404
 
 
 READS = ["/v1/records", "/v1/records/x", "/listAllRecentData", "/v1/node", "/v1/peers", "/nowhere"]

@@ -27,7 +27,7 @@ def read(feed):
 
 
 @pytest.mark.parametrize("skew_ms", [-30_000, 0, 30_000])
-async def test_the_start_is_read_on_the_clock_of_the_peer(tmp_path, skew_ms):
+async def test_the_start_is_read_on_the_clock_of_the_peer(tmp_path, skew_ms, steady_clock):
     address = f"127.0.0.1:{free_port()}"
     async with nodes(tmp_path) as start:
         node = await start(peer=address, join=f"127.0.0.1:{free_port()}")
@@ -74,8 +74,12 @@ def listens(node):
 def test_no_kind_of_feed_replays_what_the_node_copies():
     with cluster() as c, ExitStack() as stack:
         address, redis_port = f"127.0.0.1:{free_port()}", free_port()
-        peer = c.add("--peer", address, multicast=False).wait_ready()
-        peer.post("old", "alerts/old")
+        peer = c.add("--peer", address, multicast=False)
+        wait_until(lambda: listens(peer), "the peer listens")
+        old_ms = peer.post("old", "alerts/old")["time_stamp"]
+        peer.wait_ready()
+        # The node knows the peer's clock only to within the delay of the handshake.
+        wait_until(lambda: peer.get("/v1/node")["wall_ms"] > old_ms + 2_500, "the record is clearly older")
         peer.signal(signal.SIGSTOP)
         stack.callback(peer.signal, signal.SIGCONT)
         node = c.add("--join", address, "--redis", f"127.0.0.1:{redis_port}", multicast=False)

@@ -22,7 +22,7 @@ FILES_MAX = 200 * MIB
 @pytest.fixture(scope="module")
 def node():
     with lone_node("--files-max", "200MiB") as node:
-        yield node
+        yield node.wait_ready()  # until then, a miss can be 503 instead of 404
 
 
 @pytest.fixture

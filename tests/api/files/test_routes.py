@@ -32,7 +32,7 @@ def node(data_dir: Path) -> Iterator[NodeProcess]:
     with lone_node("--data-dir", str(data_dir), "--files-max", "100MiB", "--downloads-max", "3") as node:
         for id, data in (("ten", TEN), ("empty", b""), ("large", LARGE)):
             put(node, id, data)
-        yield node
+        yield node.wait_ready()  # until then, a miss can be 503 instead of 404
         assert "failed" not in node.log.read_text()
 
 

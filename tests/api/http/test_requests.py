@@ -181,7 +181,9 @@ async def test_a_handler_that_fails_is_a_500_and_a_warning() -> None:
         (b"GET /" + b"x" * 1_000_000 + b" HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n", 431),
     ],
 )
-async def test_invalid_requests_are_answered_and_closed(request_bytes: bytes, status: int) -> None:
+async def test_invalid_requests_are_answered_and_closed(
+    request_bytes: bytes, status: int, steady_clock: trio.abc.Clock
+) -> None:
     """A client that sends an invalid request can read the error, even while it is still sending."""
     app = PlainApp()
     async with running(app, SHORT) as server:
@@ -280,7 +282,9 @@ async def test_a_client_that_shuts_its_sending_side_still_gets_its_answer() -> N
         await server.all_closed()
 
 
-async def test_a_half_closed_client_that_reads_slowly_gets_a_long_answer() -> None:
+async def test_a_half_closed_client_that_reads_slowly_gets_a_long_answer(
+    steady_clock: trio.abc.Clock,
+) -> None:
     """The time limit for a half-closed client starts again whenever the client reads some data."""
     async with running(PlainApp(), HttpLimits(half_closed_timeout_s=0.3)) as server:
         client = await server.client(receive_buffer=65536)

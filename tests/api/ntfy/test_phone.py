@@ -50,12 +50,12 @@ async def replayed(node: Live, since: str) -> list[str]:
 @pytest.mark.parametrize("ends", ["delete", "clear"])
 async def test_no_end_is_sent_after_a_later_message_of_its_series(ends: str) -> None:
     async with live() as it:
-        first = arrive(it.node, "full", 8, "series: disk\n")
-        arrive(it.node, "disk", 7, f"ends: {ends}\nseries: disk\n")
+        first = arrive(it.node, "full", 3, "series: disk\n")
+        arrive(it.node, "disk", 2, f"ends: {ends}\nseries: disk\n")
         for _ in range(2):  # with several readers, the node keeps what it has encoded
             assert await replayed(it, first) == ["full", f"message_{ends} disk"]
         again = await say(it, "POST", "/alerts/disk", "full again")
-        arrive(it.node, "disk", 6, f"ends: {ends}\nseries: disk\n")  # late, from behind a broken link
+        arrive(it.node, "disk", 1, f"ends: {ends}\nseries: disk\n")  # late, from behind a broken link
         for since in (first, again["id"], "all"):
             assert await replayed(it, since) == ["full", "full again"]
 

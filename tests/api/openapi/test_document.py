@@ -29,7 +29,7 @@ METHODS = {"get", "put", "post", "delete", "options", "head", "patch", "trace"}
 def node() -> Iterator[NodeProcess]:
     """Start one node for all tests in this file."""
     with lone_node("--ttl", "1h") as node:
-        yield node
+        yield node.wait_ready()  # until then, a miss can be 503 instead of 404
 
 
 @pytest.fixture(scope="module")

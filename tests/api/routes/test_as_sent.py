@@ -37,7 +37,7 @@ SAVED = [
 @pytest.fixture(scope="module")
 def node():
     with lone_node() as node:
-        yield node
+        yield node.wait_ready()  # until then, a miss can be 503 instead of 404
 
 
 def stored(node, receipt):

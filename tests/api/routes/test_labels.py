@@ -16,7 +16,7 @@ TITLE = "Tür \N{DOOR}"
 def node() -> Iterator[NodeProcess]:
     """Start one node for all tests in this file. Each test uses its own ids."""
     with lone_node() as node:
-        yield node
+        yield node.wait_ready()  # until then, a miss can be 503 instead of 404
 
 
 def post_json(node: NodeProcess, **fields: Any) -> Answer:

@@ -61,6 +61,8 @@ def test_a_node_counts_what_becomes_of_records() -> None:
         for path, body in (("id0", "other"), ("id9", "x"), ("%00", "x"), ("id8", "x")):
             assert node.ask("PUT", f"/v1/records/{path}", body).status >= 400
         node.ask("PUT", "/v1/records/id0?wait=all", "x" * 10)
+        # The node may still be closing the connection of the request before.
+        wait_until(lambda: value(scrape(node), "dayfly_http_connections") == 1, "only the scrape is open")
         found = scrape(node)
     assert value(found, "dayfly_accepted_total") == 3
     assert value(found, "dayfly_duplicate_total") == 2
@@ -73,7 +75,6 @@ def test_a_node_counts_what_becomes_of_records() -> None:
     assert value(found, "dayfly_bytes") > 30
     assert 0 <= value(found, "dayfly_oldest_age_seconds") < 60
     assert found["dayfly_reach_seconds"]["dayfly_reach_seconds_count", ()] == 1
-    assert value(found, "dayfly_http_connections") == 1
     assert {dict(labels)["name"] for _, labels in found["dayfly_info"]} == {r"a \"b\" \\ c"}
 
 
@@ -83,8 +84,10 @@ def test_a_cluster_counts_pushes_acks_and_peers() -> None:
 
     The metrics count sent and received records, peers by state, clock differences and expired records.
     """
-    with cluster("--ttl", "2s") as c:
+    with cluster("--ttl", "5s") as c:
         a, b = c.start(2)
+        # The first comparison could fetch a record that is also pushed.
+        wait_until(lambda: all(n.peers[0]["synced_s"] is not None for n in (a, b)), "both have compared")
         for number in range(5):
             a.ask("PUT", f"/v1/records/{number}?wait=all", "raw")
         found, other = scrape(a), scrape(b)

@@ -41,7 +41,7 @@ ODD_IDS = (
 def node() -> Iterator[NodeProcess]:
     """Start one node for all tests in this file. Each test uses its own ids."""
     with lone_node() as node:
-        yield node
+        yield node.wait_ready()  # until then, a miss can be 503 instead of 404
 
 
 def post_json(node: NodeProcess, **fields: Any) -> Answer:
@@ -355,7 +355,7 @@ def test_what_is_not_there_is_404(node: NodeProcess) -> None:
 @pytest.mark.heavy
 def test_after_the_end_of_a_record_no_route_returns_it() -> None:
     """When a record has expired, it is 404 and in no list, also for clients that have a copy."""
-    with lone_node("--ttl", "2500ms") as node:
+    with lone_node("--ttl", "4s") as node:
         receipt = node.post("x", "short")
         listed = {p: node.ask("GET", p).headers["etag"] for p in ("/v1/records", "/listAllRecentData")}
         got = node.ask("GET", "/v1/records/short")

@@ -1,5 +1,6 @@
 """The routes for health and for the state of a node and its peers, and the format of all errors."""
 
+import socket
 from collections.abc import Iterator
 
 import pytest
@@ -29,7 +30,10 @@ def test_a_living_node_is_healthy_and_then_ready() -> None:
 
 def test_a_node_that_is_not_ready_says_so_with_503(node: NodeProcess) -> None:
     """While a node is not ready, `/readyz` returns 503, but clients can already use the node."""
-    with lone_node() as young:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as silent,  # a node alone is ready after two seconds
+        lone_node("--join", f"127.0.0.1:{silent.getsockname()[1]}", "--join-timeout", "5m") as young,
+    ):
         answer = young.ask("GET", "/readyz")
         assert young.get("/v1/node")["ready"] is False
         assert (answer.status, answer.body) == (503, b"catching up\n")

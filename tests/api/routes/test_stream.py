@@ -10,6 +10,7 @@ from api.errors import Problem
 from api.feeds.cursor import make_cursor
 from api.feeds.feed import NOTICES_MAX
 from eventbus import PeerDown, PeerUp, RecordExpired, RecordSuperseded
+from node.node import system_wall_ms
 from tests.api.live import WebSocket, live, post
 from tests.api.rawhttp import eventually
 
@@ -113,14 +114,16 @@ async def test_too_many_notices_never_cost_a_record() -> None:
         assert (await lines.event())["id"] == "b"
 
 
-async def test_shared_data_shows_no_expired_records() -> None:
+async def test_shared_data_shows_no_expired_records(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients share prepared data. It must not be used after a record in it has expired."""
+    now_ms = system_wall_ms()
+    monkeypatch.setattr("node.node._wall_ms", lambda: now_ms)
     async with live(ttl="1s") as it:
         start = make_cursor(it.node.boot, 0, 0)
         record = post(it.node, "short", "s")
         first = await it.stream(f"?since={start}")
         assert (await first.event())["id"] == "s"
-        await eventually(lambda: it.node.ends_at(record) <= it.node.wall_ms())
+        now_ms = it.node.ends_at(record)
         second = await it.stream(f"?since={start}")
         it.node.bus.publish(PeerUp("00", "mark"))
         assert (await second.event())["event"] == "peer"
@@ -200,7 +203,7 @@ async def test_a_silent_stream_sends_signs_of_life_with_its_cursor() -> None:
             assert event["event"] == "keepalive"
 
 
-async def test_a_stream_without_wanted_records_sends_signs_of_life() -> None:
+async def test_a_stream_without_wanted_records_sends_signs_of_life(steady_clock: trio.abc.Clock) -> None:
     """Records with other prefixes arrive all the time. The client still gets its signs of life."""
     async with live(feed_limits=FeedLimits(keep_alive_s=0.2)) as it, trio.open_nursery() as nursery:
         lines = await it.stream("?prefix=a")
@@ -237,7 +240,9 @@ async def test_feeds_end_at_once_when_the_node_stops() -> None:
 
 
 @pytest.mark.heavy
-async def test_clients_that_do_not_read_are_disconnected_and_others_miss_nothing() -> None:
+async def test_clients_that_do_not_read_are_disconnected_and_others_miss_nothing(
+    steady_clock: trio.abc.Clock,
+) -> None:
     """Two of 12 clients never read. The node disconnects them, and the others get every record in order.
 
     tests/system/test_feeds.py does the same with 5 of 50 clients.
@@ -260,7 +265,7 @@ async def test_clients_that_do_not_read_are_disconnected_and_others_miss_nothing
         assert it.feeds.statistics.open["raw"] == len(readers)
 
 
-async def test_a_client_that_did_not_read_can_continue_without_loss() -> None:
+async def test_a_client_that_did_not_read_can_continue_without_loss(steady_clock: trio.abc.Clock) -> None:
     """A client that was disconnected because it did not read can continue from its last cursor."""
     async with live(HttpLimits(write_timeout_s=0.3, linger_timeout_s=0.3)) as it:
         lines = await it.stream(receive_buffer=4096)

@@ -19,7 +19,7 @@ NDJSON = "application/x-ndjson"
 def node() -> Iterator[NodeProcess]:
     """Start one node for all tests in this file. Each test uses its own ids."""
     with lone_node() as node:
-        yield node
+        yield node.wait_ready()  # until then, a miss can be 503 instead of 404
 
 
 def test_a_single_node_answers_at_once(node: NodeProcess) -> None:
