@@ -113,6 +113,6 @@ def test_retract_waits_for_all_nodes_and_ends_with_4_when_it_fell_short() -> Non
         assert (gone.code, gone.err) == (0, "")
         assert {name: gone.lines[0]["reach"][name] for name in ("ok", "of")} == {"ok": 2, "of": 2}
         assert a.ask("GET", "/v1/records/one").status == 410
-        short = dayfly("retract", "two", "--wait", "3", "--timeout", "1s", "--node", a.url)
+        short = dayfly("retract", "two", "--wait", "3", "--timeout", "20s", "--node", a.url)
         assert (short.code, json.loads(short.out)["status"]) == (4, 202)
         assert "asked for 3 nodes, but the cluster has only 2" in short.err

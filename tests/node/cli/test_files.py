@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from queue import SimpleQueue
 from random import Random
 
 import pytest
@@ -114,11 +115,14 @@ def test_the_commands_are_killed_at_ten_random_moments(tmp_path: Path) -> None:
     (tmp_path / "f").write_bytes(data)
     with lone_node("--data-dir", str(tmp_path / "node")) as node, relay_to(node.port) as relay:
         environment = ENVIRONMENT | {"DAYFLY_NODE": relay.url, "XDG_CACHE_HOME": str(tmp_path)}
+        started = SimpleQueue[subprocess.Popen[bytes]]()
         for files, arguments in enumerate((["send", "f"], ["get", "f", "-o", "copy"])):
             start = relay.passed
             for moment in sorted(Random(files).sample(range(len(data)), 10)):
+                # Before the start, or a quick command could be past the moment already.
+                relay.cut_at(start + moment, lambda: started.get().kill())
                 with subprocess.Popen([*COMMAND, *arguments], cwd=tmp_path, env=environment) as process:
-                    relay.cut_at(start + moment, process.kill)
+                    started.put(process)
                     assert process.wait(120) == -signal.SIGKILL
                 assert (node.records, (tmp_path / "copy").exists()) == (files, False)
             assert run(relay.url, tmp_path, *arguments).code == 0

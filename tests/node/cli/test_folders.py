@@ -219,6 +219,8 @@ def test_a_peer_that_is_full_or_hangs_costs_one_wait(run, nodes, tmp_path):
         sent = run("send", "late", "--timeout", "1s")  # 40 waits would outlast `run`
     finally:
         nodes[1].signal(signal.SIGCONT)
+    # A long pause ends the link, and later tests need it.
+    wait_until(lambda: all([p["state"] for p in n.peers] == ["up"] for n in nodes), "the nodes are linked")
     assert (sent.code, "40 of 40 files are on too few nodes" in sent.err) == (4, True), sent.err
 
 

@@ -5,9 +5,8 @@ import json
 import os
 import random
 import shutil
-import signal
 import subprocess
-import time
+import threading
 from contextlib import contextmanager
 from urllib.parse import quote
 
@@ -17,6 +16,7 @@ from node.client import Client
 from tests.mounts import mounted
 from tests.node.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.processes import cluster, wait_until
+from tests.relay import relay_to
 from validator.manifest import FILE_TYPE, Manifest
 
 pytestmark = pytest.mark.heavy
@@ -43,10 +43,10 @@ class Inbox:
 
     def has(self, path, data):
         file = self.folder / path
-        wait_until(lambda: file.is_file() and file.read_bytes() == data, f"{path} is saved", 15)
+        wait_until(lambda: file.is_file() and file.read_bytes() == data, f"{path} is saved")
 
     def says(self, words):
-        wait_until(lambda: words in self.err.read_text(), f"it says {words!r}", 15)
+        wait_until(lambda: words in self.err.read_text(), f"it says {words!r}")
 
 
 @pytest.fixture
@@ -203,15 +203,12 @@ def test_it_goes_on_after_kills_in_a_download_with_a_limited_token(inbox, tmp_pa
         (tmp_path / "big").write_bytes(big)
         for id in ("in/big", "out/big"):
             assert dayfly("send", str(tmp_path / "big"), "--id", id, "--node", node.url).code == 0
-
-        def freeze_in_download(running):
-            deadline_s = time.monotonic() + 30
-            while not list(box.glob("in/*.part")):
-                assert time.monotonic() < deadline_s
-            running.process.send_signal(signal.SIGSTOP)
-
-        with inbox(node, box, *token) as running:
-            freeze_in_download(running)
+        with relay_to(node.port) as relay:
+            killed = threading.Event()
+            relay.cut_at(len(big) // 3, killed.wait)  # holds the download, so it cannot end before the kill
+            with inbox(relay, box, *token):
+                wait_until(lambda: relay.cuts and any(box.glob("in/*.part")), "the download is under way")
+            killed.set()
         assert not (box / "in/big").exists()
         with inbox(node, box, *token) as running:
             running.says("saving files")

@@ -8,12 +8,14 @@ import sys
 from contextlib import contextmanager
 from datetime import datetime, timedelta, timezone
 from io import BytesIO
+from unittest.mock import patch
 
 import pytest
 
 from node.cli.series.folding import fold
 from node.cli.series.wrapped import TAIL_BYTES_MAX, _Tail
 from node.client import BadOption, Client, NodeRefused, ReceivedRecord
+from node.client.request import NodeAddress
 from node.client.trio_client import TrioClient
 from node.client.upload import FileSender
 from tests.api.nodes import lone_node
@@ -76,7 +78,14 @@ def test_histories_and_listings_go_on_after_a_page(client, monkeypatch):
 def repeated_late(node):
     """Yield a client whose first node freezes. On exit, the request that this node got reaches `node`."""
     with socket.create_server(("127.0.0.1", 0)) as frozen:
-        yield Client(f"127.0.0.1:{frozen.getsockname()[1]}", node.url, timeout_s=0.5)
+        first, connection = f"http://127.0.0.1:{frozen.getsockname()[1]}", NodeAddress.connection
+
+        def impatient_with_first(address, timeout_s):
+            """A short `timeout_s` of the client would also give up on the real node."""
+            return connection(address, 0.5 if address.node == first else timeout_s)
+
+        with patch.object(NodeAddress, "connection", impatient_with_first):
+            yield Client(first, node.url)
         held, _ = frozen.accept()
         with (
             held,

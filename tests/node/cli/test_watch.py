@@ -237,7 +237,12 @@ def delivery(id: str) -> Delivery:
 
 async def test_no_more_run_at_once_than_asked_for(tmp_path: Path) -> None:
     """If the command is slow, the client reads more slowly, so that memory does not fill."""
-    running = 'mkdir "$0/run.$$"; ls "$0" | grep -c ^run >> "$0/counts"; sleep 0.05; rmdir "$0/run.$$"'
+    running = (
+        'mkdir "$0/run.$$"; ls "$0" | grep -c ^run >> "$0/counts"; '
+        # The first three wait for each other, because one could end before the third has started.
+        'until [ $(wc -l < "$0/counts") -ge 3 ]; do sleep 0.01; done; '
+        'sleep 0.05; rmdir "$0/run.$$"'
+    )
     done: list[Delivery] = []
     runner = SinkRunner(
         Sink(partial(run_command, ["sh", "-c", running, str(tmp_path)]), parallel=3), done.append, ignore
@@ -247,7 +252,8 @@ async def test_no_more_run_at_once_than_asked_for(tmp_path: Path) -> None:
     async def next_batch() -> list[Delivery]:
         return batches.pop(0)
 
-    await runner.run(next_batch)
+    with trio.fail_after(60):
+        await runner.run(next_batch)
     counts = [int(count) for count in (tmp_path / "counts").read_text().split()]
     assert (len(done), max(counts)) == (12, 3)
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from node.client import Client, NodeUnreachable
+from node.client.progress import Seen
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.node.commands import COMMAND, ENVIRONMENT
@@ -43,6 +44,13 @@ def shown(out: Path) -> list[str]:
     whole = out.read_text().rpartition("\n")[0]
     records = [line for line in whole.splitlines() if not re.match("dayfly: .* answers? ", line)]
     return [json.loads(line)["id"] for line in records]
+
+
+def saved(state: Path) -> int:
+    """Return how many records a state file has. A watch that stops before it notes one prints it again."""
+    seen = Seen()
+    seen.restore(json.loads(state.read_text())["seen"])
+    return len(seen)
 
 
 def restart(node: NodeProcess, number: int, client: Client) -> None:
@@ -99,6 +107,7 @@ def test_over_https_a_watch_outlives_the_restarts_of_its_node(tmp_path: Path) ->
                 wait_until(
                     lambda: ids == posted and shown(out) == posted, "both watches have all records again"
                 )
+                wait_until(lambda: saved(state) == len(posted), "the command has saved its state")
                 command.send_signal(signal.SIGTERM)
                 assert command.wait(10) == 0
         finally:
