@@ -34,6 +34,9 @@ def test_a_folder_arrives_whole_although_both_commands_are_killed(net, tmp_path)
     def saved():
         return len([*inbox.glob("tree/**/*.bin")])
 
+    def is_saving_large():
+        return any((inbox / "tree").glob(".dayfly-*"))  # the small files are in subfolders
+
     with host_cluster("--files-max", f"{3 * MIB}MiB") as cluster, ExitStack() as stack:
         one, other = (cluster.add_on(h, "--data-dir", f"{tmp_path}/{h.number}") for h in net.hosts[:2])
         cluster.wait_listening()
@@ -46,9 +49,12 @@ def test_a_folder_arrives_whole_although_both_commands_are_killed(net, tmp_path)
         kill(sender)
         assert one.records <= COUNT
         net.heal()
+        net.slow(other.host, "20mbit")
         sender = start(net.hosts[2], one, "send", str(source))
-        wait_until(lambda: any(inbox.rglob("large.bin*")), "the large file is being saved", WAIT_S)
+        wait_until(is_saving_large, "the large file is being saved", WAIT_S)
         kill(receiver)
+        assert not (inbox / "tree/large.bin").exists()
+        net.heal()
         start(other.host, other, "inbox", str(inbox))
         assert sender.wait(WAIT_S) == 0
         wait_until(lambda: saved() > COUNT, "all files are saved", WAIT_S)
