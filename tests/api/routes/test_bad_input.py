@@ -311,6 +311,4 @@ def test_bad_input_costs_no_memory_and_harms_nothing(
     assert all(r["signature"].lower() == sign(r["raw"]) for r in listed)
     log = node.log.read_text()
     assert SECRET not in log
-    told = [entry for entry in map(json.loads, log.splitlines()) if entry["level"] != "info"]
-    # may happen on a slow machine
-    assert [entry for entry in told if "held the event loop" not in entry["event"]] == []
+    assert [entry for entry in map(json.loads, log.splitlines()) if entry["level"] != "info"] == []
