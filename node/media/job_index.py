@@ -265,7 +265,13 @@ class JobIndex:
     def is_revoked(self, job: Job) -> bool:
         """Return whether the video was retracted, or lost its id to another record."""
         record = self.held(job.video_id)
-        return record is not None and (record.is_tombstone or record.key < job.video_key)
+        if record is None or not (record.is_tombstone or record.key < job.video_key):
+            return False
+        # If the job went on after that record had expired, the id was used again and our clock is behind.
+        return all(each.time_stamp < record.ends_at(self._ttl_ms) for each in job.records.values())
+
+    def is_retracted(self, id: str) -> bool:
+        return (record := self.held(id)) is not None and record.is_tombstone
 
     def left_s(self, job: Job, wall_ms: int) -> float:
         """Return the seconds until the job's video expires."""

@@ -275,7 +275,7 @@ class Scheduler:
     def _free_number(self, job: Job) -> int:
         """Skips each N whose `try/N` is a tombstone, because that id cannot be reused."""
         number = _last_number(job) + 1
-        while (held := self._job_index.held(job.id_of(f"try/{number}"))) is not None and held.is_tombstone:
+        while self._job_index.is_retracted(job.id_of(f"try/{number}")):
             number += 1
         return number
 
@@ -304,17 +304,15 @@ class Scheduler:
                     # A full store still accepts a tombstone. Without it, the claim would block the job.
                     self._executor.retract_own(job.id_of(f"try/{claim.number}"))
                     self.cooldown_until_s = now.s + COOLDOWN_S
-        elif isinstance(result := job.facts.get(f"done/{status.winner}"), Encoded):
-            ids = (job.id_of(f"out/{status.winner}/{r.name}") for r in result.renditions)
-            # The result may still exist on nodes that are cut off. So only a node that can replace it acts.
-            if (
-                any(map(self._executor.is_lost, ids))
-                and timers.lasts(f"lost {status.winner}", CLAIM_GRACE_S)
-                and self._has_slot()
-                and self._executor.holds(job.video_id)
-                and self._executor.can_encode(job)
-            ):
-                self._executor.retract_own(job.id_of(f"done/{status.winner}"))
+        # The result may still exist on nodes that are cut off. So only a node that can replace it acts.
+        elif (
+            any(map(self._executor.is_lost, _rendition_ids(job, status.winner)))
+            and timers.lasts(f"lost {status.winner}", CLAIM_GRACE_S)
+            and self._has_slot()
+            and self._executor.holds(job.video_id)
+            and self._executor.can_encode(job)
+        ):
+            self._executor.retract_own(job.id_of(f"done/{status.winner}"))
 
     def _garbage(self, job: Job) -> Iterator[str]:
         """Yield the names of the job's records that nobody needs, such as a failed try's output."""
@@ -322,6 +320,8 @@ class Scheduler:
             yield from job.records
             return
         winner = winner_of(job)
+        if any(map(self._job_index.is_retracted, _rendition_ids(job, winner))):
+            yield f"done/{winner}"
         losers: dict[str, list[str]] = {}
         for name in job.records:
             if name.startswith(("out/", "done/")) and (attempt := name.split("/")[1]) != winner:
@@ -354,6 +354,12 @@ def winner_of(job: Job) -> str:
     """Return the attempt that finished first, or "". Several can finish during a partition."""
     done = [(job.records[n].time_stamp, n) for n, fact in job.facts.items() if isinstance(fact, Encoded)]
     return min(done)[1].removeprefix("done/") if done else ""
+
+
+def _rendition_ids(job: Job, attempt: str) -> list[str]:
+    result = job.facts.get(f"done/{attempt}")
+    renditions = result.renditions if isinstance(result, Encoded) else []
+    return [job.id_of(f"out/{attempt}/{each.name}") for each in renditions]
 
 
 def _nodes(job: Job) -> set[str]:

@@ -236,6 +236,28 @@ def test_a_video_is_encoded_again_if_its_files_died_with_their_node(part: str) -
     assert not violations(world)
 
 
+def test_a_video_is_encoded_again_if_a_file_of_its_result_was_retracted() -> None:
+    world, nodes = started()
+    nodes[0].upload("video")
+    until(world, "ready", 10)
+    nodes[1].retract_own(*nodes[1].kept("/out/"))
+    world.run(60)
+    assert {node.statuses()["video"].winner[:2] for node in nodes} == {"2-"}
+    assert not violations(world)
+
+
+def test_a_slow_clock_does_not_undo_the_job_of_a_video_that_reuses_an_id() -> None:
+    """The slow node still holds the expired video."""
+    world, (node,) = started(1)
+    Studio(world, Machine("10.0.0.2:7946", offset_ms=-40_000))
+    world.run(10)
+    node.upload("video", ttl_s=50)
+    world.run(51)
+    assert node.upload("video")
+    world.run(120)
+    assert (node.statuses()["video"].winner[:2], violations(world)) == ("1-", [])
+
+
 def violations(world: World) -> list[str]:
     """Return what is still wrong. All jobs must have ended alike on all nodes, and left only their result."""
     found: list[str] = []
