@@ -15,7 +15,8 @@ import pytest
 from tests.storage.journal.child import numbered
 from tests.storage.journals import ROOT, held, open_journal, wait_for
 
-KILLS = 200 if os.environ.get("DAYFLY_TEST_LONG") else 6
+# Each kill reads the whole journal, which grows. So the long form takes a new directory for every 20 kills.
+DIRECTORIES, KILLS = (10, 20) if os.environ.get("DAYFLY_TEST_LONG") else (1, 6)
 
 
 def run_and_kill(directory: Path, first: int, rng: random.Random, at_start: bool) -> None:
@@ -35,9 +36,10 @@ def run_and_kill(directory: Path, first: int, rng: random.Random, at_start: bool
 
 
 @pytest.mark.timeout(60 + 5 * KILLS)
-def test_an_acknowledged_record_survives_kill_9_at_any_moment(tmp_path: Path) -> None:
+@pytest.mark.parametrize("seed", range(DIRECTORIES))
+def test_an_acknowledged_record_survives_kill_9_at_any_moment(tmp_path: Path, seed: int) -> None:
     """The same directory is used again and again. No confirmed record is lost, and no wrong one appears."""
-    rng = random.Random(4)
+    rng = random.Random(seed)
     must: set[str] = set()
     first = 0
     path = tmp_path / "acknowledged"
