@@ -270,8 +270,12 @@ def violations(world: World) -> list[str]:
             if winner:
                 needed |= {node.job(id).id_of(name) for name in (f"done/{winner}", f"out/{winner}/v0.mp4")}
         # If the record of a video died with its node, nobody can know. Its job then stays until it expires.
+        # A younger record under its id says nothing: it would lose if the video came back.
         unknown = [
-            job.key for job in node.job_index.jobs.values() if node.job_index.held(job.video_id) is None
+            job.key
+            for job in node.job_index.jobs.values()
+            if (held := node.job_index.held(job.video_id)) is None
+            or (not held.is_tombstone and held.key > job.video_key)
         ]
         wrong = (node.kept("/out/") | node.kept("/done/")) ^ needed
         found += [f"{node}: {id} is left or missing" for id in wrong if id.split("/")[1] not in unknown]
