@@ -167,6 +167,12 @@ class Job:
     def id_of(self, name: str) -> str:
         return f"{JOB_PREFIX}{self.key}/{name}"
 
+    def loses_to(self, record: Record) -> bool:
+        """The store's conflict rule. If the video never arrived, only its expiry is known."""
+        if self.manifest is None:
+            return record.key < self.video_key
+        return (record.time_stamp, record.digest) < (self.time_stamp, self.video_key[8:])
+
     def all(self, kind: type[_Fact]) -> list[_Fact]:
         return [fact for fact in self.facts.values() if isinstance(fact, kind)]
 
@@ -265,7 +271,7 @@ class JobIndex:
     def is_revoked(self, job: Job) -> bool:
         """Return whether the video was retracted, or lost its id to another record."""
         record = self.held(job.video_id)
-        if record is None or not (record.is_tombstone or record.key < job.video_key):
+        if record is None or not (record.is_tombstone or job.loses_to(record)):
             return False
         # If the job went on after that record had expired, the id was used again and our clock is behind.
         return all(each.time_stamp < record.ends_at(self._ttl_ms) for each in job.records.values())

@@ -322,6 +322,7 @@ class Scheduler:
         winner = winner_of(job)
         if any(map(self._job_index.is_retracted, _rendition_ids(job, winner))):
             yield f"done/{winner}"
+            return  # another result may take its place
         losers: dict[str, list[str]] = {}
         for name in job.records:
             if name.startswith(("out/", "done/")) and (attempt := name.split("/")[1]) != winner:

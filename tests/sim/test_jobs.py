@@ -246,6 +246,30 @@ def test_a_video_is_encoded_again_if_a_file_of_its_result_was_retracted() -> Non
     assert not violations(world)
 
 
+def test_a_whole_result_replaces_an_earlier_one_that_lacks_a_file() -> None:
+    world, nodes = started()
+    nodes[0].upload("video", 20)
+    first = busy(world)
+    world.sides = {first.address: 1}
+    until(world, "ready", 80)
+    next(node for node in nodes if node is not first).retract_own(*first.kept("/out/"))
+    world.sides = {}
+    world.run(120)
+    assert (world.totals["encoded"], violations(world)) == (2, [])
+
+
+def test_nothing_stays_of_a_short_lived_video_that_loses_its_id() -> None:
+    world, nodes = started(2)
+    world.sides = {nodes[0].address: 1}
+    nodes[0].upload("video")
+    world.run(1)
+    nodes[1].upload("video", name="other", ttl_s=300)
+    world.run(30)
+    world.sides = {}
+    world.run(120)
+    assert [len(node.kept("/out/")) for node in nodes] == [1, 1]
+
+
 def test_a_slow_clock_does_not_undo_the_job_of_a_video_that_reuses_an_id() -> None:
     """The slow node still holds the expired video."""
     world, (node,) = started(1)
@@ -275,7 +299,7 @@ def violations(world: World) -> list[str]:
             job.key
             for job in node.job_index.jobs.values()
             if (held := node.job_index.held(job.video_id)) is None
-            or (not held.is_tombstone and held.key > job.video_key)
+            or not (held.is_tombstone or held.key == job.video_key or job.loses_to(held))
         ]
         wrong = (node.kept("/out/") | node.kept("/done/")) ^ needed
         found += [f"{node}: {id} is left or missing" for id in wrong if id.split("/")[1] not in unknown]
