@@ -30,9 +30,10 @@ from tests.forked import Forked
 ROOT = Path(__file__).resolve().parent.parent
 START_TIMEOUT_S = 60.0
 
-PORTS = range(10_000, 18_000)
+PORTS = range(10_081, 18_000)
 """Ports for nodes. The system does not use this range for outgoing connections. Nor does it use the ports
-that are 10,000 higher, on which the nodes of a demo listen for peers."""
+that are 10,000 higher, on which the nodes of a demo listen for peers. Browsers and `fetch` refuse
+port 10080."""
 
 _CLAIMS = (Path(tempfile.gettempdir()) / f"dayfly-test-ports-{os.getuid()}").open("ab")
 """One byte for each port. The test process that uses a port locks its byte.
