@@ -375,7 +375,7 @@ class Node(StoreReplica):
                 c.mesh_max * 3 // 4,
                 self._saved_peers.read(),
                 c.join_timeout_s,
-                f"{socket.gethostname()} {c.http}",
+                f"{socket.gethostname()} {c.http}" if c.http[1] else "",  # several nodes can ask for port 0
                 self._saved_peers.had_callers(),
             ),
             group=c.multicast,

@@ -135,6 +135,17 @@ async def test_a_node_that_is_off_is_named_above_mesh_max(start):
         assert (await a.tokens.revoke("oncall")).unconfirmed == ()
 
 
+async def test_a_new_node_on_any_free_port_is_not_taken_for_one_that_is_off(start):
+    async with start("a") as a:
+        async with start("off", a):
+            await a.tokens.add(ONCALL)
+        await until(lambda: not a.cluster.links, "it has left")
+        async with start("new", a) as new:
+            topology = a.cluster.engine.topology
+            await until(lambda: topology.profile(new.id), "its profile arrives")
+            assert (await a.tokens.revoke("oncall")).unconfirmed == ("off",)
+
+
 async def test_a_full_disk_does_not_confirm_until_it_has_room(start, monkeypatch):
     def full(*_):
         raise OSError(errno.ENOSPC, "No space left on device")

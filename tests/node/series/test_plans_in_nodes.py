@@ -22,7 +22,13 @@ from validator.signing_keys import PUBLISHER, Key
 def config(tmp_path, **settings):
     none = tmp_path / "none.toml"
     none.touch()
-    settings = {"multicast": "off", "peer": "127.0.0.1:0", "cluster": "plans", **settings}
+    settings = {
+        "multicast": "off",
+        "http": "127.0.0.1:0",
+        "peer": "127.0.0.1:0",
+        "cluster": "plans",
+        **settings,
+    }
     return load(gather({key: [str(value)] for key, value in settings.items()}, {}, none))
 
 
