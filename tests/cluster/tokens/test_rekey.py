@@ -33,6 +33,7 @@ def start(tmp_path, monkeypatch):
     monkeypatch.setattr(readiness, "ALONE_GRACE_S", 0.05)
     monkeypatch.setattr(service, "CONFIRM_S", 0.2)
     monkeypatch.setattr(service, "READY_S", 0.2)
+    monkeypatch.setattr(members, "LINK_S_MAX", 30)
 
     @contextlib.asynccontextmanager
     async def start(name, *joined):
@@ -101,8 +102,12 @@ async def test_the_command_can_be_repeated_after_the_name_is_forgotten(start):
         await a.tokens.add(KEPT)
         await Members(a).rekey(REMOVE)
         gone.cluster.dial_now(a.peer_address)
-        (line,) = (await Members(a).rekey(REMOVE)).lines
-        assert (await Members(b).rekey(RekeyRequest(invitation=line))).linked == ["a"]
-        assert (valid(a), valid(b), gone.cluster.links) == (["kept"], ["kept"], {})
+        await until(lambda: any(p.address == "127.0.0.1" for p in a.cluster.status().peers), "a refuses it")
+        again = await Members(a).rekey(REMOVE)
+        # A refused caller has no name, so it cannot be told from a node that has missed the key.
+        assert (again.staying, len(again.lines)) == (["b", "127.0.0.1"], 2)
+        assert (await Members(b).rekey(RekeyRequest(invitation=again.lines[0]))).linked == ["a"]
+        assert (valid(a), valid(b)) == (["kept"], ["kept"])
+        await until(lambda: not gone.cluster.links, "the removed node is alone")
         with pytest.raises(InviteError, match="no peer is called 'typo'"):
             await Members(a).rekey(RekeyRequest(remove=["typo"]))
