@@ -203,6 +203,6 @@ def test_a_certificate_that_cannot_be_used_stops_the_start(tmp_path: Path) -> No
 def test_a_node_that_others_can_reach_warns_about_open_access(options: tuple[str, ...], note: str) -> None:
     """A node that other machines can reach warns once at its start if it is not protected."""
     with lone_node(*options, host="0.0.0.0") as node:  # noqa: S104 - others must reach it
-        node.wait_logged(note)
+        node.wait_logged("for notifications on your phone")  # the last line of the start
         lines = [json.loads(line) for line in node.log.read_text().splitlines()]
         assert sum(note in line["event"] for line in lines if line["level"] == "warning") == 1
