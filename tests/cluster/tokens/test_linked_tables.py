@@ -37,7 +37,7 @@ def start(tmp_path, monkeypatch):
         flags = [("name", name), ("key_file", str(key_file))] + [("private", "true")] * private
         flags += [("join", join.peer_address)] if join is not None else []
         flags += [("data_dir", str(tmp_path / name))] * disk
-        settings = config(*flags, *more)
+        settings = config(("http", "127.0.0.1:0"), *flags, *more)
         with contextlib.closing(open_store(settings.ttl_ms, None, settings.data_dir)) as store:
             node = Node(settings, store=store)
             async with trio.open_nursery() as nursery:

@@ -42,7 +42,7 @@ def start(tmp_path, monkeypatch):
             folder.mkdir()
             replace_file(folder / "key", OLD.line.encode())
         flags = [("name", name), ("key_file", str(folder / "key")), ("data_dir", str(folder / "data"))]
-        settings = config(*flags, *(("join", node.peer_address) for node in joined))
+        settings = config(("http", "127.0.0.1:0"), *flags, *(("join", node.peer_address) for node in joined))
         with contextlib.closing(open_store(settings.ttl_ms, None, settings.data_dir)) as store:
             node = Node(settings, store=store)
             async with trio.open_nursery() as nursery:
