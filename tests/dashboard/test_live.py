@@ -10,7 +10,7 @@ from playwright.sync_api import Browser, Route, expect
 
 from tests.dashboard.conftest import OpenTab, single
 from tests.dashboard.tab import FOLLOWS_MS, Tab
-from tests.processes import Cluster
+from tests.processes import Cluster, cluster
 
 
 @pytest.mark.heavy
@@ -68,6 +68,27 @@ def test_a_page_goes_on_after_its_node_came_back_without_loss_or_doubles(
     assert tab.page.evaluate("window.notReloaded") is True
     expect(map_node).to_have_attribute("aria-label", "cedar: up")
     onlooker.page.wait_for_function("() => document.getElementById('health').dataset.state === 'up'")
+
+
+@pytest.mark.heavy
+def test_a_page_shows_what_its_node_copies_after_the_page_has_opened(browser: Browser) -> None:
+    with cluster("--join-timeout", "5m") as nodes, browser.new_page() as page:
+        peer = nodes.add(multicast=False).wait_ready()
+        peer.post("older than the page", "copied/1")
+        address = peer.get("/v1/node")["peer"]
+        peer.signal(signal.SIGSTOP)
+        node = nodes.add("--join", address, multicast=False)
+        node.wait_logged("node up")
+        tab = Tab(page, node.url)
+        with (
+            page.expect_response(re.compile(r"/v1/records\?")),
+            page.expect_response(re.compile("/v1/topics")),
+        ):
+            page.goto(node.url)
+        peer.signal(signal.SIGCONT)
+        tab.wait_rows("copied/", 1)
+        expect(page.locator("#topics-list")).to_contain_text("copied")
+        assert tab.troubles == []
 
 
 @pytest.mark.heavy

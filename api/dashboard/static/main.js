@@ -24,7 +24,13 @@ const mayRead = session.read.length > 0;
 
 const cluster = new Cluster();
 const propagation = new Propagation();
+let readyId = null; // a node has a new id after each start
 const status = new Status((nodes, others) => {
+  if (status.node.ready && status.node.id !== readyId) {
+    readyId = status.node.id;
+    // The WebSocket leaves out the older records that a starting node copies from its peers.
+    if (mayRead && status.connected) listener.subscribed(true);
+  }
   showAccess(status.node.access);
   if (readsEverything()) {
     cluster.show(nodes);
