@@ -187,14 +187,15 @@ class Story:
 
     def _status(self, node: NodeSnapshot) -> list[Event]:
         ready = node.state is not State.CATCHING_UP
-        status = (node.reached, node.records, node.in_sync, ready)
+        status = (node.reached, node.peers, node.records, node.in_sync, ready)
         if self._statuses.get(node.name) == status:
             return []
         self._statuses[node.name] = status
         others = node.others(self._plan.count)
         records = "1 record" if node.records == 1 else f"{node.records} records"
         sync = "in sync" if node.in_sync else "not in sync yet"
-        text = f"sees {node.reached} of {others} other nodes, has {records}, {sync}"
+        linked = "" if node.peers == node.reached else f" ({node.peers} directly)"
+        text = f"sees {node.reached} of {others} other nodes{linked}, has {records}, {sync}"
         fields: dict[str, object] = {
             "peers": node.peers,
             "of": others,

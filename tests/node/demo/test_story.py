@@ -47,6 +47,13 @@ def test_a_node_that_joined_counts(story: Story) -> None:
     assert event.text == "sees 2 of 2 other nodes, has 0 records, in sync"
 
 
+def test_a_direct_link_to_a_node_that_was_reached_through_another_is_told(story: Story) -> None:
+    (far,) = story.update([AMBER, replace(BIRCH, peers=1, members=3)])
+    assert far.text == "sees 2 of 2 other nodes (1 directly), has 0 records, in sync"
+    (linked,) = story.update([AMBER, replace(BIRCH, peers=2, members=3)])
+    assert (far.fields["peers"], linked.fields["peers"]) == (1, 2)
+
+
 @pytest.mark.parametrize(
     ("state", "reason", "event", "text"),
     [
