@@ -74,7 +74,8 @@ def listens(node):
 def test_no_kind_of_feed_replays_what_the_node_copies():
     with cluster() as c, ExitStack() as stack:
         address, redis_port = f"127.0.0.1:{free_port()}", free_port()
-        peer = c.add("--peer", address, multicast=False)
+        # Feeds name the peer, and a random name can contain "old" or "new".
+        peer = c.add("--peer", address, "--name", "peer", multicast=False)
         wait_until(lambda: listens(peer), "the peer listens")
         old_ms = peer.post("old", "alerts/old")["time_stamp"]
         peer.wait_ready()
