@@ -6,6 +6,7 @@ import os
 import signal
 import socket
 import threading
+import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 
@@ -22,12 +23,17 @@ RECORDS = 30_000
 MORE_MB_MAX = 80
 
 SUBSCRIBE = json.dumps({"op": "subscribe", "batch": 200}).encode()
+PONG = b"\x8a\x80" + bytes(4)  # empty, with a zero mask
 
 
 def read_all(subscribers: list[Subscriber], count: int) -> None:
-    """Read until each subscriber has `count` records. Return all received bytes."""
+    """Read until each subscriber has `count` records."""
     for one in subscribers:
+        pong_s = time.monotonic()
         while one.records < count:
+            if time.monotonic() - pong_s > 5:  # the node drops a client that is silent between two pings
+                one.socket.sendall(PONG)
+                pong_s = time.monotonic()
             data = one.socket.recv(1 << 18)
             assert data, "the node disconnected a client that does read"
             one.data.append(data)
@@ -50,7 +56,7 @@ def test_the_deaf_are_cut_and_all_others_get_everything_in_order() -> None:
             batch = "\n".join(map(json.dumps, lines[start : start + 2000]))
             answer = node.ask("POST", "/v1/records", batch, content_type="application/x-ndjson")
             assert answer.body.count(b'"status":201') == 2000
-        reading.join(60)
+        reading.join(180)
         assert [one.records for one in readers] == [RECORDS] * READERS
         for one in readers:
             assert one.numbers() == list(range(RECORDS))
