@@ -45,11 +45,10 @@ class KnownAddress(NodeAddress):
     def own_nodes(self) -> list[LocalNode]:
         if self.named and (self.user or self.token or self.ca):
             return []
-        return [
-            node
-            for node in listed_nodes()
-            if node.is_at(self.node) and (node.private or (node.guarded and not self.named))
-        ]
+        return [node for node in listed_nodes() if node.is_at(self.node) and self.is_admin_of(node)]
+
+    def is_admin_of(self, node: LocalNode) -> bool:
+        return node.private or (node.guarded and not self.named)
 
     def login(self) -> Login | None:
         if (self.user or self.token) and (self.ca or (self.named and not self.node.startswith("https:"))):
@@ -109,8 +108,10 @@ class _Connection(http.client.HTTPConnection):
                 connection = proved_connection(node, self._timeout_s)
                 address.proved.add(address.node)
                 return connection, node.token
-        # A node that restarts has its port a moment before its file, and would refuse us for good.
-        if address.node in address.proved and not any(n.is_at(address.node) for n in listed_nodes()):
+        # A node that restarts has its port a moment before its new file, and would refuse us for good.
+        if address.node in address.proved and all(
+            address.is_admin_of(node) for node in listed_nodes() if node.is_at(address.node)
+        ):
             raise NodeUnreachable(f"your node at {address.node} has stopped; start it with: dayfly up")
         if login := address.login():
             return login_connection(login, self._timeout_s, address.ca), login.token

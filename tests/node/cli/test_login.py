@@ -2,14 +2,17 @@
 
 import json
 import subprocess
+from contextlib import closing
 
 import pytest
 from click.testing import CliRunner
 
 from node.cli.main import cli
 from node.client import usual
+from node.client.known import KnownAddress
 from node.client.local import LocalNode, registered, running_nodes
 from node.client.logins import logins_path
+from node.client.request import NodeUnreachable
 from tests.api.nodes import lone_node
 from tests.node.cli.test_reload import impostor
 from tests.node.commands import COMMAND, ENVIRONMENT
@@ -102,6 +105,25 @@ def test_a_watch_survives_a_restart_with_a_new_token(tmp_path):
                 wait_until(lambda: "second" in out.read_text(), "the watch continues", 20)
             finally:
                 watch.kill()
+
+
+def test_a_restarting_node_is_not_asked_without_its_token():
+    with lone_node("--private") as node:
+        address = KnownAddress(node.url)
+        with closing(address.connection()) as connection:
+            connection.connect()
+        (killed,) = running_nodes()
+        node.kill()
+        node.start().wait_ready()
+        running_nodes()[0].path.unlink()
+        # A command read the old file, just before the node replaced it.
+        with registered(killed), pytest.raises(NodeUnreachable), closing(address.connection()) as connection:
+            connection.connect()
+        node.kill()
+        node.arguments.remove("--private")
+        node.start().wait_ready()
+        with closing(address.connection()) as connection:
+            connection.connect()
 
 
 def test_a_token_that_may_only_post_logs_in(tmp_path, monkeypatch):
