@@ -35,6 +35,23 @@ PAUSE_S = 0.5
 
 CATCHING_UP = "catching-up"
 
+# The state or the settings of one node cause these. Refusals of the request or of its credentials are left
+# out, and so are `old-peer` and `no-encoder`, which describe the cluster.
+_OF_ONE_NODE = frozenset(
+    (
+        CATCHING_UP,
+        "wrong-clock",
+        "busy",
+        "too-many",
+        "bad-host",
+        "not-durable",
+        "store-full",
+        "no-room",
+        "files-off",
+        "no-source",
+    )
+)
+
 LOCAL_SOURCE = "127.0.0.2"
 
 JSON, NDJSON, OCTETS = "application/json", "application/x-ndjson", "application/octet-stream"
@@ -72,6 +89,18 @@ class NodeRefused(Exception):
         self.status = status
         self.code = code
         self.pause_s = pause_s
+
+    @property
+    def is_local_trouble(self) -> bool:
+        """Whether the cause lies with this node alone, which stored nothing. Another node may succeed."""
+        return self.code in _OF_ONE_NODE and not self.is_uncertain
+
+    @property
+    def is_uncertain(self) -> bool:
+        """Whether the node failed midway, and may hold the change. Repeat it only with the same id."""
+        if self.code == "not-durable":  # in every release, only the text tells the two cases apart
+            return "; nothing was " not in str(self)
+        return self.code in ("internal", "timeout") or (not self.code and self.status >= 500)
 
 
 class NodeUnreachable(Exception):
