@@ -46,7 +46,7 @@ from node.version import VERSION
 from node.waiting import Waiters
 from storage import Kind, Store, StoreLimits, StoreStatistics, candidates_of, durability_of, open_store
 from storage.files import BlobStore
-from validator import Record, default_chain, key_bound
+from validator import Record, Verdict, default_chain, key_bound
 from validator.series_note import SeriesNote, note_id, read_note
 
 _log = structlog.get_logger("dayfly.node")
@@ -161,6 +161,12 @@ class Node(StoreReplica):
     def rules(self) -> str:
         """The validators and the TTL. Nodes link only if these strings are equal."""
         return f"{self._chain.name} ttl={self.config.ttl_ms}ms"
+
+    def verdict_on(self, posted: PostedRecord) -> Verdict | None:
+        """Return why a post would be invalid. Nothing is stored, and no refusal is counted."""
+        uncounted = Admission(self._store, self._chain, self.bus, self.config.ttl_ms)
+        made = uncounted.rehearse(posted, self.wall_ms())
+        return made.verdict if isinstance(made, Submission) else None
 
     # --- lifetime ---------------------------------------------------------------------------------------
 

@@ -11,6 +11,7 @@ from werkzeug.http import parse_options_header
 from api.errors import Problem
 from api.http.body import UPLOAD_BYTES_MIN
 from api.http.exchange import Exchange
+from api.routes.misplaced import ignore
 from node.inputs.names import decode_name
 from node.inputs.text import NotText, charset_of, decode
 from validator.manifest import CHUNK_BYTES
@@ -156,7 +157,7 @@ class Form:
             if field in FORM_FIELDS and (text := decode(value, charset_of(type)).strip()):
                 self.fields[field] = text
         except NotText as error:
-            raise Problem("bad-request", f"the field {field} of the form {error}") from None
+            ignore(field, Problem("bad-request", f"the field {field} of the form {error}"))
 
     async def read(self) -> bytes:
         """Return the next bytes of the current part, or no bytes at its end."""

@@ -27,7 +27,14 @@ from api.http.reply import media_type
 from api.openapi.declare import EXTENDED_RECORD
 from api.publish import Wait, accepted, begin_wait, wait_until_saved
 from api.routes.catching_up import require_ready
-from api.routes.posting import fields_beside_body
+from api.routes.misplaced import (
+    ignore,
+    ignored_in_request,
+    own_fields,
+    warning_header,
+    warning_of,
+    with_misplaced,
+)
 from api.series.values import check_name
 from node.admission import PostedRecord, PostResult, Submission
 from node.files.files import File, FileError
@@ -54,7 +61,7 @@ FILE_TIMEOUT_DEFAULT: Final = "60s"
 UPLOAD_PROBLEMS: Final = (*EXTENDED_RECORD, "bad-digest", "coded", "no-room", "files-off")
 VERSION_PROBLEMS: Final = (*UPLOAD_PROBLEMS, "catching-up")
 
-_QUERY_ATTRIBUTES = ("title", "priority", "tags", "click", "icon")
+_QUERY_ATTRIBUTES = ("ttl", "title", "priority", "tags", "click", "icon")
 
 # What clients send when they do not know the type.
 _NO_TYPES = (OCTETS, "application/x-www-form-urlencoded")
@@ -92,10 +99,12 @@ class FormFiles:
         before, self._following = dict(form.fields), await form.next_file()
         fields = form.fields | before if self._following else form.fields
         late = [name for name, text in fields.items() if before.get(name) != text]
-        if late and self._count > 1:
-            advice = "put it before the files" + ", or use ?ttl=" * (late[0] == "ttl")
-            raise Problem("bad-request", f"the field {late[0]} comes too late; {advice}")
-        return fields
+        if self._count == 1:
+            return fields
+        for name in late:
+            advice = "put it before the files" + ", or use ?ttl=" * (name == "ttl")
+            ignore(name, Problem("bad-request", f"the field {name} comes too late; {advice}"))
+        return before
 
 
 class Receiver:
@@ -122,7 +131,7 @@ class Receiver:
             )
             with await self.begin(posted, request.content_length) as upload:
                 await copy(read, upload)
-                return [await self.publish(upload)]
+                return [_warned(await self.publish(upload))]
 
     def form_files(self, read: Read) -> FormFiles:
         if "repr-digest" in request.headers or "content-digest" in request.headers:
@@ -137,7 +146,7 @@ class Receiver:
                 with await self.begin(posted_file(id, *part, files.form.fields), None) as upload:
                     await copy(files.form.read, upload)
                     upload.posted = posted_file(id, *part, await files.fields())
-                    received.append(await self.publish(upload))
+                    received.append(_warned(await self.publish(upload)))
         return received
 
     @asynccontextmanager
@@ -198,6 +207,13 @@ class Receiver:
         if posted.id is None and grant.default_prefix:
             posted = replace(posted, id=grant.default_prefix + new_id(self.node.wall_ms()))
         grant.require_post(id := posted.id or "")
+        # Admission itself refuses the id of another record.
+        if (
+            grant.is_account
+            and self.node.get(id) is None
+            and (self.node.series.last_member(id) is not None or self.node.plans.get(id) is not None)
+        ):
+            raise Problem("id-conflict", "a value already has this name; use another id")
         if posted.version:
             grant.require_post(member(id, "")[0])
         elif series := (posted.attributes or {}).get("series"):
@@ -265,9 +281,13 @@ def encode_warning(node: Node, file: File, grant: Grant) -> str:
     return "the video is stored and plays as it is; to have it encoded, use a token made with --encode"
 
 
+def _warned(received: ReceivedFile) -> ReceivedFile:
+    return received._replace(warning=warning_of([*ignored_in_request(), received.warning]))
+
+
 def with_warning(response: Response, warning: str) -> Response:
     if warning:
-        response.headers.add("warning", f'299 - "{warning}"')
+        response.headers.add("warning", warning_header(warning))
     return response
 
 
@@ -300,9 +320,12 @@ def posted_file(id: str | None, name: str, type: str, fields: Mapping[str, str] 
     """
     check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
     check_utf8(request.query_string, "bad-request", "query")
-    attributes = dict(fields)
-    encode = request.args.get("encode", attributes.pop("encode", "yes"))
-    attributes |= fields_beside_body(_QUERY_ATTRIBUTES)
+    form = dict(fields)
+    if (encode := form.pop("encode", "yes")) not in ("yes", "no"):
+        ignore("encode", _bad_encode(encode))
+        encode = "yes"
+    encode = request.args.get("encode", encode)
+    attributes = with_misplaced(own_fields(), _QUERY_ATTRIBUTES, _manifest_with, form)
     ttl = attributes.pop("ttl", None)
     signature = attributes.pop("signature", None)
     name = base_name(request.args.get("name") or name or id or "")
@@ -318,14 +341,26 @@ def posted_file(id: str | None, name: str, type: str, fields: Mapping[str, str] 
     charset = charset if is_foreign and type.startswith("text/") and signature is None else ""
     name = name if name.strip(".") else "file"
     if encode not in ("yes", "no"):
-        raise Problem("bad-request", f"encode={encode[:40]!r} is not valid; write `yes` or `no`")
+        raise _bad_encode(encode)
     if "yes" in (request.args.get("encode"), fields.get("encode")) and encode == "yes":
         require_encode()
-    is_version = is_set("version") and request.path.startswith("/v1/")
-    if is_version and not id:
-        id = current_grant().default_prefix + name
     posted = PostedFile(name, type, id, signature, attributes, ttl, encode=encode == "yes", charset=charset)
-    return _as_version(posted) if is_version else posted
+    if is_set("version") and request.path.startswith("/v1/"):
+        try:
+            return _as_version(replace(posted, id=id or current_grant().default_prefix + name))
+        except Problem as problem:
+            ignore("version", problem)
+    return posted
+
+
+def _manifest_with(fields: Mapping[str, str]) -> PostedRecord:
+    """The signature is left out, because it is for a text that is not known yet."""
+    attributes = {name: text for name, text in fields.items() if name != "signature"}
+    return PostedFile("", "", None, None, attributes, attributes.pop("ttl", None)).record("{}")
+
+
+def _bad_encode(text: str) -> Problem:
+    return Problem("bad-request", f"encode={text[:40]!r} is not valid; write `yes` or `no`")
 
 
 def is_set(parameter: str) -> bool:

@@ -109,10 +109,12 @@ def utf8_lines(body: bytes, content_type: str) -> bytes:
 def parse_lines(
     lines: Sequence[bytes],
     decoder: msgspec.json.Decoder[_Value],
-    content_type: str = "",
-    rewrite: Rewrite | None = None,
+    parse: Callable[[bytes], _Value] | None = None,
 ) -> list[_Value | Problem]:
-    """Decode one JSON object a line. An invalid line yields its Problem in place of a value."""
+    """Decode one JSON object a line. An invalid line yields its Problem in place of a value.
+
+    `parse` replaces `parse_json` for lines that `decoder` cannot take together.
+    """
     # Usually all lines are valid. To decode them together takes 0.2 instead of 0.5 µs a line. But that would
     # also accept a value that spans two lines, or two values on one line. So check the braces and the number
     # of values.
@@ -125,7 +127,7 @@ def parse_lines(
     parsed: list[_Value | Problem] = []
     for line in lines:
         try:
-            parsed.append(parse_json(line, decoder, "", content_type, rewrite))
+            parsed.append(parse(line) if parse else parse_json(line, decoder))
         except Problem as problem:
             parsed.append(problem.with_traceback(None))
     return parsed

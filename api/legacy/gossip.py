@@ -1,7 +1,6 @@
 """The two routes of the legacy gossip server. Successful responses are identical to its own."""
 
 from collections.abc import AsyncIterator
-from functools import partial
 from typing import Annotated
 
 import msgspec
@@ -10,14 +9,13 @@ from quart import Blueprint, Response, request
 
 from api.access.grant import ALL, Need, Prefixes, current_grant, needs
 from api.errors import Problem
-from api.http.params import parse_json
 from api.http.reply import LISTED, Reply, listing_headers, not_modified
 from api.legacy.errors import LEGACY_JSON, OriginalAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, RECORD, ResponseDoc, operation
 from api.publish import publish
+from api.routes.misplaced import parse_placed, warning_header, warning_of
 from api.routes.posting import body_bytes
 from node.admission import PostedRecord
-from node.inputs.json_text import place_fields
 from node.node import Node
 from validator import Record
 
@@ -50,12 +48,10 @@ class OriginalListing(msgspec.Struct, frozen=True):
 
 
 class _ExactRecord(OriginalRecord, frozen=True, forbid_unknown_fields=True):
-    """Fails on any other field, so that `_PLACE` can look at it."""
+    """Fails on any other field, so that `parse_placed` can look at it."""
 
 
 _DECODER = msgspec.json.Decoder(_ExactRecord)
-# As in Go, names match in any letter case, and all others are ignored.
-_PLACE = partial(place_fields, names=OriginalRecord.__struct_fields__)
 
 _post = operation(
     ResponseDoc(200, "`ok`, or `Data exists` if the node already held this record.", {JSON: OriginalAnswer}),
@@ -95,15 +91,23 @@ def make_blueprint(node: Node) -> Blueprint:
 
 
 async def answer_post(node: Node, body: bytes, content_type: str) -> Reply:
-    # The media type is ignored, as by the legacy server.
-    posted = parse_json(body, _DECODER, "", content_type, _PLACE)
+    # As in the legacy server, the media type is ignored, and names match in any letter case.
+    names, ignored = OriginalRecord.__struct_fields__, list[str]()
+    posted = parse_placed(node, body, _DECODER, names, _as_posted, ignored, "", content_type)
     try:
-        _, is_new = await publish(node, PostedRecord(posted.raw, posted.id, posted.signature))
+        _, is_new = await publish(node, _as_posted(posted))
     except Problem as problem:
         if problem.code == "retracted":  # legacy clients know only that an id is taken
             raise Problem("id-conflict", problem.detail) from None
         raise
-    return _OK if is_new else _EXISTS
+    reply = _OK if is_new else _EXISTS
+    if ignored:
+        return reply._replace(headers=reply.headers | {"warning": warning_header(warning_of(ignored))})
+    return reply
+
+
+def _as_posted(sent: OriginalRecord) -> PostedRecord:
+    return PostedRecord(sent.raw, sent.id, sent.signature)
 
 
 async def _listing(node: Node, lock: trio.Lock, allowed: Prefixes) -> AsyncIterator[bytes]:

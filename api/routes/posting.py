@@ -1,9 +1,10 @@
 """Posts and retractions over HTTP: from a request to `api.publish`, and from its receipts to a response."""
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, tee
+from typing import TypeVar
 from urllib.parse import quote
 
 import msgspec
@@ -11,13 +12,9 @@ from quart import request
 
 from api.access.rates import BATCH_LINES_MAX
 from api.errors import Problem
-from api.http.fast_path import NTFY_HEADERS
 from api.http.params import (
     WAIT_TIMEOUT_DEFAULT,
     Query,
-    header_text,
-    parse_attributes,
-    parse_json,
     parse_lines,
     parse_nodes,
     parse_text,
@@ -26,30 +23,58 @@ from api.http.params import (
 )
 from api.http.reply import Reply, media_type
 from api.openapi.declare import JSON, NDJSON
-from api.publish import SLICE_BYTES, SLICE_LINES, Receipt, Wait, publish_batch, publish_with_receipt, retract
+from api.publish import (
+    SLICE_BYTES,
+    SLICE_LINES,
+    Receipt,
+    ReceiptView,
+    Wait,
+    publish_batch,
+    publish_with_receipt,
+    retract,
+)
+from api.routes.misplaced import (
+    RECORD_PARAMETERS,
+    ignore,
+    own_fields,
+    parse_placed,
+    warning_header,
+    warning_of,
+    with_misplaced,
+)
 from node.admission import PostedRecord
-from node.inputs.json_text import place_fields
-from node.inputs.priority import priority_level
 from node.node import Node
-from validator.label import LABEL_NAMES
 
 
 class _ExactRecord(PostedRecord, frozen=True, gc=False, forbid_unknown_fields=True):
-    """Fails on any other field, so that `_PLACE` can look at it."""
+    """Fails on any other field, so that `parse_placed` can look at it."""
 
 
 _ADVICE = "; put your text into the field `raw`, or post any JSON as a text with Content-Type: text/plain"
 _DECODER = msgspec.json.Decoder[PostedRecord](_ExactRecord)
-_PLACE = partial(place_fields, names=PostedRecord.__struct_fields__)
-_RECORD_PARAMETERS = (*PostedRecord.__struct_fields__, *LABEL_NAMES)
 _ENCODER = msgspec.json.Encoder()
+
+_Value = TypeVar("_Value")
 
 
 def requested_wait(timeout: str = WAIT_TIMEOUT_DEFAULT) -> Wait | None:
     """Parse `wait` and `timeout`. Return None without `wait`."""
-    query = Query(request.query_string)
-    nodes, timeout_s = query.get("wait"), parse_wait_s("timeout", query.get("timeout", timeout))
-    return None if nodes is None else Wait(parse_nodes(nodes), timeout_s)
+    timeout_s = _parameter("timeout", partial(parse_wait_s, "timeout"))
+    if timeout_s is None:
+        timeout_s = parse_wait_s("timeout", timeout)
+    return _parameter("wait", lambda nodes: Wait(parse_nodes(nodes), timeout_s))
+
+
+def _parameter(name: str, parse: Callable[[str], _Value]) -> _Value | None:
+    """A wrong value is refused under `name` itself, and ignored under another letter case."""
+    try:
+        text = Query(request.query_string).get(name)
+        return None if text is None else parse(text)
+    except Problem as problem:
+        if name in request.args:
+            return parse(request.args[name])
+        ignore(name, problem)
+        return None
 
 
 async def body_bytes() -> bytes:
@@ -57,64 +82,57 @@ async def body_bytes() -> bytes:
     return await request.get_data(False, False, False)
 
 
-async def answer_post(node: Node, body: bytes, content_type: str, wait: Wait | None = None) -> Reply:
-    """Raises Problem if the body is invalid or a single record is refused. A batch gets a receipt a line."""
+async def answer_post(
+    node: Node, body: bytes, content_type: str, wait: Wait | None = None, ignored: Sequence[str] = ()
+) -> Reply:
+    """Raises Problem if the body is invalid or a single record is refused. A batch gets a receipt a line.
+
+    `ignored` has the notes on the rest of the request, for each receipt.
+    """
     kind = media_type(content_type)
     if kind == NDJSON:
-        return Reply(200, {"content-type": NDJSON}, await _post_batch(node, body, content_type, wait))
+        receipts = await _post_batch(node, body, content_type, wait, ignored)
+        return Reply(200, {"content-type": NDJSON}, receipts)
     if kind == JSON:
-        return await post_one(node, parse_json(body, _DECODER, _ADVICE, content_type, _PLACE), wait)
+        notes = [*ignored]
+        return await post_one(node, _parse_record(node, body, notes, _ADVICE, content_type), wait, notes)
     return await post_one(node, PostedRecord(raw=parse_text(body, content_type)), wait)
+
+
+def _parse_record(node: Node, data: bytes, notes: list[str], advice: str, content_type: str) -> PostedRecord:
+    names = PostedRecord.__struct_fields__
+    return parse_placed(node, data, _DECODER, names, lambda posted: posted, notes, advice, content_type)
 
 
 def posted_text(body: bytes, id: str | None = None) -> PostedRecord:
     """Make a record from the current request, with `body` as its text. Raises Problem."""
-    fields = fields_beside_body()
-    if id is not None and fields.setdefault("id", id) != id:
+    own = own_fields()
+    if id is not None and own.setdefault("id", id) != id:
         raise Problem("bad-request", "the request has another `id` than its path; remove it")
-    id, signature, ttl = (fields.pop(name, None) for name in ("id", "signature", "ttl"))
-    raw = parse_text(body, request.headers.get("content-type", ""), exact=signature is not None)
-    return PostedRecord(raw, id, signature, fields or None, ttl)
+    is_signed = "signature" in own or any(
+        key.lower() == "signature" and text for key, text in request.args.items()
+    )
+    raw = parse_text(body, request.headers.get("content-type", ""), exact=is_signed)
+
+    def record_of(fields: Mapping[str, str]) -> PostedRecord:
+        attributes = dict(fields)
+        id, signature, ttl = (attributes.pop(name, None) for name in ("id", "signature", "ttl"))
+        return PostedRecord(raw, id, signature, attributes or None, ttl)
+
+    return record_of(with_misplaced(own, RECORD_PARAMETERS, record_of))
 
 
-def fields_beside_body(parameters: Sequence[str] = _RECORD_PARAMETERS) -> dict[str, str]:
-    """Return the id, signature, `ttl` and attributes in the headers and the query of the current request.
-
-    Their places are `Dayfly-Title` and `?ttl=`. Raises Problem if one that stands elsewhere cannot be used.
-    Of the query, only `ttl` and `parameters` count.
-    """
-    fields, query = parse_attributes(request.headers), Query(request.query_string)
-    if "ttl" in query:
-        fields["ttl"] = query["ttl"]
-    misplaced: list[tuple[str, str]] = []
-    for name in parameters:
-        if name == "ttl" or name not in query:
-            continue
-        if name in ("raw", "attributes"):
-            raise Problem("bad-request", f"`{name}` belongs into a JSON body, not into the URL")
-        misplaced.append((name, query[name].strip() if name in LABEL_NAMES else query[name]))
-    for header, value in request.headers:
-        if header.lower().encode() in NTFY_HEADERS:
-            name = header.lower().removeprefix("x-")
-            if name != "priority" or priority_level(value):  # browsers send `Priority: u=1` (RFC 9218)
-                misplaced.append((name, header_text(header, value, "bad-attribute")))
-    signed = "signature" in fields
-    for name, text in misplaced:
-        if not text or text == fields.get(name):
-            continue
-        if name in fields:
-            raise Problem("bad-request", f"`{name}` is there twice, with different values; remove one")
-        if signed and name != "id":
-            place = f"the header Dayfly-{name.title()}"
-            raise Problem("bad-request", f"`{name}` of a signed record belongs into {place}")
-        fields[name] = text
-    return fields
-
-
-async def post_one(node: Node, posted: PostedRecord, wait: Wait | None) -> Reply:
+async def post_one(node: Node, posted: PostedRecord, wait: Wait | None, ignored: Sequence[str] = ()) -> Reply:
     view = await publish_with_receipt(node, posted, wait)
     headers = {"location": f"/v1/records/{quote(view.id, safe='')}", "content-type": JSON}
+    if ignored:
+        view = _warned(view, ignored)
+        headers["warning"] = warning_header(view.warning)
     return Reply(view.status, headers, _ENCODER.encode(view) + b"\n")
+
+
+def _warned(view: ReceiptView, ignored: Sequence[str]) -> ReceiptView:
+    return view if view.code else msgspec.structs.replace(view, warning=warning_of([*ignored, view.warning]))
 
 
 async def retract_one(node: Node, id: str, signature: str | None, wait: Wait | None) -> Reply:
@@ -122,13 +140,34 @@ async def retract_one(node: Node, id: str, signature: str | None, wait: Wait | N
     return Reply(view.status, {"content-type": JSON}, _ENCODER.encode(view) + b"\n")
 
 
-async def _post_batch(node: Node, body: bytes, content_type: str, wait: Wait | None) -> bytes:
+async def _post_batch(
+    node: Node, body: bytes, content_type: str, wait: Wait | None, ignored: Sequence[str]
+) -> bytes:
     body = utf8_lines(body, content_type)
     lines = body.split(b"\n", BATCH_LINES_MAX + 1)
     if len(lines) > BATCH_LINES_MAX and any(line.strip() for line in lines[BATCH_LINES_MAX:]):
         raise Problem("too-large", f"nothing was stored; a batch may have at most {BATCH_LINES_MAX} lines")
-    slices = (parse_lines(some, _DECODER, content_type, _PLACE) for some in _slices(lines))
-    return b"".join(await publish_batch(node, slices, len(lines), _encoded, wait))
+    notes_by_line: dict[bytes, list[str]] = {}
+
+    def parse(line: bytes) -> PostedRecord:
+        notes: list[str] = []
+        posted = _parse_record(node, line, notes, "", content_type)
+        if notes:
+            notes_by_line[line] = notes
+        return posted
+
+    # `publish_batch` finishes the slices in their order, with one receipt for each line.
+    to_parse, to_finish = tee(_slices(lines))
+
+    def encoded(receipts: list[Receipt]) -> bytes:
+        views, some = [view for view, _ in receipts], next(to_finish)
+        if ignored or notes_by_line:
+            pairs = zip(views, some, strict=True)
+            views = [_warned(view, [*ignored, *notes_by_line.get(line, ())]) for view, line in pairs]
+        return _ENCODER.encode_lines(views)
+
+    slices = (parse_lines(some, _DECODER, parse) for some in to_parse)
+    return b"".join(await publish_batch(node, slices, len(lines), encoded, wait))
 
 
 def _slices(lines: list[bytes]) -> Iterator[list[bytes]]:
@@ -140,7 +179,3 @@ def _slices(lines: list[bytes]) -> Iterator[list[bytes]]:
         end = min(max(fitting, start + 1), start + SLICE_LINES)
         yield lines[start:end]
         start = end
-
-
-def _encoded(receipts: list[Receipt]) -> bytes:
-    return _ENCODER.encode_lines([view for view, _ in receipts])

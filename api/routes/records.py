@@ -23,10 +23,10 @@ from api.openapi.declare import (
 )
 from api.publish import ReceiptView
 from api.routes.catching_up import misses_need_ready
+from api.routes.misplaced import RECORD_PARAMETERS, ignore, ignored_in_request, misplaced, own_fields
 from api.routes.posting import (
     answer_post,
     body_bytes,
-    fields_beside_body,
     post_one,
     posted_text,
     requested_wait,
@@ -124,14 +124,12 @@ def make_blueprint(node: Node) -> Blueprint:
             requested_wait(),
         )
         if media_type(content_type) not in (JSON, NDJSON):
-            return (await post_one(node, posted_text(body), wait)).response()
-        if fields := fields_beside_body():
-            raise Problem(
-                "bad-request",
-                f"with JSON, fields such as `{min(fields)[:40]}` belong into the JSON,"
-                " not into the URL or the headers",
-            )
-        return (await answer_post(node, body, content_type, wait)).response()
+            return (await post_one(node, posted_text(body), wait, ignored_in_request())).response()
+        if fields := own_fields():
+            raise _beside_json(min(fields))
+        for sent, name, _ in misplaced(RECORD_PARAMETERS):
+            ignore(sent, _beside_json(name))
+        return (await answer_post(node, body, content_type, wait, ignored_in_request())).response()
 
     @routes.put("/v1/records/<any_id:id>")
     @needs(Need.POST)
@@ -141,8 +139,8 @@ def make_blueprint(node: Node) -> Blueprint:
 
         You can safely repeat the request."""
         check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
-        wait = requested_wait()
-        return (await post_one(node, posted_text(await body_bytes(), id), wait)).response()
+        wait, posted = requested_wait(), posted_text(await body_bytes(), id)
+        return (await post_one(node, posted, wait, ignored_in_request())).response()
 
     @routes.delete("/v1/records/<any_id:id>")
     @needs(Need.RETRACT)
@@ -163,6 +161,11 @@ def make_blueprint(node: Node) -> Blueprint:
         return record_response(node, visible_record(node, id))
 
     return routes
+
+
+def _beside_json(name: str) -> Problem:
+    detail = f"with JSON, fields such as `{name[:40]}` belong into the JSON, not into the URL or the headers"
+    return Problem("bad-request", detail)
 
 
 def record_response(node: Node, record: Record) -> Response:

@@ -81,11 +81,61 @@ def place_fields(data: bytes, names: Collection[str]) -> bytes:
     If `attributes` is among them, an attribute such as `title` that stands beside it is moved into it.
     Raises MisplacedField, and what msgspec raises for input that is not an object.
     """
+    return _placed(_known_fields(data, names), names)
+
+
+def place_or_ignore(
+    data: bytes, names: Collection[str], error_of: Callable[[bytes], str], ignored: list[str]
+) -> bytes:
+    """Like `place_fields`, but leave out each misplaced field that spoils an otherwise valid object.
+
+    Args:
+        error_of: returns why a placed object is invalid, or "". It may also raise msgspec's errors.
+        ignored: gets a note for each name that is left out.
+    """
+
+    def error(fields: dict[str, msgspec.Raw]) -> str:
+        try:
+            return error_of(_placed(fields, names))
+        except (MisplacedField, msgspec.ValidationError) as invalid:
+            return str(invalid)
+
+    sent = _known_fields(data, names)
+    kept = {key: value for key, value in sent.items() if key in names}
+    if len(kept) == len(sent) or not error(sent) or error(kept):
+        return _placed(sent, names)
+    # A name has up to 1,024 spellings. Trying only one bounds the work.
+    spellings: dict[str, list[str]] = {}
+    for key in sent:
+        if key not in names:
+            spellings.setdefault(key.lower(), []).append(key)
+    for key, *others in spellings.values():
+        if reason := error(kept | {key: sent[key]}):
+            ignored.append(ignored_note(key, reason))
+        else:
+            kept[key] = sent[key]
+        if others:
+            ignored.append(ignored_note(others[0], f"it is another spelling of `{key}`; remove one"))
+    return _placed(kept, names)
+
+
+def ignored_note(name: str, reason: str) -> str:
+    return f"`{name}` was ignored: {reason[:200]}"
+
+
+def _known_fields(data: bytes, names: Collection[str]) -> dict[str, msgspec.Raw]:
     known = {*names, *LABEL_NAMES, "wait"} if "attributes" in names else names
+    return {
+        str(key): value
+        for key, value in _fields(data).items()
+        if (name := key.lower()) in known and (key == name or bytes(value) != b"null")
+    }
+
+
+def _placed(sent: dict[str, msgspec.Raw], names: Collection[str]) -> bytes:
     fields: dict[str, msgspec.Raw] = {}
-    for key, value in _fields(data).items():
-        if (name := key.lower()) not in known or (key != name and bytes(value) == b"null"):
-            continue
+    for key, value in sent.items():
+        name = key.lower()
         if name in fields and bytes(fields[name]) not in (b"null", bytes(value)):
             if bytes(value) == b"null":
                 continue

@@ -63,7 +63,6 @@ def test_a_form_takes_150_files(node):
     [
         ("parts", [file_part(b"c"), *[(b'name="note"', b"")] * 998], 413, "at most 1000 files and fields"),
         ("name", [file_part(b"Icon\x01"), file_part(b"d")], 400, "control characters"),
-        ("late", [file_part(b"c"), (b'name="ttl"', b"10m")], 400, "use ?ttl="),
     ],
 )
 def test_a_refused_form_names_the_files_that_stay(node, case, rest, status, words):
@@ -103,8 +102,8 @@ def test_a_form_can_set_the_ttl(node, curl, fields, query, ttl_s):
 def test_other_fields_of_a_form(node, curl):
     files = curl("-Ftitle=Tür", "-Ffile=@a.txt", "-Ftitle=Tor", "-Ffile=@a.txt", f"{node.url}/v1/files")
     assert [node.get(f"/v1/records/{f['id']}")["attributes"]["title"] for f in files] == ["Tür", "Tor"]
-    (refused,) = curl("-Ffile=@a.txt;filename=never", "-Fttl=soon", f"{node.url}/v1/files")
-    assert (refused["code"], ids_of(node, "never")) == ("bad-ttl", [])
+    (warned,) = curl("-Ffile=@a.txt", "-Fttl=soon", f"{node.url}/v1/files")
+    assert "`ttl` was ignored" in warned["warning"]
 
 
 def test_attributes_stand_where_they_do_for_a_text(node, curl):

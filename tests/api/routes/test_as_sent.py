@@ -146,12 +146,11 @@ MISPLACED = [
 
 
 @pytest.mark.parametrize("kind", [JSON, NDJSON])
-def test_a_known_name_in_json_is_used_or_refused_by_name(node, kind):
+def test_a_known_name_in_json_is_used_or_named_in_a_warning(node, kind):
     for fields, attributes in PLACED:
         assert stored(node, post(node, fields, kind))["attributes"] == attributes
     for fields, name in [*MISPLACED, ({"raw": "x", "signature": sign("x"), "title": "a"}, "`title`")]:
-        refused = post(node, fields, kind)
-        assert (refused["status"], name in refused["detail"]) == (400, True)
+        assert name in post(node, fields, kind)["warning"]
 
 
 def test_post_lines_has_the_same_rule(node):
@@ -190,17 +189,17 @@ def test_a_known_name_beside_a_text_is_used(node, query, headers, attributes):
     assert stored(node, post(node, "x", "text/plain", query, **headers))["attributes"] == attributes
 
 
-def test_a_known_name_beside_a_body_is_never_dropped(node):
+def test_a_known_name_beside_a_body_is_never_dropped_in_silence(node):
     assert post(node, "x", "text/plain", "?id=chosen")["id"] == "chosen"
     assert "reach" in post(node, "x", "text/plain", "?Wait=all&Timeout=0.5m")
-    for refused in (
+    for warned in (
         post(node, {"raw": "x"}, JSON, "?title=a"),
         post(node, {"raw": "x"}, JSON, title="a"),
         post(node, "x", "text/plain", "?title=a", dayfly_title="b"),
         post(node, "x", "text/plain", "?title=a", dayfly_signature=sign("x")),
     ):
-        assert (refused["status"], "`title`" in refused["detail"]) == (400, True)
-    assert "`id`" in node.ask("PUT", "/v1/records/a?id=b", "x").json()["detail"]
+        assert (warned["status"], "`title`" in warned["warning"]) == (201, True)
+    assert "`id`" in node.ask("PUT", "/v1/records/a?id=b", "x").json()["warning"]
 
 
 def test_a_url_may_contain_letters_as_they_were_typed(node):
@@ -230,9 +229,9 @@ def test_no_answer_repeats_a_large_field(node, kind, field):
         "raw": "" if field == "unknown" else "a",
         field: {large: "a"} if field == "attributes" else large,
     }
-    refused = post(node, fields, kind)
-    assert refused["status"] in (400, 413)
-    assert len(json.dumps(refused)) < 400
+    answer = post(node, fields, kind)
+    assert answer["status"] in ((201,) if field in ("title", "Ttl") else (400, 413))
+    assert len(json.dumps(answer)) < (600 if "warning" in answer else 400)
 
 
 async def test_the_legacy_socket_reads_any_encoding_and_counts_what_it_stored():

@@ -1,0 +1,163 @@
+"""Known names in other places than their own: ntfy's headers, parameters, form fields, fields beside `raw`.
+
+Release 1ab1b01 ignored them, so programs send them with meanings of their own. None of them may therefore
+cause a refusal: one that cannot be used is ignored, and the answer warns. A name in its own place, which is
+`Dayfly-Title`, `?ttl=` or a field of `PostedRecord`, is still refused if it is wrong.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import TypeVar, cast
+
+import msgspec
+from quart import Response, current_app, g, request
+
+from api.errors import STATUS_BY_CODE, Problem
+from api.http.fast_path import NTFY_HEADERS
+from api.http.params import Query, header_text, parse_attributes, parse_json
+from node.admission import PostedRecord
+from node.inputs.json_text import ignored_note, place_or_ignore
+from node.inputs.priority import priority_level
+from node.node import Node
+from validator.label import LABEL_NAMES
+
+RECORD_PARAMETERS = (*PostedRecord.__struct_fields__, *LABEL_NAMES)
+
+# Makes the record that a request would post with these fields.
+RecordOf = Callable[[Mapping[str, str]], PostedRecord]
+
+_Value = TypeVar("_Value")
+
+
+def parse_placed(
+    node: Node,
+    body: bytes,
+    decoder: msgspec.json.Decoder[_Value],
+    names: Sequence[str],
+    record_of: Callable[[_Value], PostedRecord | None],
+    ignored: list[str],
+    advice: str = "",
+    content_type: str = "",
+) -> _Value:
+    """Like `parse_json` with `place_or_ignore`. `record_of` returns what the value posts, if anything."""
+
+    def error_of(data: bytes) -> str:
+        posted = record_of(decoder.decode(data))
+        problem = posted and _problem_of(node, posted)
+        return problem.detail if problem else ""
+
+    rewrite = partial(place_or_ignore, names=names, error_of=error_of, ignored=ignored)
+    return parse_json(body, decoder, advice, content_type, rewrite)
+
+
+def own_fields() -> dict[str, str]:
+    """Return the `Dayfly-*` headers and `?ttl=` of the current request. Raises Problem."""
+    fields = parse_attributes(request.headers)
+    if "ttl" in request.args:
+        fields["ttl"] = Query(request.query_string, lambda pairs: dict(reversed(pairs)))["ttl"]
+    return fields
+
+
+def with_misplaced(
+    own: Mapping[str, str], parameters: Sequence[str], record_of: RecordOf, form: Mapping[str, str] = {}
+) -> dict[str, str]:
+    """Return `own` and the usable ones of `parameters`, ntfy's headers and the fields of a `form`."""
+    fields = dict(own)
+
+    def use(sent: str, name: str, text: str) -> None:
+        # A series checks its records later, and by other rules.
+        problem = None if _is_series() else _problem_of(_node(), record_of(fields | {name: text}))
+        if problem:
+            ignore(sent, problem)
+        else:
+            fields[name] = text
+
+    for sent, name, text in misplaced(parameters):
+        if text.strip() == fields.get(name, "").strip():
+            continue
+        if name in ("raw", "attributes"):
+            ignore(sent, Problem("bad-request", f"`{name}` belongs into a JSON body, not into the URL"))
+        elif name in fields:
+            ignore(
+                sent, Problem("bad-request", f"`{name}` is there twice, with different values; remove one")
+            )
+        elif "signature" in fields and name != "id" and not (name == "ttl" and _in_query(name)):
+            place = f"the header Dayfly-{name.title()}"
+            ignore(sent, Problem("bad-request", f"`{name}` of a signed record belongs into {place}"))
+        else:
+            use(sent, name, text)
+    for name, text in form.items():
+        if name not in fields:
+            use(name, name, text)
+    return fields
+
+
+def misplaced(parameters: Sequence[str]) -> Iterator[tuple[str, str, str]]:
+    """Yield the name as sent, the field and the text of `parameters` and ntfy's headers, unless empty."""
+    query = Query(request.query_string)
+    readers = [(name, partial(query.__getitem__, name)) for name in parameters if _in_query(name)]
+    for header, value in request.headers:
+        name = header.lower()
+        # Browsers send `Priority: u=1` (RFC 9218).
+        if name.encode() in NTFY_HEADERS and (not name.endswith("priority") or priority_level(value)):
+            readers.append((name, partial(header_text, header, value, "bad-attribute")))
+    for sent, read in readers:
+        name = sent.removeprefix("x-")
+        try:
+            text = read().strip() if name in LABEL_NAMES else read()
+        except Problem as problem:
+            ignore(sent, problem)
+        else:
+            if text:
+                yield sent, name, text
+
+
+def ignore(name: str, problem: Problem) -> None:
+    """Note that the current request goes on without `name`. Raises `problem` for a series."""
+    if _is_series():
+        raise problem
+    if (note := ignored_note(name, problem.detail)) not in ignored_in_request():
+        ignored_in_request().append(note)
+
+
+def ignored_in_request() -> list[str]:
+    return cast("list[str]", g.setdefault("ignored", []))
+
+
+def warning_of(notes: Sequence[str]) -> str:
+    return ". ".join(filter(None, notes))
+
+
+def warning_header(warning: str) -> str:
+    """A warning can quote the client, so it is escaped (RFC 9110 section 5.6.4)."""
+    return '299 - "{}"'.format(warning.encode("unicode_escape").decode().replace('"', '\\"'))
+
+
+async def warn_of_ignored(response: Response) -> Response:
+    """Run after every view. It adds the header `Warning`, unless the view has put the same text there."""
+    if response.status_code < 300 and (notes := ignored_in_request()):
+        header = warning_header(warning_of(notes))
+        if not any(header[7:-1] in given for given in response.headers.getlist("warning")):
+            response.headers.add("warning", header)
+    return response
+
+
+def _is_series() -> bool:
+    """These routes came after 1ab1b01, and have always refused."""
+    return request.path.startswith("/v1/series/")
+
+
+def _in_query(name: str) -> bool:
+    return name in map(str.lower, request.args)
+
+
+def _node() -> Node:
+    return cast("Node", current_app.extensions["node"])
+
+
+def _problem_of(node: Node, posted: PostedRecord) -> Problem | None:
+    """A missing signature does not count, because a later field may bring it."""
+    verdict = node.verdict_on(posted)
+    if verdict is None or verdict.code == "unsigned" or STATUS_BY_CODE[verdict.code] not in (400, 413):
+        return None
+    return Problem(verdict.code, verdict.reason)
