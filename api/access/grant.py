@@ -35,6 +35,8 @@ class Grant:
 
     Attributes:
         encode: whether its uploads may be given to ffmpeg.
+        unifiedpush: whether it may send small messages to the topics of UnifiedPush.
+        is_push: `post` has the topic of this request only by that right, so `api.ntfy.push` limits it.
         default_prefix: goes before the ids that the node makes.
         name, key: of the token's entry; empty for a secret from a flag, and for no token.
         is_account: of the legacy video site. Its prefixes are everything, and `Sessions` limits its paths.
@@ -55,6 +57,8 @@ class Grant:
     is_account: bool = False
     is_limited: bool = False
     is_anonymous: bool = False
+    unifiedpush: bool = False
+    is_push: bool = False
     is_valid: Callable[[], bool] | None = field(default=None, compare=False, repr=False)
 
     @property
@@ -87,7 +91,14 @@ class Grant:
             post=minimal(self.post + other.post),
             retract=minimal(self.retract + other.retract),
             encode=self.encode or other.encode,
+            unifiedpush=self.unifiedpush or other.unifiedpush,
         )
+
+    def for_push(self, topic: str) -> "Grant":
+        """Return the grant for one request that publishes to this topic of UnifiedPush."""
+        if not self.unifiedpush or self.may_post(f"{topic}/"):
+            return self
+        return replace(self, post=(f"{topic}/",), is_push=True)
 
     def require_read(self, id: str) -> None:
         if not id.startswith(self.read):

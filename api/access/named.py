@@ -52,6 +52,7 @@ class NamedTokens:
             minimal(posts),
             minimal(prefix for entry in entries for prefix in entry.retract),
             encode=any(entry.encode for entry in entries),
+            unifiedpush=any(entry.is_unifiedpush for entry in entries),
             default_prefix=posts[0] if posts and (key or not base.post) else base.default_prefix,
             name=entries[0].name if key else "",
             key=key,

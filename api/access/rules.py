@@ -26,7 +26,7 @@ from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting
 from api.access.proxies import FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
 from api.access.ties import Ties
-from api.access.topics import ACCOUNT_PATH, credentials_in, is_name, posts_by_get
+from api.access.topics import ACCOUNT_PATH, PUSH_PATH, credentials_in, is_name, posts_by_get
 from api.access.unencrypted import Unencrypted
 from api.errors import Problem
 from api.statistics import ServerStatistics
@@ -220,6 +220,8 @@ class Access:
 
     def _is_public_topic(self, path: str) -> bool:
         public = self.anonymous
+        if PUSH_PATH.fullmatch(path):
+            public = public.for_push(path[1:])
         return (
             public.is_limited
             and is_name(path[1:])
@@ -296,8 +298,10 @@ class Access:
         if self._is_open and len(given) != 1:
             return self._by_flags
         grant: Grant | Problem | None = None
+        is_push = method in ("POST", "PUT") and PUSH_PATH.fullmatch(path) is not None
+        is_bearer = len(given) == 1 and given[0].startswith(b"Bearer ")
         # Senders of Web Push sign with the scheme `vapid`, which is no login.
-        if given and not (len(given) == 1 and given[0].startswith(b"Bearer ")) and self._is_public(writes):
+        if given and not is_bearer and self._is_public(writes, is_push):
             given = [value for value in given if value.lstrip().lower().startswith((b"basic", b"bearer"))]
         # Wrong credentials are refused even where none are needed, so that a user notices a typing error at
         # once.
@@ -307,7 +311,11 @@ class Access:
         if grant is None and given:
             grant = self.authenticate(given[0] if len(given) == 1 else b"", address, now_s)
         if grant is None:
-            return self.anonymous if self._is_public(writes) else self._refuse_anonymous(writes)
+            if not self._is_public(writes, is_push):
+                return self._refuse_anonymous(writes, is_push)
+            grant = self.anonymous
+        if is_push and isinstance(grant, Grant):
+            grant = grant.for_push(path[1:])
         if isinstance(grant, Problem) or not writes or grant.post or grant.retract:
             return grant
         if grant.name:
@@ -321,13 +329,16 @@ class Access:
         is_topic = is_name(path[1:]) and path in self.ntfy_paths
         return is_topic and dict(headers).get(b"accept", b"").startswith(b"text/html")
 
-    def _is_public(self, writes: bool) -> bool:
+    def _is_public(self, writes: bool, is_push: bool) -> bool:
         public = self.anonymous
-        return bool(public.post or public.retract if writes else public.read)
+        return bool(
+            public.post or public.retract or (is_push and public.unifiedpush) if writes else public.read
+        )
 
-    def _refuse_anonymous(self, writes: bool) -> Problem:
+    def _refuse_anonymous(self, writes: bool, is_push: bool) -> Problem:
         table = self.named.table if self.named is not None else None
-        if table and not table.is_ready and any(e.post if writes else e.read for e in table.anonymous()):
+        waiting = table.anonymous() if table and not table.is_ready else ()
+        if any(e.post or (is_push and e.is_unifiedpush) if writes else e.read for e in waiting):
             return not_ready()
         return self._unauthorized(
             f"{'posting' if writes else 'reading'} needs a user and password, or a token"

@@ -14,6 +14,9 @@ NAME: Final = r"[-_A-Za-z0-9]{1,64}"
 
 _NAME: Final = re.compile(NAME)
 
+# The path of a topic that ntfy's app makes for UnifiedPush.
+PUSH_PATH: Final = re.compile(r"/up[-_A-Za-z0-9]{12}")
+
 # The legacy video site's accounts. Only the body tells them from posts to the topic `user`.
 ACCOUNT_PATH: Final = re.compile(r"/user(?:/([^/]+))?/?")
 

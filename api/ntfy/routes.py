@@ -22,6 +22,7 @@ from api.ntfy.attachments import read_beginning
 from api.ntfy.messages import Form, Message
 from api.ntfy.posting import JsonMessage, NtfyParams, merged
 from api.ntfy.publishing import Publication, Publishing
+from api.ntfy.push import within_rights
 from api.ntfy.reading import TopicFeeds
 from api.openapi.declare import (
     EXTENDED_RECORD,
@@ -108,7 +109,7 @@ async def answer_post(publishing: Publishing, node: Node, post: TopicPost) -> Re
 
     params = NtfyParams(headers, Query(post.query, merged))
     sent = Publication(topic, series, params, post.body, headers.get("content-type", ""), base_url)
-    message = await publishing.publish(sent)
+    message = await publishing.publish(within_rights(sent))
     return Reply(_status(message), ANSWER_HEADERS, msgspec.json.encode(message) + b"\n")
 
 
@@ -125,14 +126,15 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
         def base_url() -> str:
             return Visitor.of(request.scope, node.config.public_url).own_url
 
-        rest = None
+        sent = Publication(
+            topic, series, _params(), body, content_type, base_url, None, request.content_length
+        )
+        sent = within_rights(sent, is_whole=not has_unread_body(request.scope))
         if has_unread_body(request.scope):
             if topic:  # before it takes an upload slot
                 current_grant().require_post(f"{topic}/")
             body, rest = await read_beginning(receiver, body)
-        sent = Publication(
-            topic, series, _params(), body, content_type, base_url, rest, request.content_length
-        )
+            sent = sent._replace(body=body, rest=rest)
         message = await publishing.publish(sent)
         response = json_answer(message)
         response.status_code = _status(message)

@@ -14,7 +14,7 @@ from api.http.params import parse_json
 from api.http.reply import json_response
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
 from api.routes.posting import body_bytes
-from cluster.tokens.entry import Entry, format_prefix, key_of, new_token
+from cluster.tokens.entry import Entry, format_prefix, holds_token, key_of, new_token
 from cluster.tokens.service import Confirmation, TableError
 from node.node import Node
 from node.settings.tokens_file import expiry_ms, make_entry
@@ -26,7 +26,8 @@ _NAME = Parameter("name", "path", "The name of the token.", TEXT)
 
 class NewToken(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A prefix ends with `/` or `*`. `encode` lets ffmpeg read its uploads. `expires_in` is seconds, or a
-    duration such as `90d`. With `anonymous`, the rights belong to clients without a token."""
+    duration such as `90d`. With `anonymous`, the rights belong to clients without a token.
+    `unifiedpush` lets those send small messages to the topics of UnifiedPush, and takes no other right."""
 
     name: str
     read: list[str] = []
@@ -35,6 +36,7 @@ class NewToken(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     encode: bool = False
     expires_in: str | int | None = None
     anonymous: bool = False
+    unifiedpush: bool = False
 
 
 class TokenView(msgspec.Struct, frozen=True):
@@ -52,6 +54,7 @@ class TokenView(msgspec.Struct, frozen=True):
     created_at: int
     added_on: str
     local: bool
+    unifiedpush: bool = False
 
     @classmethod
     def of(cls, entry: Entry, node: Node) -> Self:
@@ -67,6 +70,7 @@ class TokenView(msgspec.Struct, frozen=True):
             entry.created_ms,
             entry.added_on,
             node.tokens.is_local(entry.key),
+            entry.is_unifiedpush,
         )
 
 
@@ -160,6 +164,7 @@ async def _add(node: Node, new: NewToken) -> AddedTokenView:
             {"read": new.read, "post": new.post, "retract": new.retract},
             encode=new.encode,
             anonymous=new.anonymous,
+            unifiedpush=new.unifiedpush,
             expires_ms=None if new.expires_in is None else expiry_ms(str(new.expires_in), now_ms),
             created_ms=now_ms,
             added_on=node.name,
@@ -169,13 +174,17 @@ async def _add(node: Node, new: NewToken) -> AddedTokenView:
     namesakes = len(node.tokens.named(entry.name))
     confirmation = ConfirmationView.of(await _changed(node.tokens.add(entry)))
     return AddedTokenView(
-        None if new.anonymous else token, TokenView.of(entry, node), confirmation, namesakes
+        None if entry.anonymous else token, TokenView.of(entry, node), confirmation, namesakes
     )
 
 
 async def _revoke(node: Node, name: str) -> RevokedView:
     tokens, shown = node.tokens, repr(name[:80])
     is_known = any(entry.name == name for entry in tokens.entries())
+    if not is_known and holds_token(name):  # the answer must not quote it
+        entry = tokens.get(key_of(name.strip()))
+        fix = f"its name is {entry.name!r}" if entry else "`dayfly token list` shows the names"
+        raise Problem("not-found", f"nothing was revoked: give the token's name, not the token; {fix}")
     if is_known and not tokens.has_table:
         detail = f"{shown} comes from --tokens-file; delete its line there, and type: dayfly reload"
         raise Problem("cannot-change-tokens", detail)

@@ -42,7 +42,10 @@ def anonymous_prefixes(entries: Iterable[Entry], wall_ms: int) -> dict[str, list
         "post": {prefix for entry in valid for prefix in entry.post},
         "retract": {prefix for entry in valid for prefix in entry.retract},
     }
-    return {right: sorted(map(format_prefix, prefixes)) for right, prefixes in found.items() if prefixes}
+    shown = {right: sorted(map(format_prefix, prefixes)) for right, prefixes in found.items() if prefixes}
+    if any(entry.is_unifiedpush for entry in valid):
+        shown["unifiedpush"] = ["up" + "?" * 12]
+    return shown
 
 
 def access_of(bits: int) -> NodeAccess | None:

@@ -65,6 +65,15 @@ class Entry:
         if not all(0 <= ms < 2**63 for ms in (self.created_ms, self.expires_ms or 0)):
             raise ValueError("the token's expiry is out of range; use a shorter time, or none")
 
+    @property
+    def is_unifiedpush(self) -> bool:
+        """Whether it lets in the senders of UnifiedPush.
+
+        That right is stored as an anonymous entry without prefixes, which earlier releases cannot make. They
+        pass it on unchanged, and it allows nothing there.
+        """
+        return self.anonymous and not (self.read or self.post or self.retract)
+
     def is_expired(self, wall_ms: int) -> bool:
         return self.expires_ms is not None and wall_ms >= self.expires_ms
 
@@ -80,6 +89,11 @@ def new_token(rng: Random) -> str:
 def is_token(text: str) -> bool:
     """Whether the text has the form of a named token."""
     return _TOKEN.fullmatch(text) is not None
+
+
+def holds_token(text: str) -> bool:
+    """Whether the text may give away a named token, even one that was copied with a slip."""
+    return re.search(f"{TOKEN_PREFIX}[a-z0-9]{{16}}", text) is not None
 
 
 def key_of(token: str | bytes) -> bytes:

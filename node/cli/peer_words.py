@@ -53,7 +53,10 @@ def listed(names: Collection[str]) -> str:
 
 def anonymous_rights(prefixes: Mapping[str, Collection[str]]) -> list[str]:
     return [
-        f"clients without a token can {right} under {', '.join(under)}" for right, under in prefixes.items()
+        "clients without a token can send small messages to the topics of UnifiedPush"
+        if right == "unifiedpush"
+        else f"clients without a token can {right} under {', '.join(under)}"
+        for right, under in prefixes.items()
     ]
 
 

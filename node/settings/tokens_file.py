@@ -2,6 +2,7 @@
 
 A line is `v1 NAME sha256:HEX WORD...`, quoted as in a shell. For an anonymous entry, `anonymous` replaces the
 hash. The words are `read=PREFIX`, `post=PREFIX`, `retract=PREFIX`, `encode` and `expires=TIME`.
+An anonymous entry may have `unifiedpush` instead of prefixes.
 """
 
 import re
@@ -25,9 +26,16 @@ RIGHTS = ("read", "post", "retract")
 
 
 def make_entry(key: bytes, name: str, rights: Mapping[str, Sequence[str]], **more: Any) -> Entry:
-    """`rights` has the prefixes as written, and `more` other fields of `Entry`. Raises ValueError."""
+    """`rights` has the prefixes as written, and `more` has `unifiedpush` and other fields of `Entry`.
+
+    Raises ValueError.
+    """
     read, post, retract = (tuple(dict.fromkeys(map(parse_prefix, rights[right]))) for right in RIGHTS)
-    if not (read or post or retract):
+    if more.pop("unifiedpush", False):
+        if read or post or retract:
+            raise ValueError("--unifiedpush takes no other right; add those under another name")
+        more["anonymous"] = True
+    elif not (read or post or retract):
         raise ValueError("the token has no right; give --read, --post or --retract, as in --post backups/")
     if more.get("encode") and not post:
         raise ValueError("--encode is about the token's uploads; also give --post")
@@ -45,7 +53,7 @@ def expiry_ms(duration: str, now_ms: int) -> int:
 def format_line(entry: Entry) -> str:
     words = [VERSION, entry.name, "anonymous" if entry.anonymous else f"sha256:{entry.key.hex()}"]
     words += [f"{right}={format_prefix(prefix)}" for right in RIGHTS for prefix in getattr(entry, right)]
-    words += ["encode"] * entry.encode
+    words += ["encode"] * entry.encode + ["unifiedpush"] * entry.is_unifiedpush
     if entry.expires_ms is not None:
         words.append(f"expires={datetime.fromtimestamp(entry.expires_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}")
     return shlex.join(words)
@@ -84,8 +92,8 @@ def _parse_line(line: str) -> Entry:
             break
         if key in rights:
             rights[key].append(value)
-        elif word == "encode":
-            more["encode"] = True
+        elif word == "encode" or (word == "unifiedpush" and more["anonymous"]):
+            more[word] = True
         elif key == "expires" and "expires_ms" not in more:
             more["expires_ms"] = _time_ms(value)
         else:

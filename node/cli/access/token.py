@@ -46,6 +46,9 @@ def _entry_options(command: Command) -> Command:
         click.option("--encode", is_flag=True, help="Encode its videos. ffmpeg can read the cluster key."),
         click.option("--expires", metavar="DURATION", help="For example 90d.  [default: never]"),
         click.option("--anonymous", is_flag=True, help="Give the rights to clients without a token."),
+        click.option(
+            "--unifiedpush", is_flag=True, help="Let anybody send small messages to topics of UnifiedPush."
+        ),
     ]
     for option in reversed(options):
         command = option(command)
@@ -55,8 +58,8 @@ def _entry_options(command: Command) -> Command:
 def _entry(key: bytes, name: str, expires: str | None, **given: Any) -> Entry:
     try:
         expires_ms = None if expires is None else expiry_ms(expires, now_ms())
-        more = {"encode": given["encode"], "anonymous": given["anonymous"], "expires_ms": expires_ms}
-        return make_entry(key, name, given, **more)
+        more = {flag: given[flag] for flag in ("encode", "anonymous", "unifiedpush")}
+        return make_entry(key, name, given, expires_ms=expires_ms, **more)
     except ValueError as error:
         raise BadOption(str(error)) from None
 
@@ -69,14 +72,16 @@ def add(name: str, expires: str | None, wanted: str, as_json: bool, **given: Any
     """Make a token and print it, this once.
 
     \b
-    dayfly token add backup --post backups/ > token.txt
+    (umask 077; dayfly token add backup --post backups/ > token.txt)
     dayfly token add phone --read '*'
-    dayfly token add unifiedpush --post 'up*' --anonymous
+    dayfly token add push --unifiedpush
 
     In a pipe, only the token is printed. Warnings go to standard error.
     """
     _entry(key_of(""), name, expires, **given)  # a mistake is a usage error, also without a node
     body = {"name": name, "expires_in": expires, **given}
+    if not body["unifiedpush"]:  # a node of an earlier release refuses the field
+        del body["unifiedpush"]
     added = ask_as_admin(choose(wanted), "POST", _PATH, _Json, body)
     confirmation = added["confirmation"]
     if as_json:
@@ -166,17 +171,20 @@ def hash_token(name: str, expires: str | None, secret: str | None, **given: Any)
 
     The line has only the token's hash. The new token itself goes to standard error.
     """
-    if secret is not None and given["anonymous"]:
-        raise BadOption("give --token or --anonymous, not both")
+    public = next((flag for flag in ("anonymous", "unifiedpush") if given[flag]), None)
+    if secret is not None and public:
+        raise BadOption(f"give --token or --{public}, not both")
     text = new_token(secrets.SystemRandom()) if secret is None else secret_option("--token", secret)
     if not is_token(text):  # nodes do not limit guesses of these, and the hash is a fast one
         raise BadOption("--token: a token is tk_ and 29 random lower-case letters and digits")
     click.echo(format_line(_entry(key_of(text), name, expires, **given)))
-    if secret is None and not given["anonymous"]:
+    if secret is None and not public:
         click.echo(f"the token, shown this once: {text}", err=True)
 
 
 def _rights(entry: _Json) -> str:
+    if entry.get("unifiedpush"):
+        return "send small messages to the topics of UnifiedPush"
     rights = [f"{right} {' '.join(entry[right])}" for right in RIGHTS if entry[right]]
     return ", ".join(rights + ["encode"] * entry["encode"])
 

@@ -42,7 +42,14 @@ def access_findings(
     for right, under in access.anonymous.items():
         (found,) = anonymous_rights({right: under})
         fix = "find that entry with `dayfly token list`, and revoke it"
-        yield Finding("access", "warning", found, fix) if "*" in under else Finding("access", "good", found)
+        if "*" in under:
+            yield Finding("access", "warning", found, fix)
+        elif right == "post" and "up*" in under:
+            found += "; up* includes files, and the values and alarms of topics such as uptime"
+            narrower = "for UnifiedPush, type `dayfly token add push --unifiedpush`"
+            yield Finding("access", "warning", found, f"{narrower}; upgrade all nodes, then {fix}")
+        else:
+            yield Finding("access", "good", found)
     yield from _others(own, peers, allowed=allowed)
     if access.unencrypted:
         found = f"these tokens have come unencrypted from another machine: {', '.join(access.unencrypted)}"

@@ -44,7 +44,9 @@ def peer(reads=None, posts=None, **more):
         (CLOSED, [peer()], "warning", "not known who can read and post on birch"),
         (CLOSED | {"unencrypted": ["backup", "phone"]}, [], "warning", "another machine: backup, phone"),
         (CLOSED | {"https": False}, [], "warning", "no HTTPS"),
-        (CLOSED | {"anonymous": {"post": ["up*"]}}, [], "good", "can post under up*"),
+        (CLOSED | {"anonymous": {"post": ["up*"]}}, [], "warning", "alarms of topics such as uptime"),
+        (CLOSED | {"anonymous": {"post": ["uploads/"]}}, [], "good", "can post under uploads/"),
+        (CLOSED | {"anonymous": {"unifiedpush": ["up????????????"]}}, [], "good", "topics of UnifiedPush"),
         (CLOSED | {"anonymous": {"read": ["*"]}}, [], "warning", "can read under *"),
     ],
 )
