@@ -1,4 +1,4 @@
-"""Count what each client holds at the moment: connections, feeds or transfers."""
+"""Count what each client holds at the moment: connections, feeds, transfers or bytes."""
 
 import math
 
@@ -25,16 +25,17 @@ class AddressCounter:
 
     def add(self, address: str, limit: float = math.inf) -> bool:
         """Return False, and count nothing, if the address is at `limit`."""
-        host = counted_address(address)
-        count = self._counts.get(host, 0)
-        if count >= limit:
+        if self.count(address) >= limit:
             return False
-        self._counts[host] = count + 1
-        self.total += 1
+        self.change(address, 1)
         return True
 
     def remove(self, address: str) -> None:
+        self.change(address, -1)
+
+    def change(self, address: str, amount: int) -> None:
+        """A negative `amount` releases."""
         host = counted_address(address)
-        if left := self._counts.pop(host) - 1:
-            self._counts[host] = left
-        self.total -= 1
+        if count := self._counts.pop(host, 0) + amount:
+            self._counts[host] = count
+        self.total += amount

@@ -21,6 +21,7 @@ from cachetools import LRUCache
 
 from api.access.counter import AddressCounter
 from api.access.grant import CURRENT_GRANT
+from api.access.pool import Pool, share_of
 from api.errors import Problem
 from api.feeds.cursor import START_DIGITS, Position, parse_before, parse_since
 from api.feeds.encodings import Encoding
@@ -140,7 +141,8 @@ class Reader:
 
     def watch(self, prefix: Prefix) -> Watch:
         """Wake this reader for the ids that begin with `prefix`, until `unwatch` or `close`."""
-        watch = Watch(self.feeds.watches, self._mark_due, wants_notices=self.kind in KINDS_WITH_NOTICES)
+        wants_notices = self.kind in KINDS_WITH_NOTICES
+        watch = Watch(self.feeds.watches, self._mark_due, self.address, wants_notices=wants_notices)
         watch.select([prefix] if isinstance(prefix, str) else prefix)
         self._watches.append(watch)
         return watch
@@ -248,7 +250,10 @@ class Feeds:
         self.backlog = self._chunks.backlog
         self._readers: dict[Reader, None] = {}
         self._by_address = AddressCounter()
-        self.watches = WatchIndex(lambda: (self._chunks.newest_seq, self._chunks.notices.newest))
+        self._prefixes = Pool("topics in all feeds", PREFIXES_MAX, share_of(PREFIXES_MAX), retry_s=5)
+        self.watches = WatchIndex(
+            lambda: (self._chunks.newest_seq, self._chunks.notices.newest), self._prefixes
+        )
         self.due: dict[Reader, None] = {}  # to be woken by the next delivery
         self.outgoing = Outgoing()
         self._undelivered = 0
@@ -277,7 +282,7 @@ class Feeds:
                 raise Problem(
                     "busy", f"{count} feeds are open {where}, which is the maximum; try later", _RETRY_LATER
                 )
-        self.check_prefixes(1)
+        self.check_prefixes(1, address)
         if (slot := CURRENT_SLOT.get(None)) is not None:
             slot.subscribe(address, self.limits.feeds_max, per_address_max)
         reader = Reader(self, kind, address)
@@ -288,11 +293,13 @@ class Feeds:
         self.statistics.opened[kind] += 1
         return reader
 
-    def check_prefixes(self, count: int) -> None:
-        """Raise Problem if the node cannot watch `count` more prefixes."""
-        if self.watches.size + count > PREFIXES_MAX:
+    def check_prefixes(self, count: int, address: str = "") -> None:
+        """Raise Problem if the node cannot watch `count` more prefixes.
+
+        Before `open`, the address may be left out: `open` refuses one that has used up its share.
+        """
+        if detail := self._prefixes.refusal(address, count):
             self.statistics.refused += 1
-            detail = f"all clients of a node can follow {PREFIXES_MAX} topics together; use another node"
             raise Problem("busy", detail, _RETRY_LATER)
 
     def position(self, since: str | None, before: str | None = None) -> Position:

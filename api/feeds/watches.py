@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from api.access.counter import AddressCounter
 from eventbus import Event, RecordExpired, RecordRetracted, RecordStored, RecordSuperseded
 
 # The last record and the last notice, by number.
@@ -19,9 +20,12 @@ class Watch:
     that happened meanwhile.
     """
 
-    __slots__ = ("_index", "_passed", "prefixes", "wake", "wants_notices")
+    __slots__ = ("_index", "_passed", "address", "prefixes", "wake", "wants_notices")
 
-    def __init__(self, index: "WatchIndex", wake: Callable[[], None], *, wants_notices: bool) -> None:
+    def __init__(
+        self, index: "WatchIndex", wake: Callable[[], None], address: str, *, wants_notices: bool
+    ) -> None:
+        self.address = address
         self.wake = wake
         self.wants_notices = wants_notices
         self.prefixes: tuple[str, ...] = ()
@@ -55,9 +59,9 @@ class Watch:
 class WatchIndex:
     """Watches by prefix. `newest` must not yet count the events that are passed to `match`."""
 
-    def __init__(self, newest: Callable[[], Place]) -> None:
+    def __init__(self, newest: Callable[[], Place], pairs: AddressCounter) -> None:
         self.newest = newest
-        self.size = 0  # pairs of watch and prefix
+        self._pairs = pairs  # of watch and prefix
         self._by_prefix: dict[str, list[Watch]] = {}
         # The lengths of the prefixes under each topic, which are all that an id must be cut to.
         self._lengths: dict[str, Counter[int]] = {}
@@ -65,13 +69,17 @@ class WatchIndex:
         # A burst visits the watches of a prefix once, not once for each record.
         self._already_hit: set[tuple[str, bool]] = set()
 
+    @property
+    def size(self) -> int:
+        return self._pairs.total
+
     def rearm(self) -> None:
         """Let the next event wake even the watches that were woken already."""
         self._already_hit.clear()
 
     def update(self, watch: Watch, removed: set[str], added: set[str]) -> None:
         self.rearm()
-        self.size += len(added) - len(removed)
+        self._pairs.change(watch.address, len(added) - len(removed))
         for prefix in added:
             if prefix not in self._by_prefix:
                 self._lengths.setdefault(_topic(prefix), Counter())[len(prefix)] += 1

@@ -5,8 +5,7 @@ from contextlib import contextmanager
 
 import trio
 
-from api.access.counter import AddressCounter
-from api.errors import Problem
+from api.access.pool import Pool
 from eventbus import Wakeup
 
 
@@ -19,36 +18,22 @@ class Slots:
     """
 
     def __init__(self, what: str, total_max: int, address_max: int, setting: str = "") -> None:
-        self._what = what
-        self._total_max = total_max
-        self._address_max = address_max
-        self._setting = f" ({setting})" if setting else ""
-        self._taken = AddressCounter()
+        self._taken = Pool(f"{what} at once", total_max, address_max, setting=setting, retry_s=2)
         self._freed = Wakeup()
 
     async def wait(self, address: str, wait_s: float) -> None:
         """Wait at most `wait_s` for a free slot. To get it, call `one` before the next checkpoint."""
         with trio.move_on_after(wait_s):
-            while self._refusal(address):
+            while self._taken.refusal(address):
                 await self._freed.wait()
 
     @contextmanager
     def one(self, address: str, code: str = "too-many") -> Generator[None]:
         """Hold a slot for the `with` block. Raises Problem with `code` if none is free."""
-        if detail := self._refusal(address):
-            raise Problem(code, detail, {"retry-after": "2"})
+        self._taken.check(address, 1, code)
         self._taken.add(address)
         try:
             yield
         finally:
             self._taken.remove(address)
             self._freed.notify()
-
-    def _refusal(self, address: str) -> str:
-        for taken, most, where in (
-            (self._taken.total, self._total_max, f"this node{self._setting}"),
-            (self._taken.count(address), self._address_max, "one address"),
-        ):
-            if taken >= most:
-                return f"{most} {self._what} at once are the maximum for {where}; try again soon"
-        return ""

@@ -3,6 +3,7 @@
 A new request cancels any open request for the same upload, so a dead connection never locks an upload.
 """
 
+import math
 import re
 from base64 import b64decode
 from collections.abc import AsyncGenerator
@@ -15,6 +16,7 @@ from quart import Blueprint, Response, request
 from werkzeug.http import http_date
 
 from api.access.grant import Need, current_grant, needs
+from api.access.pool import Pool, share_of
 from api.errors import Problem
 from api.files.receive import (
     FILE_TIMEOUT_DEFAULT,
@@ -26,11 +28,13 @@ from api.files.receive import (
     with_warning,
 )
 from api.files.routes import NEW_ID, UPLOAD_PARAMETERS
+from api.http.body import client_address
 from api.http.params import parse_nodes
 from api.openapi.declare import BYTES, TEXT, Parameter, ResponseDoc, operation
 from api.publish import Wait, wait_until_saved
 from api.routes.posting import requested_wait
-from node.files.uploads import Upload
+from cluster.address import counted_address
+from node.files.uploads import RESUMABLE_MAX, Upload
 from node.inputs.names import decode_name
 
 TUS_VERSION: Final = "1.0.0"
@@ -137,6 +141,30 @@ class _Tus:
     def __init__(self, receiver: Receiver) -> None:
         self._receiver = receiver
         self._requests: dict[str, tuple[trio.CancelScope, trio.Event]] = {}  # the open one for each token
+        # This counts the requests that begin an upload. The node has the stored ones, and checks the total.
+        self._beginning = Pool("unfinished uploads", math.inf, share_of(RESUMABLE_MAX), retry_s=5)
+        node = receiver.node
+        node.uploads.is_orphan = self._is_orphan
+        node.tokens.on_revoked(lambda _: node.uploads.sweep())
+
+    def _is_orphan(self, upload: Upload) -> bool:
+        tokens, creator = self._receiver.node.tokens, upload.details.get("creator", "")
+        if not creator or not tokens.is_ready:
+            return False
+        if creator == "anonymous":
+            return not any((upload.posted.id or "").startswith(entry.post) for entry in tokens.anonymous())
+        entry = tokens.get(bytes.fromhex(creator))
+        return entry is None or entry.revoked
+
+    def _check_share(self, address: str) -> None:
+        """Raise Problem if the address may begin no further upload. One that is still empty makes way."""
+        stored = self._receiver.node.uploads.resumable.values()
+        own = [each for each in stored if each.details.get("address") == address and not each.published]
+        spare = next((each for each in own if each.is_spare), None)
+        if spare is not None and self._beginning.refusal(address, len(own) + 1):
+            own.remove(spare)
+            spare.discard()
+        self._beginning.check(address, len(own) + 1)
 
     @asynccontextmanager
     async def exclusive(self, token: str) -> AsyncGenerator[Upload]:
@@ -164,6 +192,8 @@ class _Tus:
             upload.pause()
             del self._requests[token]
             ended.set()
+            if self._is_orphan(upload):  # the revocation could not delete it while it was open
+                upload.discard()
         if scope.cancelled_caught:
             raise Problem("upload-offset", "a newer request has taken over this upload")
 
@@ -179,9 +209,15 @@ class _Tus:
         posted = replace(
             posted_file(request.args.get("id"), name, type), sha256=declared_digest("repr-digest")
         )
-        with ExitStack() as undo:  # until the answer, the client does not know the token
+        address = counted_address(client_address(request.scope))
+        await self._receiver.node.uploads.opened.wait()
+        self._check_share(address)
+        with (
+            self._beginning.hold(address),
+            ExitStack() as undo,
+        ):  # until the answer, the client does not know the token
             upload = undo.enter_context(await self._receiver.begin(posted, length))
-            upload.details["metadata"] = metadata
+            upload.details |= {"metadata": metadata, "address": address}
             if creator := _creator():
                 upload.details["creator"] = creator
             if wait is not None:

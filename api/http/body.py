@@ -70,7 +70,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
         except Problem as problem:
             answer = Exchange.of(self.scope).state.refuse(problem, self.scope["path"])
         finally:  # before the response is sent, as a slow client may take long to read it
-            Exchange.of(self.scope).state.release_body(self._body_bytes)
+            Exchange.of(self.scope).state.release_body(self._body_bytes, client_address(self.scope))
         if isinstance(answer, Reply):
             await answer.send_to(send)
         elif answer is not None and live is not None:
@@ -109,7 +109,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
                 piece = message["body"]
                 if self._body_bytes + len(piece) > size_max:
                     raise Problem("too-large", f"the body is too large; at most {size_max} bytes are allowed")
-                state.reserve_body(len(piece))
+                state.reserve_body(len(piece), client_address(self.scope))
                 self._body_bytes += len(piece)
                 pieces.append(piece)
                 if not message["more_body"]:

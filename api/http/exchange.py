@@ -330,7 +330,8 @@ class GuardedWSStream(WSStream):
 
     def _hold(self, size: int) -> bool:
         if size and self._held is None:
-            self._held = HeldMessages(Exchange.of(self.scope).state)
+            client = self.scope["client"]
+            self._held = HeldMessages(Exchange.of(self.scope).state, client[0] if client else "")
         return self._held is None or self._held.resize(size)
 
     async def _refuse_early_data(self) -> None:

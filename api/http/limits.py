@@ -26,7 +26,7 @@ class HttpLimits:
     # Then 413. A record of 1 MiB takes 6 MiB if its JSON escapes every byte.
     body_bytes_max: int = 8 * MIB
 
-    # All bodies in memory; then 503. Without it, 512 clients could pin 4 GiB.
+    # All bodies in memory; then 503. Without it, 512 clients could pin 4 GiB. One address gets `share_of` it.
     bodies_bytes_max: int = 64 * MIB
 
     # For the whole body; then 408. 8 MiB need 4.5 Mbit/s. A timeout for each read would let a client send one

@@ -1,6 +1,8 @@
 """The state that all connections of one HTTP server share: limits, and what is in use."""
 
+import math
 from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from typing import Final
 
@@ -10,6 +12,7 @@ from hypercorn.trio.worker_context import WorkerContext
 
 from api.access.browser import CURRENT_HEADERS, has_own_login
 from api.access.counter import AddressCounter
+from api.access.pool import Pool, share_of
 from api.access.proxies import Sender
 from api.access.rules import Access
 from api.errors import Problem
@@ -17,6 +20,7 @@ from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler, Reply
 from api.http.waiting import TOTAL, WaitingRoom
 from api.statistics import ServerStatistics
+from node.waiting import AWAITED_RECORDS_MAX
 
 # After a restart, subscribers connect faster than their requests are read. So a connection past a limit of
 # requests waits this long, and again as long as others have become subscribers meanwhile.
@@ -25,7 +29,10 @@ PLACE_WAIT_S: Final = 0.5
 # A WebSocket may always hold this much, so that others cannot keep it from subscribing.
 HELD_BYTES_FREE: Final = 4096
 
-# The slot of the connection that the current task serves, for `Feeds.open`.
+# Of the records that wait for other nodes. It is more than `share_of` gives, so that three full batches fit.
+AWAITED_PER_ADDRESS_MAX: Final = AWAITED_RECORDS_MAX * 15 // 16
+
+# The slot of the connection that the current task serves.
 CURRENT_SLOT: Final = ContextVar["ClientSlot"]("slot")
 
 
@@ -63,7 +70,12 @@ class ServerState:
         self.subscribed = 0  # since the start
         self.waiting = WaitingRoom()
         self.waiting_count = 0
-        self.websocket_bytes = 0
+        most = limits.bodies_bytes_max
+        self._bodies = Pool("bytes of requests in memory", most, share_of(most, limits.body_bytes_max))
+        most, one = limits.websocket_bytes_max, limits.websocket_message_bytes_max
+        self.websocket_bytes = Pool("bytes of WebSocket messages", most, share_of(most, one))
+        # The node checks the total, which includes the waits of other servers.
+        self.awaited = Pool("records that wait for other nodes", math.inf, AWAITED_PER_ADDRESS_MAX)
         self.config = _hypercorn_config(limits)
         # `context.terminated` is set when the server stops.
         self.context = WorkerContext(None)
@@ -121,18 +133,17 @@ class ServerState:
         self.connections_by_address.remove(address)
         self.waiting.released(address)
 
-    def reserve_body(self, size: int) -> None:
-        """Raises Problem, and reserves nothing, if all bodies together would exceed their limit."""
-        if self.statistics.body_bytes + size > self.limits.bodies_bytes_max:
-            size_max = self.limits.bodies_bytes_max
-            raise Problem(
-                "busy",
-                f"the node holds {size_max} bytes of other requests, which is the maximum; try again soon",
-                {"retry-after": "1"},
-            )
+    def reserve_body(self, size: int, address: str = "") -> None:
+        """Raises Problem, and reserves nothing, if all bodies or those of the address would be too large.
+
+        The fast path gives no address: its bodies are so small that the limit on connections bounds them.
+        """
+        self._bodies.check(address, size)
+        self._bodies.change(address, size)
         self.statistics.body_bytes += size
 
-    def release_body(self, size: int) -> None:
+    def release_body(self, size: int, address: str = "") -> None:
+        self._bodies.change(address, -size)
         self.statistics.body_bytes -= size
 
     def refuse(self, problem: Problem, path: str) -> Reply:
@@ -149,19 +160,21 @@ class ServerState:
 class HeldMessages:
     """One holder's share of `websocket_bytes_max`."""
 
-    __slots__ = ("_size", "_state")
+    __slots__ = ("_address", "_pool", "_size")
 
-    def __init__(self, state: ServerState) -> None:
-        self._state = state
+    def __init__(self, state: ServerState, address: str) -> None:
+        self._pool = state.websocket_bytes
+        self._address = address
         self._size = 0
 
     def resize(self, size: int) -> bool:
         """Return False, and change nothing, if there is no room for `size` bytes."""
-        state, size = self._state, size if size > HELD_BYTES_FREE else 0
-        if size > self._size and state.websocket_bytes + size - self._size > state.limits.websocket_bytes_max:
+        more = (size if size > HELD_BYTES_FREE else 0) - self._size
+        if more > 0 and self._pool.refusal(self._address, more):
             return False
-        state.websocket_bytes += size - self._size
-        self._size = size
+        if more:
+            self._pool.change(self._address, more)
+            self._size += more
         return True
 
 
@@ -218,6 +231,10 @@ class ClientSlot:
             if self.holder is not None:
                 state.remove_client(self.holder)
                 self.holder = None
+
+    def awaiting(self, records: int) -> AbstractContextManager[None]:
+        """Count records that wait for other nodes against the client. Entering raises Problem."""
+        return self._state.awaited.hold(self.holder or self.subscriber or self.sender.plain_client, records)
 
     async def resume(self) -> bool:
         """Take a place for the request that follows a feed. Return False if none comes free."""

@@ -1,11 +1,14 @@
 """Accounts: entries of the token table that have a password instead of a token."""
 
 import secrets
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
 from typing import Final
 
 import trio
 
 from api.access.named import not_ready
+from api.access.pool import Pool, share_of
 from api.access.rules import Access
 from api.errors import Problem
 from cluster.tokens.entry import Entry
@@ -28,14 +31,14 @@ class Passwords:
         self._node = node
         self._access = access
         self._turn = trio.Lock()
+        self._places = Pool("logins at once", 1 + WAITING_MAX, share_of(1 + WAITING_MAX))
 
     def accounts(self, name: str) -> list[Entry]:
         now_ms = self._node.wall_ms()
         return [e for e in self._node.tokens.named(name) if e.password_hash and e.is_valid(now_ms)]
 
     async def hash(self, password: str) -> str:
-        self._require_place()
-        async with self._turn:
+        async with self._in_turn(""):  # only the administrator adds accounts
             return await trio.to_thread.run_sync(_hash, password)
 
     async def check(self, name: str, password: str, address: str) -> Entry | None:
@@ -43,8 +46,7 @@ class Passwords:
         if not self._node.tokens.is_ready:
             raise not_ready()
         self._require_guess(address)
-        self._require_place()
-        async with self._turn:
+        async with self._in_turn(address):
             self._require_guess(address)  # those before it in the queue may have used up the guesses
             found = await trio.to_thread.run_sync(_find, self.accounts(name)[:SAME_NAME_MAX], password)
             if found is None:
@@ -59,9 +61,11 @@ class Passwords:
         if problem := self._access.check_guess(address, trio.current_time()):
             raise problem
 
-    def _require_place(self) -> None:
-        if self._turn.statistics().tasks_waiting >= WAITING_MAX:
-            raise Problem("busy", "too many logins are waiting; try again soon", {"retry-after": "1"})
+    @asynccontextmanager
+    async def _in_turn(self, address: str) -> AsyncGenerator[None]:
+        with self._places.hold(address):
+            async with self._turn:
+                yield
 
 
 def _hash(password: str) -> str:

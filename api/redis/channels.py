@@ -1,12 +1,15 @@
 """Subscriptions to channels and patterns. The channel of a record is its id up to the last slash."""
 
+import math
 import re
 from collections import Counter
 from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final
 
+from api.access.pool import Pool, share_of
 from api.errors import Problem
+from cluster.address import counted_address
 from validator import ID_BYTES_MAX
 
 CHANNELS_MAX: Final = 1024
@@ -26,6 +29,23 @@ class SubscriberCounts:
     def __init__(self) -> None:
         self.channels: Counter[bytes] = Counter()
         self.patterns: Counter[bytes] = Counter()
+        self._users: Counter[tuple[str, bytes]] = Counter()  # by address and pattern
+        # Addresses may have the same patterns, so the node's total is not the sum of theirs.
+        self._different = Pool("different patterns", math.inf, share_of(NODE_PATTERNS_MAX))
+
+    def check_patterns(self, address: str, names: list[bytes]) -> None:
+        """Raise Problem if the node or the address would have too many different patterns."""
+        if len(self.patterns.keys() | names) > NODE_PATTERNS_MAX:
+            raise Problem("busy", f"all clients of a node can have {NODE_PATTERNS_MAX} different patterns")
+        host = counted_address(address)
+        self._different.check(address, sum((host, name) not in self._users for name in set(names)))
+
+    def count_pattern(self, address: str, name: bytes, change: int) -> None:
+        key, before = (counted_address(address), name), len(self._users)
+        self._users[key] += change
+        if not self._users[key]:
+            del self._users[key]
+        self._different.change(address, len(self._users) - before)
 
     def receivers(self, channel: bytes) -> int:
         """Return how many subscriptions get a message on this channel."""
@@ -35,7 +55,8 @@ class SubscriberCounts:
 class Subscriptions:
     """One client's subscriptions. Each receives only the records after the sequence number stored with it."""
 
-    def __init__(self, subscribers: SubscriberCounts) -> None:
+    def __init__(self, subscribers: SubscriberCounts, address: str) -> None:
+        self._address = address
         self._subscribers = subscribers
         self._channels: dict[bytes, int] = {}
         self._patterns: dict[bytes, int] = {}
@@ -54,21 +75,23 @@ class Subscriptions:
 
     def check(self, names: list[bytes], is_pattern: bool) -> None:
         """Raise Problem if adding `names` would exceed a limit."""
-        own, counts = self._tables(is_pattern)
+        own, _ = self._tables(is_pattern)
         if max(map(len, names)) > ID_BYTES_MAX:
             raise Problem("too-large", f"the name of a channel can have at most {ID_BYTES_MAX} bytes")
         if len(own.keys() | names) > (PATTERNS_MAX if is_pattern else CHANNELS_MAX):
             raise Problem(
                 "too-many", f"a connection can have {CHANNELS_MAX} channels and {PATTERNS_MAX} patterns"
             )
-        if is_pattern and len(counts.keys() | names) > NODE_PATTERNS_MAX:
-            raise Problem("busy", f"all clients of a node can have {NODE_PATTERNS_MAX} different patterns")
+        if is_pattern:
+            self._subscribers.check_patterns(self._address, names)
 
     def add(self, name: bytes, is_pattern: bool, after_seq: int) -> None:
         own, counts = self._tables(is_pattern)
         if name not in own:
             own[name] = after_seq
             counts[name] += 1
+            if is_pattern:
+                self._subscribers.count_pattern(self._address, name, 1)
 
     def remove(self, name: bytes, is_pattern: bool) -> None:
         own, counts = self._tables(is_pattern)
@@ -76,6 +99,8 @@ class Subscriptions:
             counts[name] -= 1
             if not counts[name]:
                 del counts[name]
+            if is_pattern:
+                self._subscribers.count_pattern(self._address, name, -1)
 
     def clear(self) -> None:
         for is_pattern in (False, True):
@@ -84,7 +109,7 @@ class Subscriptions:
 
     def snapshot(self) -> "Subscriptions":
         """Return a copy for `heads` that does not count as a subscriber."""
-        copy = Subscriptions(SubscriberCounts())
+        copy = Subscriptions(SubscriberCounts(), self._address)
         copy._channels, copy._patterns = dict(self._channels), dict(self._patterns)
         return copy
 

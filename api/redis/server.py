@@ -102,7 +102,7 @@ class _Connection:
                         await self._refuse(str(refusal))
                     nursery.cancel_scope.cancel()
         finally:
-            self._state.release_body(self._reserved)
+            self._state.release_body(self._reserved, self._session.address)
             self._session.close(cut=self._cut)
 
     async def _answer(self, nursery: trio.Nursery) -> None:
@@ -126,7 +126,7 @@ class _Connection:
                 if commands := self._parsed():
                     break
                 held = self._session.held_bytes(self._commands.held_bytes)
-                self._state.reserve_body(held - self._reserved)
+                self._state.reserve_body(held - self._reserved, self._session.address)
                 self._reserved = held
                 if self._reserved:
                     scope.deadline = min(

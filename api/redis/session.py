@@ -52,10 +52,10 @@ class RedisSession:
         self._feeds = feeds
         self._access = access
         self._subscribers = subscribers
-        self._address = address
+        self.address = address
         # Redis clients do not retry after an error.
         self._publisher = Publisher(feeds.node, access, address, throttle=True)
-        self._subscriptions = Subscriptions(subscribers)
+        self._subscriptions = Subscriptions(subscribers, address)
         self._seq = 0  # of the last record read
         self._watch: Watch | None = None
         self._protocol = 2
@@ -198,7 +198,7 @@ class RedisSession:
         is_named = len(login) == 2 and login[0] != b"default"
         user = login[0] if is_named else self._access.credentials.user.encode()
         authorization = b"Basic " + b64encode(user + b":" + login[-1])
-        grant = self._access.authenticate(authorization, self._address, trio.current_time())
+        grant = self._access.authenticate(authorization, self.address, trio.current_time())
         if isinstance(grant, Problem):  # clients try again after LOADING
             return error(grant.detail, "LOADING" if grant.code == "catching-up" else "WRONGPASS")
         self._use(grant)
@@ -293,9 +293,9 @@ class RedisSession:
             return refused
         try:
             self._subscriptions.check(names, is_pattern)
-            self._feeds.check_prefixes(len(names))
+            self._feeds.check_prefixes(len(names), self.address)
             if self.reader is None:
-                self.reader, self._seq = self._feeds.open("redis", self._address), newest
+                self.reader, self._seq = self._feeds.open("redis", self.address), newest
                 self._watch = self.reader.watch(())
         except Problem as problem:
             return error(f"{problem.code} {problem.detail}")

@@ -263,7 +263,7 @@ class JsonSession:
             raise Problem(
                 "busy", f"you already follow {most} feeds, the most that are allowed; unsubscribe first"
             )
-        self._feeds.check_prefixes(1)
+        self._feeds.check_prefixes(1, self._socket.address)
         prefix = message.prefix[: ID_BYTES_MAX + 1]  # matches the same ids, and bounds the memory
         prefixes = self._grant.require_narrowed((prefix,))
         start = self._feeds.position(message.since)

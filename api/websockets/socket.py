@@ -45,7 +45,7 @@ class Socket:
         self._scope = scope
         self._receive = receive
         self._send = send
-        self._held = HeldMessages(Exchange.of(scope).state)
+        self._held = HeldMessages(Exchange.of(scope).state, self.address)
 
     @property
     def scope(self) -> WebsocketScope:

@@ -130,6 +130,11 @@ class Upload:
         """`ends_s` in Unix milliseconds."""
         return self._uploads.wall_ms() + round((self.ends_s - trio.current_time()) * 1000)
 
+    @property
+    def is_spare(self) -> bool:
+        """Whether forgetting this resumable upload loses no bytes."""
+        return bool(self.published) or not (self.reservation.size or self.is_open)
+
     def expect(self, length: int) -> None:
         """Reserve disk space for a file of `length` bytes. Raises FileError."""
         with _disk_errors():
@@ -228,6 +233,7 @@ class Uploads:
     Attributes:
         resumable: by `Upload.token`.
         opened: set once the unfinished uploads of the previous run are loaded.
+        is_orphan: says whether nobody may continue a resumable upload any more. The API sets it.
     """
 
     def __init__(
@@ -237,6 +243,7 @@ class Uploads:
         self.wall_ms = wall_ms
         self.resumable: dict[str, Upload] = {}
         self.opened = trio.Event()
+        self.is_orphan: Callable[[Upload], bool] = lambda _: False
         self._admission = admission
         self._values = values
 
@@ -325,9 +332,7 @@ class Uploads:
     def remember(self, upload: Upload) -> None:
         """Add a resumable upload. Raises FileError if there are too many."""
         if upload.token not in self.resumable and len(self.resumable) >= RESUMABLE_MAX:
-            spare = [
-                u for u in self.resumable.values() if u.published or not (u.reservation.size or u.is_open)
-            ]
+            spare = [each for each in self.resumable.values() if each.is_spare]
             if not spare:
                 raise FileError("busy", f"{RESUMABLE_MAX} uploads are unfinished, which is the maximum")
             spare[0].discard()
@@ -347,12 +352,19 @@ class Uploads:
             copies.blob_store.count(upload.reservation, spool.size, spool.size)
         self.opened.set()
         while True:
+            self.sweep()
             await trio.sleep(60)
-            for upload in [each for each in self.resumable.values() if each.ends_s <= trio.current_time()]:
-                if not upload.is_open:
-                    if not upload.published:
-                        _log.info("deleting an upload: its client has not returned", bytes=upload.offset)
-                    upload.discard()
+
+    def sweep(self) -> None:
+        """Delete the expired and the orphaned uploads that no request is using."""
+        for upload in [each for each in self.resumable.values() if not each.is_open]:
+            if self.is_orphan(upload):
+                _log.info("deleting an upload: its token was revoked", bytes=upload.offset)
+                upload.discard()
+            elif upload.ends_s <= trio.current_time():
+                if not upload.published:
+                    _log.info("deleting an upload: its client has not returned", bytes=upload.offset)
+                upload.discard()
 
     def _check_count(self) -> None:
         if not self.files.make_space():

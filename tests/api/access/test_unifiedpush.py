@@ -35,8 +35,8 @@ async def test_a_sender_needs_no_token(path):
         assert (await doors.ask(f"POST /{TOPIC}", "", b"x", *path)).status == 401
 
 
-async def test_nothing_else_is_let_in(tmp_path):
-    async with private_node(data_dir=str(tmp_path)) as doors:
+async def test_nothing_else_is_let_in():
+    async with private_node() as doors:
         await doors.json("POST /v1/admin/tokens", ADMIN, ENTRY, JSON)
         for line, *headers in (
             *((f"POST /{topic}",) for topic in ("uptime", TOPIC[:-1], f"{TOPIC}5", f"{TOPIC}/db", "")),

@@ -74,7 +74,7 @@ async def test_idle_readers_add_no_pause_and_their_prefixes_are_bounded(monkeypa
     node = make_node()
     feeds = Feeds(node, FeedLimits.within(AUTO_LIMITS))
     for number in range(100):
-        subscribe(feeds, f"{number}/")
+        subscribe(feeds, f"{number}/", f"127.0.0.{1 + number % 2}")
     put(node, "7/a")
     assert feeds._deliver() == 0
     with pytest.raises(Problem, match="100 topics"):
