@@ -4,7 +4,8 @@ The row key is the time stamp and the digest. So expired rows are contiguous and
 row carries its own checksum.
 
 A file stays at schema version 1, which older releases can read, until the first extended record adds the
-`label` column.
+`label` column. The table `place_v1` (see `places.py`) is added when it is first needed. Older releases ignore
+it, so it may lack rows, or have some whose records are gone.
 """
 
 import contextlib
@@ -19,6 +20,7 @@ from urllib.parse import quote
 
 from storage import system
 from storage.data_dir import StoreUnusable, create_private, partial_of, remove_partial
+from storage.journal.places import assign, place_of
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE, MANIFEST_CHARS_MAX
 
@@ -33,6 +35,13 @@ CREATE TABLE record (
     key BLOB PRIMARY KEY NOT NULL, id BLOB NOT NULL, raw BLOB NOT NULL, signature BLOB NOT NULL
 ) WITHOUT ROWID
 """
+
+_PLACES = """
+CREATE TABLE IF NOT EXISTS place_v1 (key BLOB PRIMARY KEY NOT NULL, place INTEGER NOT NULL) WITHOUT ROWID
+"""
+
+# Places have no checksum. A larger one is damaged, and its successors could overflow. Texts count as larger.
+_PLACE_MAX = 3 << 61
 
 _INSERT = "INSERT OR REPLACE INTO record (key, id, raw, signature) VALUES (?, ?, ?, ?)"
 _INSERT_EXTENDED = "INSERT OR REPLACE INTO record VALUES (?, ?, ?, ?, ?)"
@@ -80,6 +89,7 @@ class JournalFile:
         self.path = path
         self._ttl_ms = ttl_ms
         self._open: sqlite3.Connection | None = None  # opened at the first use, also after `close`
+        self._last_place = 0
 
     @property
     def _connection(self) -> sqlite3.Connection:
@@ -128,6 +138,23 @@ class JournalFile:
         with contextlib.closing(cursor):
             yield from starmap(self._verified, cursor)
 
+    def places(self, keys: Sequence[bytes]) -> list[int | None]:
+        """Return the saved place for each of these ascending row keys, or None."""
+        if not self._has_places():
+            return [None] * len(keys)
+        query = "SELECT key, CAST(place AS INTEGER) FROM place_v1 WHERE key BETWEEN ? AND ? AND place < ?"
+        saved = dict(self._connection.execute(query, (keys[0], keys[-1], _PLACE_MAX)))
+        return [saved.get(key) for key in keys]
+
+    def continue_order(self) -> None:
+        """Make `commit` place new records after all that the file holds."""
+        (key,) = self._connection.execute("SELECT max(key) FROM record WHERE key < x'ff'").fetchone()
+        self._last_place = place_of(int.from_bytes(key[:8], "big")) if isinstance(key, bytes) else 0
+        if self._has_places():
+            query = "SELECT CAST(max(place) AS INTEGER) FROM place_v1 WHERE place < ?"
+            (place,) = self._connection.execute(query, (_PLACE_MAX,)).fetchone()
+            self._last_place = max(self._last_place, place or 0)
+
     def file_records(self) -> Generator[Record]:
         """Yield every undamaged record that may be a file, whether it has expired or not."""
         if self._pragma("user_version") < 2:  # no labels, so no files
@@ -146,14 +173,25 @@ class JournalFile:
             yield from (record for record in starmap(self._verified, cursor) if record is not None)
 
     def commit(self, added: Sequence[Record], removed: Sequence[bytes]) -> None:
-        """Insert records and delete row keys in one durable transaction. Raises sqlite3.Error or OSError."""
+        """Insert records, in order of arrival, and delete row keys, in one durable transaction.
+
+        Raises sqlite3.Error or OSError.
+        """
         if added:
             self._check_space()
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         connection.executemany("DELETE FROM record WHERE key = ?", [(key,) for key in removed])
+        if removed and self._has_places():
+            connection.executemany("DELETE FROM place_v1 WHERE key = ?", zip(removed))
         _insert(connection, added)
+        places, last_place = assign(added, self._last_place)
+        if places:
+            connection.execute(_PLACES)
+            rows = [(row_key(record), place) for record, place in places]
+            connection.executemany("INSERT OR REPLACE INTO place_v1 VALUES (?, ?)", rows)
         connection.execute("COMMIT")
+        self._last_place = last_place
 
     def clean(self, bound: bytes, on_removed: Callable[[list[bytes]], None] = lambda keys: None) -> bool:
         """Do a few milliseconds of deleting rows below `bound`, or of vacuuming. Return whether to go on.
@@ -170,6 +208,8 @@ class JournalFile:
                 key for (key, _), total in zip(sizes, totals, strict=True) if total >= TRANSACTION_CHARS_MAX
             )
             last = next(full, sizes[-1][0])
+            if self._has_places():
+                self._connection.execute("DELETE FROM place_v1 WHERE key <= ?", (last,))
             self._connection.execute("DELETE FROM record WHERE key <= ?", (last,))
             on_removed([key for key, _ in sizes if key <= last])
             return True
@@ -213,6 +253,10 @@ class JournalFile:
                 f"only {left_bytes / 1_000_000:.1f} MB are free on the disk, and Dayfly keeps "
                 f"{reserve_bytes / 1_000_000:.1f} MB free to remove expired records"
             )
+
+    def _has_places(self) -> bool:
+        query = "SELECT 1 FROM sqlite_master WHERE name = 'place_v1'"
+        return bool(self._connection.execute(query).fetchall())
 
     def _pragma(self, name: str) -> int:
         return int(self._connection.execute(f"PRAGMA {name}").fetchone()[0])

@@ -1,7 +1,7 @@
-"""Load the journal at startup.
+"""Load the journal at startup, in the order in which its records arrived.
 
 Each row is checked against the digest in its key. If the file is damaged, the readable records are copied to
-a new journal, the old one is set aside, and peers supply the rest.
+a new journal, the old one is set aside, and peers supply the rest. They are then in order of time.
 """
 
 import sqlite3
@@ -14,6 +14,7 @@ from storage.data_dir import DataDir, StoreUnusable
 from storage.durability import JournalReport
 from storage.journal.file import Ending, JournalDamaged, JournalFile, create_journal, row_key
 from storage.journal.named_files import NamedFiles
+from storage.journal.places import ArrivalOrder
 from storage.memory.store import MemoryStore
 from validator import Record, key_bound
 from validator.series import PLAN_PREFIX
@@ -78,6 +79,7 @@ class Restorer:
                 self._replace()
                 file.check()  # opens the new file and so locks it
                 self._name_files(file)
+                file.continue_order()
         except BaseException as exc:  # also after Ctrl-C
             file.close()
             if isinstance(exc, sqlite3.Error | OSError) and not isinstance(exc, StoreUnusable):
@@ -104,7 +106,7 @@ class Restorer:
         self._progress(0, total)
         with closing(file.records_under(PLAN_PREFIX, living_from)) as plans:
             self.report.expired_plans += plans
-        done, last = 0, living_from
+        done, last, order = 0, living_from, ArrivalOrder()
         with closing(file.records(living_from)) as rows:
             while some := list(islice(rows, READ_ROWS)):
                 records = [record for record in some if record is not None]
@@ -113,10 +115,12 @@ class Restorer:
                     raise JournalDamaged("a saved record is damaged: it does not match its SHA-256")
                 if not all(a < b for a, b in pairwise(keys)):  # SQLite does not notice misplaced pages
                     raise JournalDamaged("the saved records are damaged: they are not in the right order")
-                self._offer(records)
+                self._offer(order.take(records, file.places(keys[1:])))
                 done, last = done + len(some), keys[-1]
                 self._progress(done, total)
+        self._offer(order.rest())
         self._name_files(file)
+        file.continue_order()
 
     def _name_files(self, file: JournalFile) -> None:
         self.files = NamedFiles()

@@ -1,0 +1,67 @@
+"""A restart keeps the order in which records arrived."""
+
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from random import Random
+
+from storage.journal import restore
+from tests.releases.wheels import unpack
+from tests.storage.journals import T0, TTL_MS, add, clean, make_record, open_journal
+from validator import Record
+
+OLD_RELEASE = """
+import sys
+from pathlib import Path
+from dayfly.storage import open_store
+from dayfly.validator import Record, sign
+ttl_ms, now_ms = map(int, sys.argv[2:])
+store = open_store(ttl_ms, None, Path(sys.argv[1]), now_ms)
+print(store.report.restored, repr(store.report.damage))
+store.add(Record.of("t/old", "x", sign("x"), now_ms + 100, "", ttl_ms), now_ms)
+store.close()
+"""
+
+
+def message(number, after_ms):
+    return make_record(number, id=f"t/{number}", time_stamp=T0 + after_ms)
+
+
+def arrived(store):
+    return [record.id for _, record in store.arrivals(0, T0, 10_000)]
+
+
+def test_late_records_and_those_of_one_millisecond_keep_their_places(tmp_path, monkeypatch):
+    monkeypatch.setattr(restore, "READ_ROWS", 7)
+    rng, ids = Random(1), []
+    for start in (0, 50, 100, 150):
+        with closing(open_journal(tmp_path)) as store:
+            assert arrived(store) == ids
+            records = [message(n, n // 3 - rng.choice((0, 0, 1, 9_000))) for n in range(start, start + 50)]
+            add(store, *records)
+            ids += [record.id for record in records]
+
+
+def test_a_place_leaves_the_disk_with_its_record(tmp_path):
+    def places():
+        with closing(sqlite3.connect(tmp_path / "journal.sqlite")) as file:
+            return file.execute("SELECT count(*) FROM place_v1").fetchone()[0]
+
+    with closing(open_journal(tmp_path)) as store:
+        add(store, message(1, 30), message(2, 20), message(3, 10))
+        add(store, Record.of("t/2", "", "", T0 + 40, "", TTL_MS))
+    assert places() == 1
+    with closing(open_journal(tmp_path)) as store:
+        clean(store, T0 + 15 + TTL_MS)
+    assert places() == 0
+
+
+def test_the_last_release_reads_and_extends_such_a_journal(tmp_path):
+    data = tmp_path / "data"
+    with closing(open_journal(data)) as store:
+        add(store, message(1, 30), message(2, 20))
+    command = [sys.executable, "-c", OLD_RELEASE, data, str(TTL_MS), str(T0)]
+    assert subprocess.check_output(command, cwd=unpack(tmp_path / "old"), text=True).split() == ["2", "''"]
+    with closing(open_journal(data)) as store:
+        assert arrived(store) == ["t/1", "t/2", "t/old"]
