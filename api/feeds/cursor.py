@@ -56,6 +56,7 @@ class Position:
             applies only to the `Backlog`: any other record that is late, or from a slow clock, is still new.
         floor_until: the last seq to which `floor_ms` applies; 0 if it applies to all.
         picks, picks_until: up to the seq `picks_until`, only the seqs in `picks` are read. They ascend.
+        skips: seqs that are not read.
     """
 
     after_seq: int = 0
@@ -67,6 +68,7 @@ class Position:
     floor_until: int = 0
     picks: tuple[int, ...] = ()
     picks_until: int = 0
+    skips: frozenset[int] = frozenset()
 
 
 def make_cursor(boot: str, seq: int, floor_ms: int, start_ms: int = 0) -> str:

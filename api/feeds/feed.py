@@ -82,6 +82,8 @@ class FeedPosition(Struct, frozen=True, gc=False):
     picks_until: int = 0
     # Here because the position is part of the key of a shared chunk.
     hides_peers: bool = False
+    # See `Position.skips`. Once the client has read past them, this is empty.
+    skips: frozenset[int] = frozenset()
 
 
 class Chunk(Struct, frozen=True, gc=False):
@@ -161,7 +163,7 @@ class ChunkCache:
 
     def after(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
         """Return the chunk after `position`, or None if nothing is new."""
-        if not self.is_shared:
+        if not self.is_shared or position.skips:  # they can be many, and the cache does not count its keys
             return self._make(position, prefix, encoding)
         key = position, prefix, encoding
         chunk = self._kept.get(key)
@@ -206,12 +208,12 @@ class ChunkCache:
         events: list[FeedEvent] = []
         seq, records, size, valid_until_ms = position.seq, 0, 0, 1 << 62
         floor_until, time = position.floor_until, position.start or floor_ms
-        backlog, start_ms = self.backlog, position.start_ms
+        backlog, start_ms, skips = self.backlog, position.start_ms, position.skips
         if floor_until == UNTIL_READY and not backlog.is_growing:
             floor_until = backlog.last_seq
             floor_ms = floor_ms if floor_until else 0
         for seq, record in arrived:
-            if record is None or not record.id.startswith(prefix):
+            if record is None or not record.id.startswith(prefix) or seq in skips:
                 continue
             if record.time_stamp < floor_ms and not 0 < floor_until < seq:
                 continue
@@ -244,6 +246,8 @@ class ChunkCache:
         end = FeedPosition(seq, floor_ms, notice, quiet_until, floor_until, position.start, start_ms)
         if position.hides_peers:
             end = replace(end, hides_peers=True)
+        if skips and seq < max(skips):
+            end = replace(end, skips=skips)
         if seq < position.picks_until:
             end = replace(end, picks=position.picks, picks_until=position.picks_until)
         return Chunk(encoding.encode(events), end, records, valid_until_ms)
@@ -276,6 +280,7 @@ class Feed:
             start.picks,
             start.picks_until,
             hides_peers,
+            start.skips,
         )
         self._start_ms = start.start_ms
         self._fill = blank.encode(), digits.encode()

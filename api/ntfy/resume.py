@@ -1,7 +1,8 @@
 """Find where an ntfy client resumes, given the last message id that it saw.
 
 It may have seen that message on another node, and arrival order differs between nodes. So the few seconds
-before the message are sent again; clients drop duplicates by id.
+before the message are sent again; clients drop duplicates by id. But of a poll, the Android app keeps
+only the newest message of each series, and would take an older one for news. So those are not sent again.
 """
 
 from collections.abc import Callable
@@ -13,7 +14,9 @@ from api.feeds.cursor import UNTIL_READY, Position
 from api.ntfy.message_id import CHOSEN_MS_MAX, id_of, time_of, tombstone_id
 from api.ntfy.posting import is_uncached
 from node.node import Node
+from node.series.values import is_ending
 from validator import FUTURE_MS_MAX, Record
+from validator.series import name_in, name_of
 
 # How far before the client's last message to resend.
 MARGIN_MS: Final = 10_000
@@ -43,22 +46,43 @@ class ResumeIndex:
         if time_ms > self._node.wall_ms() + FUTURE_MS_MAX:  # no node has made this id
             return Position(quiet_until=self._node.store_statistics().seq)
         floor_ms = max(time_ms - MARGIN_MS, 0)
-        first, _ = await self._first(0, floor_ms, lambda record: True)
+        first, _ = await self._first(0, floor_ms, lambda seq, record: True)
         last_seen, is_held = await self._find(message_id, first, topics)
         if exact and is_held:
             return Position(last_seen)
+        skips = await self._outdated(first, last_seen, topics)
         if not (is_held or self._node.cluster.ready):  # or all that it has yet to fetch would count as late
             floor_ms = min(floor_ms, self._node.wall_ms() - FUTURE_MS_MAX)  # a new post from a slow clock
-            return Position(min(first, last_seen), floor_ms, floor_until=UNTIL_READY)
+            return Position(min(first, last_seen), floor_ms, floor_until=UNTIL_READY, skips=skips)
         if last_seen <= first:
             return Position(last_seen)
-        return Position(first, floor_ms, floor_until=last_seen)
+        return Position(first, floor_ms, floor_until=last_seen, skips=skips)
 
     async def latest(self, topics: tuple[str, ...]) -> Position:
         """Return a position that gives the latest message of each topic, and then the new ones."""
         until = self._node.store_statistics().seq
         picks = sorted([seq for topic in topics if (seq := await self._newest(topic, until))])
         return Position(picks[0] - 1, picks=tuple(picks), picks_until=until) if picks else Position(until)
+
+    async def _outdated(self, seq: int, last_seen: int, topics: tuple[str, ...]) -> frozenset[int]:
+        """Return the messages after `seq`, up to `last_seen`, whose series has a later message or end."""
+        repeated: list[tuple[str, int, int]] = []  # name, time stamp, seq
+        latest: dict[str, tuple[int, int]] = {}
+
+        def note(seq: int, record: Record) -> bool:
+            name, time_stamp = name_of(record), record.time_stamp
+            if record.is_tombstone:
+                if series := self._node.retracted_series(record.id):
+                    name, time_stamp = name_in(record.id, series.series), series.time_stamp
+            elif seq <= last_seen and not is_ending(record):
+                repeated.append((name, time_stamp, seq))
+            if seq <= last_seen or name in latest:
+                latest[name] = max(latest.get(name, (0, 0)), (time_stamp, seq))
+            return seq > last_seen and not repeated
+
+        if seq < last_seen:
+            await self._first(seq, 0, note, tuple(f"{topic}/" for topic in topics))
+        return frozenset(seq for name, time_stamp, seq in repeated if latest[name] > (time_stamp, seq))
 
     async def _newest(self, topic: str, until: int) -> int:
         """Return the seq of the topic's latest message up to sequence number `until`, or 0."""
@@ -78,7 +102,7 @@ class ResumeIndex:
         return best[1]
 
     async def _first(
-        self, seq: int, floor_ms: int, matches: Callable[[Record], bool], prefixes: tuple[str, ...] = ()
+        self, seq: int, floor_ms: int, matches: Callable[[int, Record], bool], prefixes: tuple[str, ...] = ()
     ) -> tuple[int, bool]:
         """Search after `seq` for a record that is not older than `floor_ms` and matches.
 
@@ -88,7 +112,7 @@ class ResumeIndex:
         while True:
             arrived = node.arrivals(seq, SCAN_RECORDS, tombstones=True, prefix=prefixes, floor_ms=floor_ms)
             for seq, record in arrived:
-                if record is not None and record.time_stamp >= floor_ms and matches(record):
+                if record is not None and record.time_stamp >= floor_ms and matches(seq, record):
                     return seq - 1, True
             if len(arrived) < SCAN_RECORDS:
                 return node.store_statistics().seq, False
@@ -101,7 +125,7 @@ class ResumeIndex:
         """
         time_ms = time_of(message_id)
 
-        def is_it(record: Record) -> bool:
+        def is_it(seq: int, record: Record) -> bool:
             return record.time_stamp <= time_ms + CHOSEN_MS_MAX and _id(record) == message_id
 
         prefixes = tuple(f"{topic}/" for topic in topics)
@@ -112,10 +136,11 @@ class ResumeIndex:
             before, _ = await self._first(
                 seq,
                 time_ms,
-                lambda record: is_it(record) or (record.time_stamp > time_ms and not record.cut_ms),
+                lambda seq, record: is_it(seq, record) or (record.time_stamp > time_ms and not record.cut_ms),
             )
             is_held = any(
-                record and is_it(record) for _, record in self._node.arrivals(before, 1, tombstones=True)
+                record and is_it(seq, record)
+                for seq, record in self._node.arrivals(before, 1, tombstones=True)
             )
         return before + is_held, is_held
 

@@ -2,6 +2,8 @@
 
 import json
 import signal
+import time
+from contextlib import closing
 from hashlib import md5
 
 import pytest
@@ -9,10 +11,12 @@ import trio
 
 from api import HttpLimits
 from api.ntfy import reading
-from api.ntfy.message_id import make_id
+from api.ntfy.message_id import make_id, time_of
+from api.ntfy.resume import ResumeIndex
 from cluster.protocol.messages import WireRecord
 from node.node import Node
-from tests.api.live import Live, WebSocket, handshake, live
+from storage import open_store
+from tests.api.live import Live, WebSocket, handshake, live, make_node
 from tests.api.nodes import lone_node
 from tests.api.ntfy.test_routes import ask, events, follow
 from tests.api.rawhttp import RawClient
@@ -53,11 +57,13 @@ async def test_no_end_is_sent_after_a_later_message_of_its_series(ends: str) -> 
         first = arrive(it.node, "full", 3, "series: disk\n")
         arrive(it.node, "disk", 2, f"ends: {ends}\nseries: disk\n")
         for _ in range(2):  # with several readers, the node keeps what it has encoded
-            assert await replayed(it, first) == ["full", f"message_{ends} disk"]
+            assert await replayed(it, "all") == ["full", f"message_{ends} disk"]
+            assert await replayed(it, first) == [f"message_{ends} disk"]
         again = await say(it, "POST", "/alerts/disk", "full again")
         arrive(it.node, "disk", 1, f"ends: {ends}\nseries: disk\n")  # late, from behind a broken link
-        for since in (first, again["id"], "all"):
-            assert await replayed(it, since) == ["full", "full again"]
+        assert await replayed(it, "all") == ["full", "full again"]
+        for since in (first, again["id"]):
+            assert await replayed(it, since) == ["full again"]
 
 
 async def test_a_record_that_is_named_like_the_series_renews_it_too() -> None:
@@ -135,3 +141,43 @@ async def test_a_phone_is_pinged_at_its_own_interval(monkeypatch: pytest.MonkeyP
         assert (await socket.json())["event"] == "open"
         with trio.fail_after(HttpLimits().websocket_ping_interval_s / 4):
             assert await socket.client.take(2) == b"\x89\x00"
+
+
+async def test_a_reconnect_repeats_no_message_that_was_replaced_or_removed() -> None:
+    """Of a poll, the app keeps only the newest message of a series. An older one would be new to it."""
+    async with live() as it:
+        arrive(it.node, "90 %", 9, "series: disk\n")
+        arrive(it.node, "open", 8, "series: door\n")
+        arrive(it.node, "door", 7, "ends: clear\nseries: door\n")
+        unnamed = arrive(it.node, "mistake", 6)
+        arrive(it.node, "other", 5)
+        last = arrive(it.node, "99 %", 4, "series: disk\n")
+        arrive(it.node, "x", 3, f"ends: delete\nseries: {unnamed}\n")
+        arrive(it.node, "1", 2, "series: fan\n")
+        arrive(it.node, "2", 1, "series: fan\n")
+        wanted = ["message_clear door", "other", "99 %", f"message_delete {unnamed}", "1", "2"]
+        for since in (last, make_id(time_of(last) + 1, 7)):
+            assert await replayed(it, since) == wanted
+        assert len(events(await ask(it, "GET", "/alerts/json?poll=1&since=all"))) == 9
+
+
+async def test_a_reconnect_repeats_no_value_whose_successor_was_retracted() -> None:
+    async with live() as it:
+        arrive(it.node, "90 %", 2, "series: disk\n")
+        last = arrive(it.node, "99 %", 1, "series: disk\n")
+        await say(it, "DELETE", f"/v1/records/alerts/{last}")
+        assert await replayed(it, last) == ["message_delete disk"]
+
+
+async def test_a_late_message_still_follows_the_last_one_after_a_restart(tmp_path) -> None:
+    config = make_node().config
+    for is_restarted in (False, True):
+        with closing(open_store(config.ttl_ms, None, tmp_path, time.time_ns() // 10**6)) as store:
+            node = Node(config, store=store)
+            if not is_restarted:
+                last = arrive(node, "backup done", 1)
+                arrive(node, "raid is degraded", 16)
+            for exact in (False, True):
+                position = await ResumeIndex(node).after(last, exact=exact)
+                assert "raid is degraded" in [r.raw for _, r in node.arrivals(position.after_seq, 9)]
+            node.close()
