@@ -1,14 +1,17 @@
 """ntfy subscriptions and polls, over HTTP and WebSocket."""
 
+import math
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
+import structlog
 import trio
 from hypercorn.typing import HTTPScope, WebsocketScope
 from quart import Response
 
 from api.access.grant import Need, current_grant, needs
+from api.access.rules import LOG_EVERY_S
 from api.access.topics import TopicPaths, is_name, reserved_name
 from api.access.visitor import Visitor
 from api.errors import Problem
@@ -25,6 +28,8 @@ from api.ntfy.resume import ResumeIndex
 from api.ntfy.series import Series
 from api.websockets.listen import send_feed
 from api.websockets.socket import Closed, Socket
+
+_log = structlog.get_logger("dayfly.ntfy")
 
 # Also the interval of WebSocket pings. The ntfy app gives up after 77 s; more events would drain a phone's
 # battery.
@@ -62,6 +67,7 @@ class TopicFeeds:
         self._feeds = feeds
         self._resume = ResumeIndex(feeds.node)
         self._series = Series(feeds.node)
+        self._logged_s: dict[str, float] = {}  # by the name of a token, so the token table bounds it
 
     def check_topic(self, topic: str) -> str:
         """Return `topic`, or raise Problem if the name is invalid or reserved."""
@@ -81,8 +87,24 @@ class TopicFeeds:
         if not 1 <= len(topics) <= TOPICS_MAX:
             raise Problem("bad-request", f"name 1 to {TOPICS_MAX} topics, not {len(topics)}", ntfy=40061)
         for topic in topics:
-            current_grant().require_read(f"{topic}/")
+            self._require_read(topic)
         return topics
+
+    def _require_read(self, topic: str) -> None:
+        """The app has one connection for all topics of a server, and does not show why it was refused."""
+        grant = current_grant()
+        try:
+            grant.require_read(f"{topic}/")
+        except Problem as problem:
+            if (now_s := trio.current_time()) - self._logged_s.get(grant.name, -math.inf) >= LOG_EVERY_S:
+                self._logged_s[grant.name] = now_s
+                _log.warning(
+                    "refused a subscription; the client gets none of its topics",
+                    token=grant.name or None,
+                    topic=topic,
+                    reason=problem.detail,
+                )
+            raise
 
     def base_url(self, scope: HTTPScope | WebsocketScope) -> str:
         """Return the start of the links for this reader. Apps send their login only to their own server."""
