@@ -5,6 +5,7 @@ import sys
 from typing import NoReturn, cast
 
 from node.inputs.names import UNSAFE, plain
+from node.json_lines import escape_breaks
 
 EXIT_REFUSED = 1
 EXIT_USAGE = 2
@@ -30,7 +31,7 @@ def tell(sentence: str) -> None:
 
 def shown_json(line: bytes) -> bytes:
     """Return one line of JSON to print. On a terminal, control and direction characters are escaped."""
-    return escaped(line.decode(errors="replace")).encode() if sys.stdout.isatty() else line
+    return escaped(line.decode(errors="replace")).encode() if sys.stdout.isatty() else escape_breaks(line)
 
 
 def escaped(text: str) -> str:

@@ -6,6 +6,7 @@ from typing import Protocol, get_args
 
 import msgspec
 
+from node.json_lines import encode_line, escape_breaks
 from node.node import Node
 from validator import Record
 
@@ -135,7 +136,7 @@ class SseEncoding:
     def encode(self, events: Iterable[FeedEvent]) -> bytes:
         return b"".join(
             [
-                b"id: %b\nevent: %b\ndata: %b\n\n" % (e.cursor.encode(), _KINDS[type(e)], _encode(e))
+                b"id: %b\nevent: %b\ndata: %b\n\n" % (e.cursor.encode(), _KINDS[type(e)], encode_line(e))
                 for e in events
             ]
         )
@@ -148,7 +149,7 @@ class SseEncoding:
 @dataclass(frozen=True, slots=True)
 class NdjsonEncoding:
     def encode(self, events: Iterable[FeedEvent]) -> bytes:
-        return b"".join([_encode(event) + b"\n" for event in events])
+        return escape_breaks(b"".join([_encode(event) + b"\n" for event in events]))
 
     def keep_alive(self, cursor: str) -> bytes:
         return _encode(KeepAliveEvent(cursor)) + b"\n"

@@ -11,6 +11,7 @@ from quart import Response, request
 from api.access.grant import current_grant
 from api.errors import PROBLEM_JSON, Problem, SiteProblem, problem_json, render_ntfy
 from api.legacy.errors import render_legacy
+from node.json_lines import encode_line
 
 
 class Reply(NamedTuple):
@@ -46,7 +47,7 @@ class Reply(NamedTuple):
 
 def json_response(view: msgspec.Struct, headers: Mapping[str, str]) -> Response:
     """The trailing newline keeps a shell's prompt on its own line."""
-    return Response(msgspec.json.encode(view) + b"\n", 200, dict(headers))
+    return Response(encode_line(view) + b"\n", 200, dict(headers))
 
 
 async def send_handshake_refusal(reply: Reply, send: ASGISendCallable) -> None:

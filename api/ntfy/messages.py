@@ -3,6 +3,7 @@
 Only ntfy's own event types are sent, because clients fail on unknown types.
 """
 
+import re
 from bisect import bisect_right
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -21,6 +22,7 @@ from api.ntfy.message_id import id_of, make_id, tombstone_id
 from api.ntfy.posting import BINARY, file_sentence, is_uncached, is_web_address, linked_name
 from api.ntfy.series import Series
 from node.inputs.priority import priority_level
+from node.json_lines import UNICODE_BREAKS, encode_line
 from validator.manifest import FILE_TYPE, parse_manifest
 
 Form = Literal["json", "sse", "raw", "ws"]
@@ -35,6 +37,8 @@ _EVENT_CHARS_SAFE: Final = 6_000
 
 # A host name has at most 253 characters, but a Host header can have thousands.
 _BASE_CHARS_MAX: Final = 300
+
+_LINE_BREAK: Final = re.compile(f"[\n{UNICODE_BREAKS}]")
 
 _ENDS: Final = {"clear": "message_clear", "delete": "message_delete"}
 
@@ -93,9 +97,6 @@ class Message(msgspec.Struct, frozen=True, omit_defaults=True):
     warning: str = ""
 
 
-_encode = msgspec.json.Encoder().encode
-
-
 def message_of(record: RecordView, base_url: Callable[[], str] = str) -> Message:
     """Convert a record to an ntfy message. Its topic is empty if the record belongs to no topic."""
     topic, _, last = record.id.rpartition("/")
@@ -149,7 +150,7 @@ def answer_of(record: RecordView, base_url: Callable[[], str] = str, warning: st
         return message
 
     def fits(message: Message) -> bool:
-        return len(_encode(message)) < ANSWER_BYTES_MAX
+        return len(encode_line(message)) < ANSWER_BYTES_MAX
 
     message = replace(message, warning=warning)
     if fits(message):
@@ -225,7 +226,7 @@ class MessageEncoding:
     def control_event(self, event: Literal["open", "keepalive"], time_ms: int) -> bytes:
         message = Message(make_id(time_ms, 0), time_ms // 1000, event, ",".join(self.topics))
         if self.form == "sse":
-            return b"event: %b\ndata: %b\n\n" % (event.encode(), _encode(message))
+            return b"event: %b\ndata: %b\n\n" % (event.encode(), encode_line(message))
         return self._one(message)
 
     def _message(self, event: RecordView | RetractedEvent) -> Message | None:
@@ -258,8 +259,8 @@ class MessageEncoding:
 
     def _one(self, message: Message) -> bytes:
         if self.form == "raw":
-            return " ".join(message.message.split("\n")).encode() + b"\n"
-        data = _encode(message)
+            return _LINE_BREAK.sub(" ", message.message).encode() + b"\n"
+        data = encode_line(message)
         if self.form == "ws":
             return text_frame(data)
         # Without a line `event:`, browsers call `onmessage`, which clients of ntfy use. The id lets a browser

@@ -23,6 +23,7 @@ from api.http.reply import LISTED, json_response, listing_headers, not_modified
 from api.openapi.declare import JSON, NDJSON, NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
 from api.routes.catching_up import PREFER, require_ready_if_preferred
 from api.routes.selection import Selection
+from node.json_lines import encode_line
 from node.node import Node
 from validator import Record
 
@@ -210,7 +211,7 @@ class Listing:
             async for seq, record in found:
                 if record is not None:
                     view = self._view(seq, record)
-                    lines.append(msgspec.json.encode(view) + b"\n")
+                    lines.append(encode_line(view) + b"\n")
                     size += len(lines[-1])
                     count += 1
                 # An empty piece lets the server notice that the client has gone.
