@@ -17,21 +17,17 @@ import trio
 
 from eventbus.wakeup import Wakeup
 from node.bridges.sink import BridgeError, Sink, SinkRunner
+from node.bridges.state_file import StateFile
 from node.cli.attributes import headline
-from node.client import Client, ReceivedRecord, WatchState
+from node.client import Client, ReceivedRecord
 from node.client.progress import Delivery, Progress
 from node.client.trio_client import TrioWatch
 from node.inputs.names import plain
-from node.inputs.text import NotText, decode
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
 from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, shown_json, tell
-from storage.data_dir import replace_file
 
 # Shortest interval between saves; one takes about 10 ms.
 STATE_EVERY_S = 0.25
-
-# A state with 16,384 records and a hundred nodes is less than half as large.
-STATE_BYTES_MAX = 1 << 20
 
 _SIGNALS = (*STOP_SIGNALS, *HANGUP_SIGNALS, *QUIT_SIGNALS)
 
@@ -50,14 +46,15 @@ def run_watch(
 
     `beside` runs in a thread meanwhile, and its error ends the watch. Raises NodeRefused or NodeUnreachable.
     """
+    file = None if state is None else StateFile(state)
     try:
-        resume = None if state is None else _read_state(state)
+        resume = None if file is None else file.read()
     except (OSError, ValueError) as error:
         why = getattr(error, "strerror", None) or error
         end(f"--state: cannot continue from {state} ({why}); delete the file to start again", EXIT_REFUSED)
     watch = client.watch(since=since, prefix=prefix, resume=resume)
     watch.report = tell
-    run = _WatchRun(TrioWatch(watch), Progress(resume), state, as_json)
+    run = _WatchRun(TrioWatch(watch), Progress(resume), file, as_json)
     try:
         trio.run(run.follow, sink, beside)
     except BaseExceptionGroup as group:
@@ -68,29 +65,8 @@ def run_watch(
         sys.exit(EXIT_INTERRUPTED)
 
 
-def _read_state(path: Path) -> WatchState | None:
-    """Return None if the file does not exist. Raises OSError, or ValueError if it is damaged."""
-    try:
-        with path.open("rb") as file:
-            data = file.read(STATE_BYTES_MAX + 1)
-    except FileNotFoundError:
-        return None
-    if len(data) > STATE_BYTES_MAX:
-        raise ValueError(f"it has more than {STATE_BYTES_MAX} bytes")
-    if not data:
-        raise ValueError("it is empty")
-    try:
-        state = msgspec.json.decode(decode(data), type=WatchState)
-    except NotText as error:
-        raise ValueError(f"it {error}") from None
-    except RecursionError:
-        raise ValueError("its JSON is nested too deeply; up to 64 levels always work") from None
-    Progress(state)  # raises ValueError if the file is damaged
-    return state
-
-
 class _WatchRun:
-    def __init__(self, watch: TrioWatch, progress: Progress, state: Path | None, as_json: bool) -> None:
+    def __init__(self, watch: TrioWatch, progress: Progress, state: StateFile | None, as_json: bool) -> None:
         self._watch = watch
         self._progress = progress
         self._state = state
@@ -170,14 +146,13 @@ class _WatchRun:
         """A failure is reported once for each cause, and is not fatal."""
         if self._state is None:
             return
-        data = msgspec.json.encode(self._progress.state())
         try:
-            await trio.to_thread.run_sync(replace_file, self._state, data)
+            await trio.to_thread.run_sync(self._state.write, self._progress.state())
             self._save_error = ""
         except OSError as error:
             before, self._save_error = self._save_error, error.strerror or str(error)
             if self._save_error != before:
-                tell(f"cannot write {self._state}: {self._save_error}")
+                tell(f"cannot write {self._state.path}: {self._save_error}")
 
 
 def _report_failure(record: ReceivedRecord, reason: str, skipped: bool) -> None:

@@ -22,7 +22,8 @@ import msgspec
 # failover.
 SEEN_MAX = 1_000_000
 
-# Hashes in a saved state: 340 KB, which `dayfly watch` writes a few times a second.
+# Hashes in `WatchState.seen`, and in each block of earlier ones: 340 KB. `dayfly watch` writes the former
+# a few times a second.
 SAVED_MAX = 16_384
 
 # After a record's expiry. Ten times the allowed clock offset between nodes.
@@ -84,12 +85,14 @@ class WatchState(msgspec.Struct, frozen=True):
         cursors: for the URL of each node, the position up to which the program has processed its records.
         seen: hashes of the latest processed records, so that none of them is returned again.
         old_until_ms: the newest time stamp among the records from before the start of the watch, or 0. It
-            takes the place of their hashes once `seen` is full.
+            takes the place of their hashes if `seen` is full and `earlier` is empty.
+        earlier: hashes of the processed records before those in `seen`, in blocks, until they expire.
     """
 
     cursors: dict[str, str]
     seen: str = ""
     old_until_ms: int = 0
+    earlier: tuple[str, ...] = ()
 
 
 @dataclass(eq=False, slots=True)
@@ -145,10 +148,7 @@ class Seen:
 
     def restore(self, saved: str) -> None:
         """Raises ValueError if `saved` is damaged."""
-        try:
-            self._until_ms |= dict(_SAVED.iter_unpack(base64.b64decode(saved, validate=True)))
-        except struct.error as error:
-            raise ValueError(str(error)) from None
+        self._until_ms.update(_entries(saved))
 
     def _purge(self) -> None:
         self._purge_in -= 1
@@ -166,6 +166,18 @@ class Seen:
 
 
 _SAVED = struct.Struct(">Qq")
+
+
+def _entries(saved: str) -> list[tuple[int, int]]:
+    """Return the pairs of hash and expiry time. Raises ValueError if `saved` is damaged."""
+    try:
+        return list(_SAVED.iter_unpack(base64.b64decode(saved, validate=True)))
+    except struct.error as error:
+        raise ValueError(str(error)) from None
+
+
+def _end_ms(saved: str) -> int:
+    return max((until_ms for _, until_ms in _entries(saved)), default=0)
 
 
 def _key(record: ReceivedRecord) -> int:
@@ -188,9 +200,10 @@ class StreamPosition:
         self._seen = Seen()
         self._old_until_ms = 0
         if resume is not None:
-            self._seen.restore(resume.seen)
+            for saved in (*resume.earlier, resume.seen):
+                self._seen.restore(saved)
             # Hashes are exact, and a time is not: a new record from a slow clock may be stamped before it.
-            if len(self._seen) >= SAVED_MAX:
+            if len(self._seen) >= SAVED_MAX and not resume.earlier:
                 self._old_until_ms = resume.old_until_ms
             # In the order of `nodes`: the cursor of the first node is also used for nodes without a cursor.
             self._cursors = {node: resume.cursors[node] for node in nodes if node in resume.cursors}
@@ -251,22 +264,30 @@ class StreamPosition:
 
 
 class Progress:
-    """The records that a program has processed, for `WatchState`."""
+    """The records that a program has processed, for `WatchState`.
+
+    After every `SAVED_MAX` records, the latest hashes are copied to a block that never changes. So each hash
+    is in a block before `_seen` forgets it, and `state` encodes no more than `SAVED_MAX` of them.
+    """
 
     def __init__(self, resume: WatchState | None) -> None:
         self._seen = Seen(SAVED_MAX)
         self._open: deque[Delivery] = deque()
         self._cursors: dict[str, str] = {}
         self._old_until_ms = 0 if resume is None else resume.old_until_ms
+        self._blocks: list[tuple[int, str]] = []  # each with the time at which its last record expires
+        self._loose = 0  # hashes that are in no block yet
         if resume is not None:
             self._cursors.update(resume.cursors)
             self._seen.restore(resume.seen)
+            self._blocks = [(_end_ms(block), block) for block in resume.earlier]
+            self._loose = len(set(_entries(resume.seen)).difference(*map(_entries, resume.earlier[-1:])))
 
     def begin(self, delivery: Delivery) -> None:
         """Call before processing, in the order of arrival."""
         self._open.append(delivery)
         for record in delivery.skipped:
-            self._seen.add(record)
+            self._add(record)
             self._old_until_ms = max(self._old_until_ms, record.time_stamp)
         if delivery.record is None:
             self.done(delivery)
@@ -275,13 +296,22 @@ class Progress:
         """Call after processing. Until then, a restart delivers the record again."""
         delivery.done = True
         if delivery.record is not None:
-            self._seen.add(delivery.record)
+            self._add(delivery.record)
         while self._open and self._open[0].done:
             first = self._open.popleft()
             self._cursors[first.node] = first.cursor
 
     def state(self) -> WatchState:
-        return WatchState(dict(self._cursors), self._seen.save(), self._old_until_ms)
+        earlier = tuple(block for _, block in self._blocks)
+        return WatchState(dict(self._cursors), self._seen.save(), self._old_until_ms, earlier)
+
+    def _add(self, record: ReceivedRecord) -> None:
+        if self._loose >= SAVED_MAX:
+            block = self._seen.save()
+            blocks = [*self._blocks, (_end_ms(block), block)]
+            living = [each for each in blocks if each[0] + FORGET_AFTER_MS >= record.time_stamp]
+            self._blocks, self._loose = living[-(SEEN_MAX // SAVED_MAX + 1) :], 0
+        self._loose += self._seen.add(record)
 
 
 class _Event(msgspec.Struct):

@@ -9,10 +9,10 @@ import pytest
 from click.testing import CliRunner
 
 from node.bridges import lines
+from node.bridges.state_file import StateFile
 from node.cli import jobs
 from node.cli.attributes import headline
 from node.cli.main import cli
-from node.cli.watch import _read_state
 from node.client import Client, NodeRefused, WatchState
 from node.logs import _escape_control_characters
 from node.settings.signing_keys import new_keys
@@ -170,7 +170,7 @@ def test_a_long_line_is_reported_before_it_ends(node):
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_state_file_survives_an_editor(tmp_path, encoding):
     (file := tmp_path / "state").write_text('{"cursors": {"a": "b"}}\r\n', encoding)
-    assert _read_state(file) == WatchState({"a": "b"})
+    assert StateFile(file).read() == WatchState({"a": "b"})
 
 
 def test_json_on_a_terminal_escapes_only_controls(node):

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from node.bridges.sink import Sink, SinkRunner, run_command
-from node.cli.watch import STATE_BYTES_MAX
+from node.bridges.state_file import STATE_BYTES_MAX
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
 from tests.api.nodes import lone_node

@@ -9,7 +9,7 @@ from random import Random
 import msgspec
 import pytest
 
-from node.cli.watch import STATE_BYTES_MAX
+from node.bridges.state_file import STATE_BYTES_MAX
 from node.client.progress import (
     FORGET_AFTER_MS,
     PURGE_SHARE,
@@ -219,3 +219,28 @@ def test_a_state_of_an_earlier_release_is_resumed() -> None:
     resumed = following(msgspec.json.decode(b'{"cursors":{"http://a":"c7"},"seen":""}', type=WatchState))
     assert resumed.since == "c7"
     assert resumed.receive(line("record", "c8", record("x"))).record is not None
+
+
+def finish(progress: Progress, records: list[ReceivedRecord]) -> WatchState:
+    for each in records:
+        progress.begin(delivery := Delivery(each, A, "a.1"))
+        progress.done(delivery)
+    return msgspec.json.decode(msgspec.json.encode(progress.state()), type=WatchState)
+
+
+def test_a_replay_after_resumes_gives_only_what_was_never_delivered(monkeypatch) -> None:
+    monkeypatch.setattr("node.client.progress.SAVED_MAX", 8)
+    first = Progress(None)
+    first.begin(following().begin("a.0", [record("held")]))
+    state, done = first.state(), [record(f"{i}", time_stamp=2000 + i) for i in range(60)]
+    for start in range(0, 60, 5):
+        state = finish(Progress(state), done[start : start + 5])
+    late, resumed = record("late", time_stamp=900), following(state)
+    taken = [resumed.receive(line("record", "b.1", each)).record for each in (record("held"), late, *done)]
+    assert [each.id for each in taken if each] == ["late"]
+
+
+def test_a_state_forgets_expired_records(monkeypatch) -> None:
+    monkeypatch.setattr("node.client.progress.SAVED_MAX", 8)
+    state = finish(Progress(None), [record(f"{i}", time_stamp=i * FORGET_AFTER_MS) for i in range(800)])
+    assert len(msgspec.json.encode(state)) < 500
