@@ -68,6 +68,8 @@ class JournalStore(MemoryStore):
             directory.release()
             raise
         self.report: JournalReport = restorer.report
+        # These rows are not in the store, but a tombstone must erase their texts all the same.
+        self._unloaded = {plan.id: row_key(plan) for plan in self.report.expired_plans if plan.raw}
         self._writer = JournalWriter(file, durable_seq=self._seq, files=restorer.files)
         self._writer.remove([row_key(record) for record in (*restorer.replaced, *self._replaced)])
         self._replaced.clear()
@@ -158,6 +160,9 @@ class JournalStore(MemoryStore):
         super()._insert(run, run_bytes)
         if self._writer is not None and run:
             self._writer.add(run)
+            if self._unloaded:
+                ids = [r.id for r in run.values() if r.is_tombstone and r.id in self._unloaded]
+                self._writer.remove([self._unloaded.pop(id) for id in ids])
             # Remove old records only after the new one is written. Otherwise a crash between the two would
             # lose both.
             if self._replaced:
