@@ -34,6 +34,7 @@ from node.cli.service.command import service
 from node.client import BadOption, Client, NodeRefused, NodeUnreachable
 from node.demo.command import demo
 from node.settings.config import Config, load
+from node.settings.folders import ForeignHome, for_writing, state_folder
 from node.settings.sources import ConfigError, SettingText, gather
 from node.settings.table import SETTINGS, Setting
 from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end, escaped
@@ -78,12 +79,12 @@ class _Commands(click.Group):
             if error.option_name == "--port" and "--peer" in (error.possibilities or ()):
                 raise click.UsageError("No such option --port. Did you mean --http?", error.ctx) from None
             raise
-        except (BadOption, ConfigError) as error:
+        except (BadOption, ConfigError, ForeignHome) as error:
             end(str(error), EXIT_USAGE)
         except NodeRefused as error:
-            end(str(error), EXIT_REFUSED)
+            end(_with_sudo_hint(error) if error.status == 401 else str(error), EXIT_REFUSED)
         except NodeUnreachable as error:
-            end(str(error), EXIT_UNREACHABLE)
+            end(_with_sudo_hint(error), EXIT_UNREACHABLE)
         except KeyboardInterrupt:
             ctx.exit(EXIT_INTERRUPTED)
         except OSError as error:
@@ -93,6 +94,16 @@ class _Commands(click.Group):
             if error.errno == errno.ENOSPC:
                 end(f"cannot write the output: {error.strerror}", EXIT_REFUSED)
             ctx.exit(0)  # the reader has stopped reading, as in `dayfly list | head`
+
+
+def _with_sudo_hint(error: Exception) -> str:
+    """Root neither finds a user's node, nor gets its administrator's token."""
+    try:
+        state_folder()
+    except RuntimeError as cause:
+        if isinstance(cause, ForeignHome):
+            return f"{error}\n{cause}"
+    return str(error)
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
@@ -144,6 +155,8 @@ def up(
     if print_config:
         _print_config(gathered, config)
         return
+    if config.data_dir is not None:
+        for_writing(config.data_dir)
     gc.disable()  # imports make many objects and little garbage; the node turns it on again
     from node.logs import logging_to_stderr
 

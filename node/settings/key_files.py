@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from node.inputs.text import NotText, decode
+from node.settings.folders import sudo_problem
 from node.system import NONBLOCKING, user_id
 
 if TYPE_CHECKING:
@@ -37,7 +38,8 @@ def access_problem(path: Path, status: os.stat_result, user: int | None, *, publ
         return ""
     owner, mode = status.st_uid, stat.S_IMODE(status.st_mode)
     if owner not in (user, 0):
-        return f"{path} belongs to another user (uid {owner}); as root, type: chown {user} {path}"
+        foreign = f"{path} belongs to another user (uid {owner}); as root, type: chown {user} {path}"
+        return sudo_problem(path) or foreign
     # Usually the file belongs to this user, and nobody else may open it. If it belongs to root, its group may
     # read it, too. Kubernetes, Docker Swarm and systemd hand over secrets in this way, and a program cannot
     # change the mode. PostgreSQL has the same rule.

@@ -19,7 +19,7 @@ from cluster.keys.cluster_key import ClusterKey
 from node.node import system_wall_ms
 from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
 from node.settings.config import Config, load
-from node.settings.folders import config_folder, data_folder
+from node.settings.folders import ForeignHome, config_folder, data_folder, for_writing
 from node.settings.key_files import KeyFileError, open_secret
 from node.settings.self_signed import host_names, new_private_key, self_signed
 from node.settings.sources import FILE_NAME, ConfigError, gather, standing_file
@@ -57,6 +57,9 @@ def check_setup(*, force: bool = False) -> Path:
         file = standing_file(shared=False) or config_folder() / FILE_NAME
         if not (file.is_absolute() and data_folder().is_absolute()):
             raise RuntimeError
+        for_writing(file.parent)
+    except ForeignHome as error:
+        raise SetupError(str(error)) from None
     except RuntimeError:
         raise SetupError("this user has no home folder; set HOME") from None
     return file
@@ -179,12 +182,14 @@ def own_hosts(config: Config) -> list[str]:
 def _changing(folder: Path) -> Generator[None]:
     """Lock out another set-up, and turn OSError into SetupError."""
     try:
-        folder.mkdir(0o700, parents=True, exist_ok=True)
+        for_writing(folder).mkdir(0o700, parents=True, exist_ok=True)
         lock = system.lock_folder(folder)
         try:
             yield
         finally:
             os.close(lock)
+    except ForeignHome as error:
+        raise SetupError(str(error)) from None
     except BlockingIOError:
         raise SetupError("another command is setting this machine up; wait until it has ended") from None
     except OSError as error:

@@ -130,6 +130,11 @@ def _read_file(file: Path | None) -> tuple[dict[str, Any], Path | None]:
     try:
         content, table = read_toml(path)
         status = path.stat()
+    except PermissionError as error:
+        raise ConfigError(
+            f"{path}: {error.strerror}; if it was made with sudo, chown it and its folders to this user, "
+            f"or do without it: --config {os.devnull}"
+        ) from None
     except (OSError, ValueError) as error:
         raise ConfigError(f"{path}: {getattr(error, 'strerror', None) or error}") from None
     given = [(s, text) for s in SETTINGS if s.key in table for text in _texts(s, table[s.key], path)]
@@ -168,9 +173,24 @@ def _first_file(folders: Iterable[Path]) -> Path | None:
     for folder in folders:
         # `~` is an error for a user without a home folder, for example in a container. Try the next place.
         with contextlib.suppress(ValueError, OSError):
-            if (found := values.expand_home(folder / FILE_NAME)).is_file():
+            found = values.expand_home(folder / FILE_NAME)
+            if (folder != Path() and _is_locked_away(found)) or found.is_file():
                 return found
     return None
+
+
+def _is_locked_away(file: Path) -> bool:
+    """Return whether a folder that cannot be read may hold `file`. Skipping it could start an open node.
+
+    Above the settings folder, only folders in the user's own home count: `sudo -u` can leave another's HOME.
+    """
+    try:
+        file.stat()
+    except PermissionError:
+        locked = next(folder for folder in file.parents if os.path.exists(folder))
+        home = Path(os.path.expanduser("~"))
+        return locked == file.parent or (home in locked.parents and home.stat().st_uid == user_id())
+    return False
 
 
 def standing_file(*, shared: bool = True) -> Path | None:
@@ -181,6 +201,8 @@ def standing_file(*, shared: bool = True) -> Path | None:
 def usual_file() -> Path | None:
     """Return the first `dayfly.toml` that exists. Raises ConfigError if it would hide a private node's."""
     here, standing = _first_file([Path()]), standing_file()
+    if here and (own := standing_file(shared=False)) and not os.access(own, os.R_OK):
+        return own  # it may be a private node's, so reading it must fail
     if here and standing and is_private(standing) and not here.samefile(standing):
         raise ConfigError(
             f"{FILE_NAME} in this directory would replace the settings of your private node; choose one:\n"

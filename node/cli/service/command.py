@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from node.inputs.names import plain
-from node.settings.folders import config_folder, data_folder
+from node.settings.folders import config_folder, data_folder, for_writing
 from node.settings.sources import FILE_NAME, usual_file
 from node.settings.table import SETTINGS
 from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end
@@ -96,6 +96,8 @@ def install(
         raise click.UsageError("--prefix, --node, --token and --ca need --inbox DIR")
     if token == "":  # without the option, the inbox would get the administrator's token
         raise click.UsageError("--token is empty; write --token file:PATH, or leave it out")
+    if not only_print:
+        for_writing(config_folder())
     file = file or usual_file()
     file = file and file.absolute()
     with _reported():
