@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from node.client.connection import http_connection, unverified_context
 from node.client.local import LocalNode, NotThatNode, listed_nodes, proved_connection
-from node.client.logins import Login, fingerprint_of, read_logins
+from node.client.logins import Login, fingerprint_of, is_pinned, keep_copy, read_logins
 from node.client.request import (
     RESPONSE_TIMEOUT_S,
     CertificateChanged,
@@ -62,23 +62,32 @@ def login_connection(login: Login, timeout_s: float, ca: Path | None = None) -> 
     if ca or not login.fingerprint:
         connect(address, connection := address.connection(timeout_s))
         return connection
-    connection, shown = any_certificate(login.url, timeout_s)
-    if shown != login.fingerprint:
+    connection, der = any_certificate(login.url, timeout_s)
+    try:
+        require_pinned(login, der)
+    except CertificateChanged:
         connection.close()
-        raise CertificateChanged(
-            f"the certificate of {login.url} has changed since the login, so nothing was sent.\n"
-            f"Its SHA-256 fingerprint is now\n{shown}\n"
-            f"If it was replaced on purpose, type:\ndayfly logout {login.url} && dayfly login {login.url}"
-        )
+        raise
+    keep_copy(login, der)
     return connection
 
 
-def any_certificate(url: str, timeout_s: float) -> tuple[http.client.HTTPConnection, str]:
-    """Return an open connection, and the fingerprint that the caller must judge. Raises NodeUnreachable."""
+def require_pinned(login: Login, der: bytes) -> None:
+    """Raises CertificateChanged."""
+    if not is_pinned(login, der):
+        raise CertificateChanged(
+            f"the certificate of {login.url} has changed since the login, so nothing was sent.\n"
+            f"Its SHA-256 fingerprint is now\n{fingerprint_of(der)}\n"
+            f"If it was replaced on purpose, type:\ndayfly logout {login.url} && dayfly login {login.url}"
+        )
+
+
+def any_certificate(url: str, timeout_s: float) -> tuple[http.client.HTTPConnection, bytes]:
+    """Return an open connection, and the DER that the caller must judge. Raises NodeUnreachable."""
     connection = http_connection(urlsplit(url), timeout_s, unverified_context())
     sock = connect(NodeAddress(url), connection)
     der = sock.getpeercert(binary_form=True) if isinstance(sock, ssl.SSLSocket) else None
-    return connection, fingerprint_of(der or b"")
+    return connection, der or b""
 
 
 class _Connection(http.client.HTTPConnection):

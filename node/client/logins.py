@@ -1,7 +1,13 @@
-"""What `dayfly login` remembers, in a file that only the user can read."""
+"""What `dayfly login` remembers, in a file that only the user can read.
+
+A login pins a certificate by its fingerprint, and so that certificate's key. To compare keys after a renewal,
+a copy of the certificate lies beside the file. The fingerprint proves the copy, so it needs no protection,
+and a login without one gets it at its next connection.
+"""
 
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -9,7 +15,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from node.client.request import BadOption
-from node.settings.folders import state_folder
+from node.settings.folders import ForeignHome, for_writing, state_folder
 from node.settings.key_files import KeyFileError, open_secret
 
 VERSION = 1
@@ -57,7 +63,41 @@ def fingerprint_of(der: bytes) -> str:
 
 def logins_path() -> Path:
     # Not in the config folder, which people publish with their dotfiles.
-    return state_folder() / "logins.json"
+    return state_folder(writing=False) / "logins.json"
+
+
+def is_pinned(login: Login, der: bytes) -> bool:
+    """Return whether `der` is the login's certificate, or has the same key."""
+    if fingerprint_of(der) == login.fingerprint:
+        return True
+    from cryptography.exceptions import UnsupportedAlgorithm  # slow, and needed only after a renewal
+    from cryptography.x509 import InvalidVersion, load_der_x509_certificate
+
+    try:
+        pinned = load_der_x509_certificate(_read_copy(login.fingerprint))
+        return pinned.public_key() == load_der_x509_certificate(der).public_key()
+    except (ValueError, InvalidVersion, UnsupportedAlgorithm):
+        return False
+
+
+def keep_copy(login: Login, der: bytes) -> None:
+    """Keep `der` if it is the certificate of a saved login. Without a copy, only a renewal is refused."""
+    if fingerprint_of(der) == login.fingerprint and not _read_copy(login.fingerprint):
+        with suppress(OSError, RuntimeError, BadOption):
+            if login in read_logins():
+                for_writing(_copy_path(login.fingerprint)).write_bytes(der)
+
+
+def _copy_path(fingerprint: str) -> Path:
+    return logins_path().with_name(f"pinned-{''.join(filter(str.isalnum, fingerprint))}.der")
+
+
+def _read_copy(fingerprint: str) -> bytes:
+    """Return nothing if it is missing or damaged."""
+    with suppress(OSError, RuntimeError), _copy_path(fingerprint).open("rb") as file:
+        if fingerprint_of(der := file.read(FILE_BYTES_MAX)) == fingerprint:
+            return der
+    return b""
 
 
 def read_logins() -> list[Login]:
@@ -88,10 +128,15 @@ def write_logins(logins: Sequence[Login]) -> None:
         path = logins_path()
         if not path.is_absolute():
             raise RuntimeError("this user has no home folder")
-        if not logins:
+        for_writing(path.parent)
+        if logins:
+            path.parent.mkdir(0o700, parents=True, exist_ok=True)
+            replace_file(path, msgspec.json.encode(_File(VERSION, list(logins))))
+        else:
             path.unlink(missing_ok=True)
-            return
-        path.parent.mkdir(0o700, parents=True, exist_ok=True)
-        replace_file(path, msgspec.json.encode(_File(VERSION, list(logins))))
+        for copy in set(path.parent.glob("pinned-*.der")) - {_copy_path(each.fingerprint) for each in logins}:
+            copy.unlink(missing_ok=True)
+    except ForeignHome as error:
+        raise BadOption(str(error)) from None
     except (OSError, RuntimeError) as error:
         raise BadOption(f"cannot save the logins: {error}; XDG_STATE_HOME names another folder") from None

@@ -57,7 +57,7 @@ def _renew() -> None:
         end("this machine is not set up; type: dayfly init", EXIT_REFUSED)
     renewed = renew_certificate(file)
     click.echo("\n".join([plain(f"Renewed: {renewed}"), *_fingerprint(renewed)]))
-    click.echo("Restart the node. Then each client must trust it anew, as with `dayfly login`.")
+    click.echo("Restart the node. Logins go on working; give phones, browsers and curl the new file.")
 
 
 def _fingerprint(certificate: Path | None) -> list[str]:

@@ -10,8 +10,8 @@ import click
 
 from cluster.address import is_loopback
 from node.cli.table import wrapped
-from node.client.known import any_certificate, login_connection
-from node.client.logins import Login, read_logins, same_port, write_logins
+from node.client.known import any_certificate, login_connection, require_pinned
+from node.client.logins import Login, fingerprint_of, keep_copy, read_logins, same_port, write_logins
 from node.client.request import (
     BadOption,
     NodeAddress,
@@ -52,16 +52,19 @@ def login(url: str, token: str | None, fingerprint: str | None, ca: Path | None)
     NodeAddress(url, ca=ca).connection()  # judges the address and the file
     earlier = next((each for each in logins if same_port(each.url, url)), None)
     if url.startswith("https:"):
-        pin = _pin(url, fingerprint, ca, earlier)
+        pinned = _pin(url, fingerprint, ca, earlier)
     elif fingerprint is not None or ca:
         raise BadOption(f"{url} has no certificate; write https://")
     else:
-        pin, host = "", urlsplit(url).hostname or ""
+        pinned, host = b"", urlsplit(url).hostname or ""
         if host != "localhost" and not is_loopback(host):
             tell("warning: with http://, the token crosses the network unencrypted")
-    new = Login(url, _token(token), pin, str(ca.absolute()) if ca else "")
+    new = Login(
+        url, _token(token), fingerprint_of(pinned) if pinned else "", str(ca.absolute()) if ca else ""
+    )
     _check(new)
     write_logins([*(each for each in read_logins() if not same_port(each.url, url)), new])
+    keep_copy(new, pinned)
     click.echo(wrapped(f"logged in to {url}"))
     if configured_node()[1]:
         click.echo(wrapped(f"this machine has its own node; for the other one, add --node {url}"))
@@ -100,25 +103,30 @@ def _complete(url: str) -> str:
     return f"{scheme.lower()}://{rest.rstrip('/')}" if rest else url
 
 
-def _pin(url: str, wanted: str | None, ca: Path | None, earlier: Login | None) -> str:
-    """Return the fingerprint to pin. It is empty if an authority vouches, whose certificates get renewed."""
+def _pin(url: str, wanted: str | None, ca: Path | None, earlier: Login | None) -> bytes:
+    """Return the certificate to pin. It is empty if an authority vouches, which may certify new keys."""
     if wanted is not None and ca:
         raise BadOption("give --fingerprint or --ca, not both")
-    connection, shown = any_certificate(url, TIMEOUT_S)
+    connection, der = any_certificate(url, TIMEOUT_S)
     connection.close()
+    shown = fingerprint_of(der)
     click.echo(f"SHA-256 fingerprint of the certificate:\n{shown}", err=True)
     if wanted is not None:
         if wanted.rpartition("=")[2].replace(":", "").strip().upper() != shown.replace(":", ""):
             end("that is not the certificate in --fingerprint, so nothing was sent", EXIT_REFUSED)
-        return shown
+        return der
     if ca or _is_trusted(url):
-        return ""
+        return b""
+    # Logging in again must not accept another key.
+    if earlier is not None and earlier.fingerprint:
+        require_pinned(earlier, der)
+        return der
     if earlier is not None and earlier.url.startswith("https:"):
-        login_connection(earlier, TIMEOUT_S).close()  # logging in again must not accept a changed one
-        return shown
+        login_connection(earlier, TIMEOUT_S).close()
+        return der
     if sys.stdin.isatty():
         click.confirm("No known authority has signed it. Is it the node's?", abort=True, err=True)
-    return shown
+    return der
 
 
 def _is_trusted(url: str) -> bool:
