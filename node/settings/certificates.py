@@ -12,6 +12,8 @@ PEM_BYTES_MAX = 4 * 1024 * 1024
 # The certificate that a set-up makes.
 CERTIFICATE_FILE = "https.crt"
 
+EXPIRY_WARNING_DAYS = 60
+
 
 def trusting(path: Path | str | None) -> ssl.SSLContext:
     """Return a context that trusts the PEM file `path`, or the system's certificates. Raises ValueError."""

@@ -46,7 +46,14 @@ def self_signed(private_key: bytes, hosts: Sequence[str], wall_ms: int) -> bytes
     key = serialization.load_pem_private_key(private_key, None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ValueError("it is not an EC key")
+    # A permitted name permits all names below it: `dev` would cover every site under .dev. So those are
+    # excluded, unless one of them is the node's own. A name without a dot is then left out instead.
+    parents = {host for host in (*hosts, "localhost") if any(other.endswith(f".{host}") for other in hosts)}
+    hosts = [host for host in hosts if "." in host or host not in parents]
     names = list(dict.fromkeys(_general_names([*hosts, "localhost", "127.0.0.1", "::1"])))
+    below = [
+        x509.DNSName(f".{n.value}") for n in names if isinstance(n, x509.DNSName) and n.value not in parents
+    ]
     key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     # Trust stores look a certificate up by its subject, so two hosts of one name must differ in it.
     label = f"{_LABEL} {str(names[0].value)[:40]} ({key_id.digest[:4].hex()})"
@@ -72,7 +79,7 @@ def self_signed(private_key: bytes, hosts: Sequence[str], wall_ms: int) -> bytes
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
         # Phones install only authorities. The constraints keep this one from vouching for other sites.
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(x509.NameConstraints(own, None), critical=False)
+        .add_extension(x509.NameConstraints(own, below or None), critical=False)
         .add_extension(usage, critical=True)
         .add_extension(key_id, critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id), critical=False)
@@ -87,8 +94,23 @@ def days_left(certificate: bytes, wall_ms: int) -> int | None:
         found = x509.load_pem_x509_certificate(certificate)
     except ValueError:
         return None
-    is_ours = found.issuer.rfc4514_string().startswith(f"CN={_LABEL}")
-    return (found.not_valid_after_utc - datetime.fromtimestamp(wall_ms / 1000, UTC)).days if is_ours else None
+    left = found.not_valid_after_utc - datetime.fromtimestamp(wall_ms / 1000, UTC)
+    return left.days if is_ours(found) else None
+
+
+def is_ours(certificate: x509.Certificate) -> bool:
+    """Return whether `self_signed` has made it."""
+    return certificate.issuer.rfc4514_string().startswith(f"CN={_LABEL}")
+
+
+def valid_hosts(certificate: x509.Certificate) -> frozenset[str]:
+    """Return its names and addresses. Raises ValueError."""
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return frozenset()
+    hosts = (*names.get_values_for_type(x509.DNSName), *names.get_values_for_type(x509.IPAddress))
+    return frozenset(str(host).lower() for host in hosts)
 
 
 def _general_names(hosts: Iterable[str]) -> Iterable[x509.GeneralName]:

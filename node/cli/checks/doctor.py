@@ -4,7 +4,10 @@ import json
 import secrets
 import sys
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import asdict, replace
+from ipaddress import ip_address
+from typing import Any
 from urllib.parse import urlsplit
 
 import click
@@ -12,14 +15,14 @@ import trio
 
 from cluster.address import format_address, is_loopback, parse_address
 from cluster.discovery.beacon import Beacon, BeaconCodec
-from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery
+from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery, own_addresses
 from cluster.links.transport import LinkError, dial, listening_socket, resolve
 from node.cli.checks.finding import Finding
 from node.cli.checks.findings import Facts, Probe, Responses, exit_code, findings
 from node.cli.health import WILDCARDS
 from node.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable
-from node.client.known import KnownAddress
+from node.client.known import KnownAddress, any_certificate
 from node.client.request import NODE_DEFAULT
 from node.logs import logging_to_stderr
 from node.settings.config import Config
@@ -92,6 +95,8 @@ async def _gather_facts(config: Config, given: Collection[str], client: Client, 
         lan=(responses.node or {}).get("lan", config.lan),
         free=[_listen(*port) for port in (config.http, config.peer) if port[1]] if nobody else [],
     )
+    if responses.node is not None and responses.node.get("access", {}).get("https"):
+        facts = await trio.to_thread.run_sync(_with_certificate, facts, responses.node)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_send_beacon, config, facts)
         for join in config.join:
@@ -128,6 +133,23 @@ def _ask(client: Client, url: str) -> Responses:
     except NodeUnreachable as error:
         return Responses(str(error).partition("; start")[0])
     return Responses(f"the program at {url} is not a dayfly node ({why})")
+
+
+def _with_certificate(facts: Facts, node: dict[str, Any]) -> Facts:
+    """Ask the port and not the file, because a renewed file is served only after a restart."""
+    target, listener = urlsplit(facts.url), urlsplit(node["http"][0])
+    host, own, der = target.hostname or "", own_addresses(), b""
+    port = target.port or (443 if target.scheme == "https" else 80)
+    with suppress(NodeUnreachable):
+        connection, der = any_certificate(f"https://{format_address(host, port)}", HTTP_TIMEOUT_S)
+        connection.close()
+    addresses: list[str] = []
+    with suppress(ValueError):  # a host name
+        addresses.append(str(ip_address(host)))
+    is_here = host == "localhost" or is_loopback(host) or host in own
+    if is_here and listener.hostname in WILDCARDS and listener.port == port:
+        addresses += [each for each in own if ":" not in each or listener.hostname == "::"]
+    return replace(facts, certificate=der, addresses=list(dict.fromkeys(addresses)))
 
 
 def _status(client: Client, path: str) -> int:

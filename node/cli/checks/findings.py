@@ -8,6 +8,7 @@ import msgspec
 
 from cluster.address import is_loopback
 from node.cli.checks.access import access_findings
+from node.cli.checks.certificate import certificate_findings
 from node.cli.checks.finding import Finding, Level
 from node.cli.peer_words import ISOLATED, Peer, listed, undialable
 from node.cli.table import byte_size
@@ -97,6 +98,8 @@ class Facts:
         own: dials of the node's peer port.
         free: binds of the ports that a new node would use.
         permission_needed: the node is on a Mac, which can keep a program off the local network.
+        certificate: what the node shows, as DER; empty if the handshake failed, and None without HTTPS.
+        addresses: the IP addresses at which clients reach the node.
     """
 
     url: str
@@ -113,6 +116,8 @@ class Facts:
     free: list[Probe] = field(default_factory=list[Probe])
     lan: bool = False
     permission_needed: bool = False
+    certificate: bytes | None = None
+    addresses: list[str] = field(default_factory=list[str])
 
 
 def findings(facts: Facts) -> Iterator[Finding]:
@@ -139,6 +144,8 @@ def findings(facts: Facts) -> Iterator[Finding]:
         yield _links(facts, node)
         known = msgspec.convert(facts.responses.peers, list[Peer])
         yield from access_findings(node, known, facts.url, open_meant=facts.open_meant)
+        if facts.certificate is not None:
+            yield from certificate_findings(facts.certificate, facts.addresses, node["wall_ms"])
         yield _store(node)
         yield _journal(node)
         if "files" in node:  # nodes of release 0.1.0 know no files

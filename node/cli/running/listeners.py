@@ -31,12 +31,10 @@ from node.cli.running.control import Control
 from node.data.saved_unencrypted import keep_unencrypted, read_unencrypted
 from node.inputs.duration import DAY_S
 from node.node import Node
-from node.settings.certificates import CERTIFICATE_FILE
+from node.settings.certificates import CERTIFICATE_FILE, EXPIRY_WARNING_DAYS
 from node.settings.config import Config
 
 _log = structlog.get_logger("dayfly.node")
-
-EXPIRY_WARNING_DAYS = 60
 
 
 class StartError(Exception):
