@@ -4,7 +4,7 @@ import os
 import re
 import secrets
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -21,10 +21,14 @@ from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, 
 from node.client.local import VERSION, LocalNode, proof, registered
 from node.node import Node
 from node.settings.config import Config, is_stream
+from node.settings.folders import ForeignHome
 from node.settings.sources import SettingText, read_setting
 from node.settings.tokens_file import read_tokens_file
 
 _log = structlog.get_logger("dayfly.node")
+
+# A node notices this late that its file is gone.
+FILE_CHECK_S = 2.0
 
 
 class Control:
@@ -41,6 +45,7 @@ class Control:
         self.token = secrets.token_hex(32)
         self._node, self._stopping, self._listed = node, stopping, listed
         self._file = ExitStack()
+        self._entry: LocalNode | None = None
         self.config = node.config
         self.on_secrets: list[Callable[[Config], None]] = []
         if node.config.tokens_file is not None:
@@ -127,8 +132,22 @@ class Control:
                 VERSION, id, node.name, os.getpid(), url, self.token, certificate, guarded, c.private
             )
             self._file.enter_context(registered(entry))
+            self._entry = entry
+        except ForeignHome as error:
+            _log.warning("local commands will not find this node", reason=str(error))
         except (OSError, RuntimeError) as error:
             _log.info("`dayfly reload` will not find this node; use SIGHUP", reason=str(error))
+
+    async def keep_registered(self) -> None:
+        """Write the node's file again whenever it is gone. Without it, nobody is the administrator."""
+        while self._entry is not None:
+            await trio.sleep(FILE_CHECK_S)
+            with suppress(OSError, RuntimeError):  # the next round tries again
+                # In a thread, because a home on a network drive can hang.
+                if not await trio.to_thread.run_sync(self._entry.path.exists, abandon_on_cancel=True):
+                    self._file.close()
+                    self._file.enter_context(registered(self._entry))
+                    _log.info("the node's file was gone, and is written again", path=str(self._entry.path))
 
     def close(self) -> None:
         self._file.close()

@@ -108,6 +108,7 @@ async def _run(node: Node, stopping: trio.Event, control: Control) -> float:
         nursery.start_soon(notify, node, stopping)
         async with trio.open_nursery() as until_stop:
             until_stop.start_soon(name_open_peers, node)
+            until_stop.start_soon(control.keep_registered)
             await stopping.wait()
             until_stop.cancel_scope.cancel()
         node.waiters.close()

@@ -115,7 +115,7 @@ def test_a_restarting_node_is_not_asked_without_its_token():
         (killed,) = running_nodes()
         node.kill()
         node.start().wait_ready()
-        running_nodes()[0].path.unlink()
+        running_nodes()[0].path.write_bytes(b"")  # the node would replace a deleted file
         # A command read the old file, just before the node replaced it.
         with registered(killed), pytest.raises(NodeUnreachable), closing(address.connection()) as connection:
             connection.connect()
