@@ -1,5 +1,6 @@
 """`/v1/phone`: the address, instructions and QR codes that the dashboard and `dayfly phone` show."""
 
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -8,13 +9,14 @@ from urllib.parse import urlsplit
 import trio
 from quart import Blueprint, Response, request
 
-from api.access.grant import Grant, Need, current_grant, needs
+from api.access.grant import Grant, Need, current_grant, minimal, needs
 from api.access.topics import NAME, TopicPaths, is_name, reserved_name
 from api.access.visitor import Visitor
 from api.errors import Problem
 from api.http.reply import json_response
 from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
 from cluster.discovery.multicast import own_addresses
+from cluster.tokens.entry import format_prefix
 from node.client.phone_messages import PhoneCode, PhoneStep, PhoneView
 from node.node import Node
 from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
@@ -22,6 +24,8 @@ from node.settings.config import Config
 from node.settings.exposure import is_local_only, is_local_url, phone_urls
 
 TOPIC_DEFAULT: Final = "alerts"
+
+ENTRY_NAME: Final = "phone"
 
 _HEADERS: Final = {"content-type": JSON, "cache-control": "no-store"}
 
@@ -61,12 +65,15 @@ def make_blueprint(node: Node, paths: TopicPaths) -> Blueprint:
             raise Problem("bad-request", reserved_name(topic).detail)  # not in the format of ntfy
         visitor = Visitor.of(request.scope, config.public_url)
         listener = node.http_urls[0] if node.http_urls else visitor.own_url
+        live = [e for e in node.tokens.named(ENTRY_NAME) if e.is_valid(node.wall_ms()) and not e.anonymous]
+        # A client learns of no topic that it may not read.
+        kept = grant.narrow(prefix for entry in live for prefix in entry.read)
 
         def answer() -> PhoneView:
             found = servers(config, visitor, listener, own_addresses())
             if isinstance(found, PhoneStep):
                 return PhoneView(topic, "", [found], [])
-            return instructions(config, topic, found, _self_signed(pem), is_admin=grant.is_admin)
+            return instructions(config, topic, found, _self_signed(pem), is_admin=grant.is_admin, kept=kept)
 
         # The imports and the choice of a QR mask take tens of milliseconds.
         return json_response(await trio.to_thread.run_sync(answer), _HEADERS)
@@ -105,10 +112,17 @@ def servers(
 
 
 def instructions(
-    config: Config, topic: str, urls: Sequence[str], certificate: Certificate | None, *, is_admin: bool
+    config: Config,
+    topic: str,
+    urls: Sequence[str],
+    certificate: Certificate | None,
+    *,
+    is_admin: bool,
+    kept: Sequence[str] = (),
 ) -> PhoneView:
+    """`kept` are the prefixes that the phone's present token reads, and that a new one must read too."""
     server, parts = urls[0], urlsplit(urls[0])
-    steps = list(_token_steps(config, topic, server))
+    steps = list(_token_steps(config, minimal([*kept, f"{topic}/"]), server))
     # At another port and under another name, a proxy shows a certificate of its own.
     is_ours = certificate and (parts.port == config.http[1] or parts.hostname in certificate.hosts)
     if certificate and parts.scheme == "https" and (is_ours or server != config.public_url):
@@ -135,17 +149,20 @@ def instructions(
     return PhoneView(topic, server, steps, codes)
 
 
-def _token_steps(config: Config, topic: str, server: str) -> Iterator[PhoneStep]:
+def _token_steps(config: Config, prefixes: Sequence[str], server: str) -> Iterator[PhoneStep]:
     if config.access.anyone_reads:
         return
     text = (
         "The phone needs one, and the codes hold none. The dashboard asks for it. In the ntfy app, add a user"
         f" in Settings (Android: Manage users) for {server}, with any name and the token as the password."
+        " The app has one user for a server, so one token must cover all its topics there, or none of them"
+        " arrives. If the user exists, replace its password."
     )
     if server.startswith("http:"):
         text += " Without HTTPS, others in the network can read it."
     if config.key_file or config.key:
-        command = f"dayfly token add phone --read {topic}/"
+        reads = " ".join(f"--read {shlex.quote(format_prefix(prefix))}" for prefix in prefixes)
+        command = f"dayfly token add {ENTRY_NAME} {reads}"
         yield PhoneStep("Token", f"{text} Make it on the node's machine:", command)
     else:  # `token add` needs a cluster key
         yield PhoneStep("Token", f"{text} Use the node's --read-token, or one of its --tokens-file.")
@@ -161,7 +178,7 @@ def _certificate_steps(
         "It is self-signed. On Android, subscribe by hand the first time: a recent app then asks whether to"
         f" trust it, but not after a scan. For an iPhone or an older app, install {file} on the phone; an"
         " iPhone must also enable it in Settings > General > About > Certificate Trust Settings. Browsers"
-        " warn until then. Its SHA-256 is:"
+        " warn until then, and Firefox needs an exception even so. Its SHA-256 is:"
     )
     yield PhoneStep("Certificate", text, certificate.fingerprint)
     if (host := urlsplit(server).hostname) not in certificate.hosts:
@@ -176,19 +193,17 @@ def _self_signed(pem: bytes) -> Certificate | None:
     from cryptography.hazmat.primitives.serialization import Encoding
 
     from node.client.logins import fingerprint_of
+    from node.settings.self_signed import valid_hosts
 
-    hosts: list[object] = []
     try:
         found = x509.load_pem_x509_certificate(pem)
-        with suppress(x509.ExtensionNotFound):
-            names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-            hosts += [*names.get_values_for_type(x509.DNSName), *names.get_values_for_type(x509.IPAddress)]
+        hosts = valid_hosts(found)
     except ValueError:
         return None
     if found.issuer != found.subject:
         return None
     fingerprint = fingerprint_of(found.public_bytes(Encoding.DER))
-    return Certificate(fingerprint, frozenset(str(h).lower() for h in hosts))
+    return Certificate(fingerprint, hosts)
 
 
 def _code(title: str, url: str) -> PhoneCode:
