@@ -1,9 +1,8 @@
 """`/v1/ws`: post, retract and follow several feeds over one WebSocket. docs/feeds.md has the messages."""
 
 from collections import deque
-from functools import partial
 from itertools import groupby
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeVar
 
 import msgspec
 import trio
@@ -16,10 +15,10 @@ from api.feeds.feed import Chunk, Feed
 from api.feeds.hub import Feeds, Reader
 from api.http.params import parse_json
 from api.publish import Publisher, ReceiptView, refusal
+from api.routes.misplaced import parse_placed, warning_of
 from api.websockets.socket import GOING_AWAY, TRY_AGAIN_LATER, UNSUPPORTED_DATA, Closed, Socket
 from eventbus import Wakeup
 from node.admission import PostedRecord
-from node.inputs.json_text import place_fields
 from validator import ID_BYTES_MAX
 
 # Reading pauses at this many pending messages. Answering them all takes about 2 ms.
@@ -68,6 +67,7 @@ class SocketAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     status: int = 0
     code: str = ""
     detail: str = ""
+    warning: str = ""
 
 
 class PostAnswer(
@@ -79,16 +79,24 @@ class PostAnswer(
     ref: Ref = None
 
 
+_Answer = TypeVar("_Answer", PostAnswer, SocketAnswer)
+
+
 class _RefOnly(msgspec.Struct):
     ref: Ref = None
 
 
 class _ExactMessage(ClientMessage, frozen=True, forbid_unknown_fields=True):
-    """Fails on any other field, so that `_PLACE` can look at it."""
+    """Fails on any other field, so that `parse_placed` can look at it."""
 
 
-_DECODER = msgspec.json.Decoder(_ExactMessage)
-_PLACE = partial(place_fields, names=ClientMessage.__struct_fields__)
+class _WarnedMessage(ClientMessage, frozen=True):
+    """`warning` names the fields that were ignored."""
+
+    warning: str = ""
+
+
+_DECODER = msgspec.json.Decoder[ClientMessage](_ExactMessage)
 _REF_DECODER = msgspec.json.Decoder(_RefOnly)
 _encode = msgspec.json.Encoder().encode
 
@@ -142,7 +150,7 @@ class JsonSession:
                 self._closed = Closed(TRY_AGAIN_LATER, "the node holds too many messages; try again soon")
                 break
             try:
-                self._unanswered.append(_checked(parse_json(data, _DECODER, rewrite=_PLACE)))
+                self._unanswered.append(self._parse(data))
             except Problem as problem:
                 self._unanswered.append(_error(_ref_of(data), problem))
             self._unanswered_bytes += len(data)
@@ -152,6 +160,13 @@ class JsonSession:
             del message, data  # a retracted text must not stay in memory
         self._all_read = True
         self._reader.notify()
+
+    def _parse(self, data: bytes) -> ClientMessage:
+        names, ignored = ClientMessage.__struct_fields__, list[str]()
+        message = _checked(parse_placed(self._feeds.node, data, _DECODER, names, _what_it_posts, ignored))
+        if ignored:
+            return _WarnedMessage(**msgspec.structs.asdict(message), warning=warning_of(ignored))
+        return message
 
     async def answer(self) -> None:
         """Run until the client closes the WebSocket or the node stops."""
@@ -206,7 +221,7 @@ class JsonSession:
             if op:
                 answers += await self._change(op, [m for m in group if isinstance(m, ClientMessage)])
             else:
-                answers += map(self._answer, group)
+                answers += [_warned(self._answer(message), message) for message in group]
         return b"".join([text_frame(_encode(answer)) for answer in answers])
 
     async def _change(self, op: str, messages: list[ClientMessage]) -> list[PostAnswer]:
@@ -214,8 +229,7 @@ class JsonSession:
         if (refused := self._refusal(op)) is not None:
             views = [refusal(m.id or "", refused) for m in messages]
         elif op == "post":
-            posts = [PostedRecord(m.raw, m.id, m.signature, m.attributes, m.ttl) for m in messages]
-            views = await self._publisher.post(posts)
+            views = await self._publisher.post([_as_posted(message) for message in messages])
         else:
             views = await self._publisher.retract([(m.id, m.signature) for m in messages])
         return [_post_answer(message, view) for message, view in zip(messages, views, strict=True)]
@@ -277,6 +291,20 @@ def _changing_op(message: ClientMessage | SocketAnswer) -> str:
     return message.op if isinstance(message, ClientMessage) and message.op in ("post", "retract") else ""
 
 
+def _as_posted(message: ClientMessage) -> PostedRecord:
+    return PostedRecord(message.raw, message.id, message.signature, message.attributes, message.ttl)
+
+
+def _what_it_posts(message: ClientMessage) -> PostedRecord | None:
+    return _as_posted(message) if message.op == "post" else None
+
+
+def _warned(answer: _Answer, message: ClientMessage | SocketAnswer) -> _Answer:
+    if isinstance(message, _WarnedMessage):
+        return msgspec.structs.replace(answer, warning=warning_of([message.warning, answer.warning]))
+    return answer
+
+
 def _checked(message: ClientMessage) -> ClientMessage:
     if len(message.feed) > NAME_CHARS_MAX or len(str(message.ref)) > NAME_CHARS_MAX:
         raise Problem("bad-request", f"the fields feed and ref may have at most {NAME_CHARS_MAX} characters")
@@ -299,4 +327,4 @@ def _error(ref: Ref, problem: Problem) -> SocketAnswer:
 
 
 def _post_answer(message: ClientMessage, receipt: ReceiptView) -> PostAnswer:
-    return PostAnswer(**msgspec.structs.asdict(receipt), ref=message.ref)
+    return _warned(PostAnswer(**msgspec.structs.asdict(receipt), ref=message.ref), message)
