@@ -264,7 +264,9 @@ class Access:
     def charge_guess(self, address: str, now_s: float) -> Problem:
         """Count a wrong secret, and return its refusal."""
         self._guesses.charge(address, 1, now_s)
-        problem = self._unauthorized("the password or token is wrong")
+        problem = self._unauthorized(
+            "the password or token is wrong; send a token as `Authorization: Bearer TOKEN`, or as the password"
+        )
         refused = self._statistics.requests_unauthorized
         self._log_rarely(
             "a client sent a wrong password or token", now_s, address=address, requests_unauthorized=refused
