@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import trio
 
+from node.bridges.scripts import as_script
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
 from node.system import OWN_PROCESS_GROUP
@@ -122,15 +123,23 @@ async def run_command(command: Sequence[str], record: ReceivedRecord) -> Failure
     fields |= {
         f"DAYFLY_ATTRIBUTE_{name.upper().replace('-', '_')}": text for name, text in record.attributes.items()
     }
-    try:
+
+    async def run(words: Sequence[str]) -> int:
         ended = await trio.run_process(
-            command,
+            words,
             stdin=record.raw.encode(),
             env=os.environ | fields,
             check=False,
             **OWN_PROCESS_GROUP,  # Ctrl-C must not end the command, only this program
         )
+        return ended.returncode
+
+    try:
+        try:
+            code = await run(command)
+        except OSError as error:
+            code = await run(as_script(command, error))
     except (OSError, ValueError) as error:
         return Failure(f"the command failed ({getattr(error, 'strerror', None) or error})")
-    how = f"signal {-ended.returncode}" if ended.returncode < 0 else f"exit code {ended.returncode}"
-    return Failure(f"the command failed ({how})") if ended.returncode else None
+    how = f"signal {-code}" if code < 0 else f"exit code {code}"
+    return Failure(f"the command failed ({how})") if code else None

@@ -13,6 +13,7 @@ from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from typing import IO, NamedTuple
 
+from node.bridges.scripts import as_script
 from node.inputs.names import plain
 from node.inputs.text import NotText, decode
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS, in_foreground
@@ -48,10 +49,10 @@ def run(command: Sequence[str]) -> Outcome:
     tail = _Tail()
     with _forwarding_signals() as (children, early):
         try:
-            # It stays in our process group and keeps inherited descriptors, as if the shell had started it.
-            child = subprocess.Popen(  # noqa: S603 - the user's own command
-                words, bufsize=0, stdout=subprocess.PIPE, stderr=subprocess.PIPE, close_fds=False
-            )
+            try:
+                child = _start(words)
+            except OSError as error:
+                child = _start(as_script(words, error))
         except OSError as error:
             code = EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
             return Outcome(code, f"cannot run {command[0]!r}: {error.strerror or error}", is_own=True)
@@ -71,6 +72,13 @@ def run(command: Sequence[str]) -> Outcome:
         return Outcome(EXIT_SIGNAL_BASE - code, f"signal {-code} ({signal.strsignal(-code)})", tail.text())
     # Windows has unsigned exit codes, but `sys.exit` takes a signed one.
     return Outcome(code - (code >> 31 << 32), f"exit code {code}" if code else "", tail.text())
+
+
+def _start(words: Sequence[str]) -> "subprocess.Popen[bytes]":
+    # It stays in our process group and keeps inherited descriptors, as if the shell had started it.
+    return subprocess.Popen(  # noqa: S603 - the user's own command
+        words, bufsize=0, stdout=subprocess.PIPE, stderr=subprocess.PIPE, close_fds=False
+    )
 
 
 @contextmanager
