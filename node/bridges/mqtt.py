@@ -21,7 +21,7 @@ from paho.mqtt.reasoncodes import ReasonCode
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
 from node.bridges.mqtt_client import MqttClient
-from node.bridges.mqtt_rules import Incoming, MqttRules, properties_of, unshared
+from node.bridges.mqtt_rules import Incoming, MqttRules, properties_of, topic_of, unshared
 from node.bridges.sink import BridgeError, Failure
 from node.bridges.source import NewRecord, Report, post_with_retries
 from node.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
@@ -133,9 +133,14 @@ class MqttBridge:
 
     async def send(self, record: ReceivedRecord) -> Failure | None:
         """Publish a record if it belongs to a topic of the bridge. Wait until the broker has it."""
-        topic = record.id.rpartition("/")[0]
-        if not (self._is_carried(topic) and self._rules.goes_out(record)):
+        topic = topic_of(record.id, record.attributes.get("series", ""))
+        is_carried = self._is_carried(topic)
+        if not (
+            (is_carried or self._is_carried(record.id.rpartition("/")[0])) and self._rules.goes_out(record)
+        ):
             return None
+        if not is_carried:  # whoever chose the filter by the id expects this record
+            return Failure(f"it is a value of {topic[:100]}, which no --topic matches", final=True)
         try:
             return await trio.to_thread.run_sync(self._publish, topic, record, abandon_on_cancel=True)
         except ValueError as error:

@@ -1,13 +1,15 @@
 """Convert MQTT messages to records, and decide which records are sent to an MQTT broker.
 
-The record `a/b/c` gets the MQTT topic `a/b`. Each message includes the record's id and expiry time. So if the
-broker sends a record back, the cluster recognizes the duplicate, and no endless loop starts.
+The record `a/b/c` gets the MQTT topic `a/b`, and a value gets its name. Each message includes the record's id
+and expiry time. So if the broker sends a record back, the cluster recognizes the duplicate, and no endless
+loop starts.
 """
 
 import math
+import os.path
 import re
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -18,9 +20,12 @@ from node.new_id import new_id
 from validator import RAW_BYTES_MAX, TTL_S_MIN
 from validator.label import ATTRIBUTE_NAMES
 from validator.manifest import FILE_TYPE
+from validator.series import name_in
 
 # Ids from the broker, remembered until they appear in the feed, so that they are not echoed.
 CAME_IN_MAX = 100_000
+
+_ULID = re.compile("[0-7][0-9a-hjkmnp-tv-z]{25}")
 
 _ID, _END = "dayfly-id", "dayfly-expires-at"
 _ATTRIBUTES = {f"dayfly-{name}": name for name in ATTRIBUTE_NAMES if name != "ttl"}
@@ -64,9 +69,10 @@ class MqttRules:
             )
         except NotText as error:
             raise ValueError(f"it {error}") from None
-        # A client that may write to one topic must not choose an id under another.
+        # A client that may write to one topic must not choose an id under another. Bridges of
+        # earlier releases send a value on the topic of its id.
         id, end = properties.get(_ID, ""), properties.get(_END, "")
-        if id.rpartition("/")[0] == topic:
+        if topic in (id.rpartition("/")[0], topic_of(id, properties.get("dayfly-series", ""))):
             self._came_in[id[:256]] = True
             if len(self._came_in) > CAME_IN_MAX:
                 self._came_in.popitem(last=False)
@@ -92,6 +98,19 @@ class MqttRules:
     def goes_out(self, record: ReceivedRecord) -> bool:
         """Return whether to publish a record over MQTT: not if it came from the same broker."""
         return not (self._came_in.pop(record.id, False) or self._own.fullmatch(record.id))
+
+
+def topic_of(id: str, series: str) -> str:
+    """A message for later that got no name has a generated one, for which nobody can subscribe."""
+    return name_in(id, series) if series and not _ULID.fullmatch(series) else id.rpartition("/")[0]
+
+
+def feed_prefix(topic_filters: Sequence[str]) -> str:
+    """Return a prefix of the ids of all records that can match the filters."""
+    heads = [re.split("[+#]", unshared(each))[0] for each in topic_filters]
+    # `a/b/#` also matches the name `a/b`, and the ids of its values begin with `a/` only.
+    stem = os.path.commonprefix(heads).removesuffix("/")  # noqa: RUF071 - no paths
+    return stem[: stem.index("/") + 1] if stem.count("/") == 1 else stem
 
 
 def unshared(topic_filter: str) -> str:
@@ -126,9 +145,11 @@ def properties_of(record: ReceivedRecord) -> list[tuple[str, str]]:
     ]
     properties += [(_ID, record.id), (_END, str(record.expires_at))]
     # mosquitto ends the connection for such messages, each time that they are sent again.
-    if record.id.count("/") > 200:
+    topic = topic_of(record.id, record.attributes.get("series", ""))
+    if topic.count("/") >= 200:
         raise ValueError("its topic has more than 200 levels")
-    points = [ord(character) for _, text in properties if not text.isprintable() for character in text]
+    texts = topic, *(text for _, text in properties)
+    points = [ord(character) for text in texts if not text.isprintable() for character in text]
     if any(map(_is_forbidden, points)):
         raise ValueError("its id or an attribute has a character that MQTT does not allow")
     return properties

@@ -1,6 +1,5 @@
 """`dayfly bridge`."""
 
-import os.path
 import re
 import socket
 from functools import partial
@@ -89,7 +88,7 @@ def bridge(
     """
     _check(topics, name)
     from node.bridges.mqtt import MqttBridge
-    from node.bridges.mqtt_rules import MqttRules, unshared
+    from node.bridges.mqtt_rules import MqttRules, feed_prefix
     from node.bridges.sink import BridgeError, Sink
     from node.cli.watch import run_watch
 
@@ -114,7 +113,7 @@ def bridge(
     tell(f"carrying {', '.join(topics)} {ways} {broker.host}:{broker.port}; Ctrl-C stops")
     if not sends:
         mqtt.carry_in(client)
-    prefix = os.path.commonprefix([re.split("[+#]", unshared(topic))[0] for topic in topics])  # noqa: RUF071 - no paths
+    prefix = feed_prefix(topics)
     run_watch(client, since, prefix, state, Sink(mqtt.send), beside=partial(mqtt.carry_in, client))
 
 

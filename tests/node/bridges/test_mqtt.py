@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from node.bridges.mqtt import Broker, MqttBridge
-from node.bridges.mqtt_rules import MqttRules
+from node.bridges.mqtt_rules import MqttRules, properties_of, topic_of
 from node.bridges.sink import Failure
 from node.client import Client, ReceivedRecord
 from tests.api.nodes import lone_node
@@ -25,6 +25,7 @@ from tests.hosts.nodes import seconds
 from tests.node.commands import COMMAND, dayfly
 from tests.processes import NodeProcess, free_port, wait_until
 from tests.programs import Program, running
+from validator.series import member
 
 
 def broker(folder: Path, port: int, *more: str) -> AbstractContextManager[Program]:
@@ -312,3 +313,40 @@ def test_a_login_over_tls(tmp_path: Path) -> None:
 def test_filters_that_cannot_work_are_refused(node: NodeProcess, topics: list[str], says: str) -> None:
     done = dayfly("bridge", "nonsense", "--node", node.url, *(f"--topic={topic}" for topic in topics))
     assert (done.code, says in done.err, len(done.err) < 500) == (2, True, True)
+
+
+@pytest.mark.parametrize(
+    ("topic", "names", "expected"),
+    [
+        ("home/#", ["home/kitchen/temp", "home/kitchen/hum", "home/door", "home"], None),
+        ("hall/lamp", ["hall/fan", "hall/lamp"], ["hall/lamp"]),
+        ("yard/+", ["yard/shed/temp", "yard/gate"], ["yard/gate"]),
+    ],
+)
+def test_a_value_goes_out_on_its_name(node, tmp_path, topic, names, expected):
+    port, client = free_port(), Client(node.url)
+    for name in names:
+        client.set(name, f"of {name}")
+    subscriber = "stdbuf", "-oL", "mosquitto_sub", "-d", "-p", port, "-t", "#", "-F", "got %t %p"
+    with broker(tmp_path, port), running(*subscriber) as heard:
+        heard.wait_for("SUBACK")
+        with carrying(node, port, topic) as out:
+            heard.wait_for(f"got {names[-1]} of {names[-1]}\n")
+            if "+" in topic:
+                out.wait_for("it is a value of yard/shed/temp")
+        got = [line for line in heard.log.read_text().splitlines() if line.startswith("got ")]
+    assert got == [f"got {name} of {name}" for name in expected or names]
+
+
+@pytest.mark.parametrize(
+    "name", ["home/lamp", "home/kitchen/temp", "lamp", "home/01hx5zzkbkactav9wevgemmvry"]
+)
+def test_a_value_that_comes_back_is_the_same_record(name):
+    id, series = member(name, "IYGCnSJObD2Z")
+    record = ReceivedRecord(id, "on", "", 0, 10**12, "", 2, attributes={"series": series})
+    rules, told = MqttRules("mqtt", 3_600_000), dict(properties_of(record))
+    topic = topic_of(id, series)
+    assert topic == ("home" if "01hx" in name else name)  # a message for later without a name of its own
+    for arrived_on in filter(None, (topic, id.rpartition("/")[0])):  # earlier releases use the second
+        assert rules.incoming(arrived_on, b"on", told, 60, 0).record["id"] == id
+    assert rules.incoming("home/fan", b"on", told, 60, 0).record["id"].startswith("home/fan/mqtt-")
