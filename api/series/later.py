@@ -6,6 +6,7 @@ import msgspec
 from msgspec.structs import replace
 from quart import Response, current_app, request
 
+from api.access.grant import current_grant
 from api.errors import Problem
 from api.http.fast_path import DELAY_HEADERS
 from api.http.params import Query, header_text
@@ -14,11 +15,13 @@ from api.openapi.declare import JSON, TEXT, Parameter, operation_of
 from api.publish import Wait, schedule
 from api.routes.posting import posted_text, requested_wait
 from api.series.values import as_value
-from api.series.views import ScheduledView, plan_view
+from api.series.views import PlanView, ScheduledView, plan_view
+from node.admission import PostedRecord
 from node.inputs.json_text import DELAY_NAMES
 from node.inputs.times import EXAMPLES, future_ms
 from node.node import Node
 from node.reach import Reach
+from node.series.plan import Plan
 
 _TIME: Final = {**TEXT, "minLength": 1}
 
@@ -68,9 +71,13 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
         if back:
             report_id, posted = as_value(name, posted, node.wall_ms()).id, replace(posted, id=None)
         posted = as_value(name, posted, due_ms)
+    may_repeat = node.get((report_id if failure else posted.id) or "") is not None
     plan, reach = await schedule(node, name, posted, due_ms, back or "", wait, failure or "", report_id)
+    shown = plan_view(plan)
+    if may_repeat and not current_grant().may_read(name):
+        shown = _as_requested(node, plan, posted, due_ms, report_id if failure else None)
     view = ScheduledView(
-        **msgspec.structs.asdict(plan_view(plan)),
+        **msgspec.structs.asdict(shown),
         name=name,
         warning=ONE_COPY if reach.ok < 2 and node.journal is None else "",
         reach=reach if wait else None,
@@ -78,6 +85,17 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
     response = json_response(view, {"content-type": JSON})
     response.status_code = 202 if _falls_short(reach, wait) else 201
     return response
+
+
+def _as_requested(
+    node: Node, plan: Plan, posted: PostedRecord, due_ms: int, failure_id: str | None
+) -> PlanView:
+    """Answer a repeat for a client that may not read: the plan that the node has found may be another's."""
+    given = posted.attributes or {}
+    failure = node.get(failure_id) if failure_id else None
+    if failure is not None and plan.planned != failure.time_stamp + 1:  # a later post has replaced its plan
+        return PlanView(failure.id, due_ms, failure.time_stamp + 1, posted.raw, given, expects=True)
+    return PlanView(plan.id, plan.due_at, plan.planned, posted.raw, given, plan.expects)
 
 
 def refuse_delay() -> None:

@@ -107,16 +107,16 @@ async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int,
     check_name(name)
     current_grant().require_retract(name)
     await require_ready(node)  # or values that have not arrived yet would stay
-    values, stored = node.series.history(name)[::-1], list[Record]()
-    has_plan = node.plans.get(name) is not None
-    with begin_wait(node, len(values) + 1, wait) as waiter:
+    values, carriers = [v.id for v in node.series.history(name)[::-1]], node.plans.keeper.carriers.ids(name)
+    has_plan, stored = node.plans.get(name) is not None, list[Record]()
+    with begin_wait(node, len(values) + len(carriers) + 1, wait) as waiter:
         if (cancelled := node.plans.cancel(name)) is not None:
+            if cancelled.verdict is not None and cancelled.verdict.code == "store-full":
+                await _retract_all(node, values)  # their tombstones need no room
             stored.append(accepted(node, cancelled)[0])
-        for start in range(0, len(values), SLICE_LINES):
-            if start:
-                await node.wait_for_peers()
-                await trio.lowlevel.checkpoint()
-            stored += [accepted(node, node.retract(v.id))[0] for v in values[start : start + SLICE_LINES]]
+            # The keeper would erase them too, but the answer must wait for the disk and the peers.
+            stored += await _retract_all(node, carriers, own=True)
+        stored += await _retract_all(node, values)
         if waiter is not None:
             waiter.ask([record.digest for record in stored])
         if error := await node.wait_until_safe(stored):
@@ -127,6 +127,17 @@ async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int,
             reach = min(waiter.reaches().values(), key=lambda reach: reach.ok)
             status = 202 if waiter.falls_short(reach) else 200
     return status, RetractedSeriesView(name, len(values), has_plan, reach)
+
+
+async def _retract_all(node: Node, ids: list[str], *, own: bool = False) -> list[Record]:
+    """Return the tombstones. Raises Problem."""
+    tombstones = list[Record]()
+    for count, id in enumerate(ids):
+        if count and not count % SLICE_LINES:
+            await node.wait_for_peers()
+            await trio.lowlevel.checkpoint()
+        tombstones.append(accepted(node, node.admission.retract(id, None, node.wall_ms(), own=own))[0])
+    return tombstones
 
 
 def _parse_rank(text: str | None) -> Rank | None:

@@ -1,6 +1,7 @@
-"""Keep the ledger up to date, copy its plans, fire them, and withdraw false alarms. No I/O and no clock.
+"""Keep the ledger up to date, copy its plans, fire them, withdraw false alarms, and erase retracted texts.
 
-A driver calls `tick` when `wait_s` has passed or `on_change` is called, and passes the result to the engine.
+No I/O and no clock. A driver calls `tick` when `wait_s` has passed or `on_change` is called, and passes the
+result to the engine.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -11,12 +12,13 @@ from cluster.protocol.engine_io import Now, Probe
 from eventbus import Event, EventBus, RecordStored
 from node.admission import Admission, PostResult, Submission
 from node.series import firing, order
+from node.series.carriers import Carrier, Carriers
 from node.series.ledger import Ledger, size_of
-from node.series.plan import Lifetimes, Plan, draft_of, message_of, read_plan
+from node.series.plan import LIFE_MS_MIN, Lifetimes, Plan, draft_of, message_of, read_plan
 from node.series.values import Values
 from storage import Store, candidates_of
 from validator import ExtendedRecord, Record
-from validator.series import PLAN_PREFIX, name_of, rank_of
+from validator.series import PLAN_PREFIX, follows_from_plan, name_of, rank_of
 
 # Records stored in one tick: a few milliseconds.
 TICK_RECORDS = 100
@@ -55,6 +57,7 @@ class Keeper:
         expired: Iterable[Record] = (),
     ) -> None:
         self.ledger = Ledger()
+        self.carriers = Carriers(ttl_ms)
         self.lifetimes = Lifetimes(ttl_ms)
         self.totals = dict.fromkeys(("fired", "withdrawn", "missed"), 0)
         self.on_change: Callable[[], None] = lambda: None
@@ -117,12 +120,33 @@ class Keeper:
             return False
         if offered and not self._has_room(plan):
             self._is_crowded = True
-        elif self._adopt(plan, wall_ms, held_ms=record.time_stamp) and plan.raw:
+            return True
+        if self._adopt(plan, wall_ms, held_ms=record.time_stamp) and plan.raw:
             # What ends a plan can arrive before it.
             for other in (self._store.get(plan.id, wall_ms), self._values.last_member(plan.name)):
                 if other is not None:
                     self._note_other(other, wall_ms)
+        if plan.raw:
+            self.carriers.add(record, plan, wall_ms, is_doomed=self._is_leftover(record, plan, wall_ms))
+            self._wake_to_erase()
         return True
+
+    def _is_leftover(self, record: Record, plan: Plan, wall_ms: int) -> bool:
+        """Whether a carrier arrives after its message was retracted, or may have been.
+
+        A node that was away copies its plan before it hears the news. By then the tombstones may have
+        expired, and a new plan may have replaced the cancel. So no copy of a finished plan is kept.
+        """
+        if (message := self._store.get(plan.id, wall_ms)) is not None and message.is_tombstone:
+            return True
+        newest, ttl_ms = self.ledger.get(plan.name), self.lifetimes.ttl_ms
+        if newest is None or not follows_from_plan(record) or record.ends_at(ttl_ms) <= wall_ms:
+            return False
+        return newest.planned > plan.planned or (not newest.raw and plan.due_at + ttl_ms <= wall_ms)
+
+    def _wake_to_erase(self) -> None:
+        if self.carriers.doomed:
+            self.on_change()
 
     def _has_room(self, plan: Plan) -> bool:
         """Beyond the store's limits, the ledger grows only by plans that the store takes."""
@@ -135,6 +159,8 @@ class Keeper:
         if record.is_tombstone:
             if plan := self.ledger.with_message(record.id):
                 self._retracted(plan, wall_ms)
+            self.carriers.retract(record.id)
+            self._wake_to_erase()
             return
         if not order.replaces_plans(record) or (plan := self.ledger.get(name_of(record))) is None:
             return
@@ -157,6 +183,9 @@ class Keeper:
 
     def _adopt(self, plan: Plan, wall_ms: int, held_ms: int | None = None) -> bool:
         """Take the plan if it is the newest. `held_ms` is the stamp of the record that it came in."""
+        if not plan.id:
+            self.carriers.cancel(plan.name, plan.planned)
+            self._wake_to_erase()
         old = self.ledger.get(plan.name)
         if old is not None and not order.outranks(plan, old):
             return False
@@ -192,7 +221,8 @@ class Keeper:
         if copy is None:
             self._wake_ms = inf
             return inf
-        wait_s = 0.0 if self._false else min(max(copy[0] - now.wall_ms, 0) / 1000, WAIT_S_MAX)
+        is_busy = self._false or self.carriers.doomed
+        wait_s = 0.0 if is_busy else min(max(copy[0] - now.wall_ms, 0) / 1000, WAIT_S_MAX)
         if due is not None:
             is_held = self._held_s < inf
             wait_s = min(wait_s, POLL_S if is_held else max(due[0] - now.wall_ms, 0) / 1000)
@@ -206,7 +236,9 @@ class Keeper:
             return None
         while self._false:
             self._withdraw(self._false.pop(), now.wall_ms)
-        self._copy_due(now.wall_ms)
+        self._copy_due(now.wall_ms)  # first, so that an empty plan is saved before the old ones are erased
+        for _ in range(min(len(self.carriers.doomed), TICK_RECORDS)):
+            self._erase(self.carriers.doomed.popleft(), now.wall_ms)
         if self._first_due(now.wall_ms) is not None:
             self._held_s = max(min(self._held_s, now.s), contacts.awake_s)
             if firing.is_informed(contacts, now, self._held_s):
@@ -249,6 +281,7 @@ class Keeper:
                 return
             if wall_ms >= self.lifetimes.end_ms(plan):
                 self.ledger.drop(plan.name)
+                self.carriers.drop(plan.name)
             else:
                 self._copy(plan, wall_ms)
 
@@ -260,6 +293,12 @@ class Keeper:
     def _next_copy_ms(self, plan: Plan, after_ms: int) -> int:
         lifetimes = self.lifetimes
         return min(lifetimes.copy_ms(plan, lifetimes.copy_at(plan, after_ms) + 1), lifetimes.end_ms(plan))
+
+    def _erase(self, carrier: Carrier, wall_ms: int) -> None:
+        """With the carrier's time stamp, all nodes make the same tombstone, and it ends when a copy would."""
+        tombstone = Record.of(carrier.id, "", "", carrier.time_stamp)
+        is_old = tombstone.ends_at(self.lifetimes.ttl_ms) < wall_ms + LIFE_MS_MIN
+        self._admission.withdraw(tombstone, wall_ms if is_old else min(carrier.time_stamp, wall_ms))
 
     def _withdraw(self, message: Record, wall_ms: int) -> None:
         self.totals["withdrawn"] += self._admission.withdraw(message, wall_ms)

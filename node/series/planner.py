@@ -124,18 +124,20 @@ class Planner:
         """Store an empty plan, even if no plan is known: one may be on its way.
 
         Returns:
-            None if no plan is known and the empty one was refused, as under `--validator ed25519`.
+            None if no plan is known and none could follow: the nodes cannot sign, as under
+            `--validator ed25519`, or the name's last value is too far ahead of the clock.
         """
         wall_ms, previous = self._wall_ms(), self._ledger.get(name)
         if _name_error(name):
             return None
+        if refusal := self._admission.obstacle(wall_ms):
+            return refusal
         if verdict := self._order_error(name, wall_ms):
             submission = self._admission.refuse(verdict)
-        elif refusal := self._admission.obstacle(wall_ms):
-            submission = refusal
         else:
             submission = self.keeper.store(order.replaced(name, previous, self._rank(name, wall_ms)), wall_ms)
-        return None if submission.verdict and not (previous and previous.id) else submission
+        is_needless = submission.result is PostResult.REFUSED and not (previous and previous.id)
+        return None if is_needless else submission
 
     def claim(self, message: Record, task: str) -> bool:
         """Return whether this node is the first, as far as it knows, to do `task` for a plan's message.

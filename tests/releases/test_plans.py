@@ -32,3 +32,28 @@ def test_an_older_node_shows_no_plan_and_shows_the_message(tmp_path):
         assert shown() == [[plan["id"]]] * 3
         assert old.get(f"/v1/records/{plan['id']}")["raw"] == "no backup"
         assert len(old.peers) == 1
+
+
+@pytest.mark.heavy
+def test_a_retracted_text_leaves_the_disks_of_an_older_node_and_of_one_that_was_off(tmp_path):
+    folders = [tmp_path / name for name in ("new", "away", "old")]
+
+    def holders():
+        files = [path for folder in folders for path in folder.glob("journal*")]
+        return {path.parent.name for path in files if b"SECRET" in path.read_bytes()}
+
+    (code := tmp_path / "code").mkdir()
+    unpack(code)
+    with cluster() as c:
+        new, away = (c.add("--data-dir", str(folder)) for folder in folders[:2])
+        ours, c.code = c.code, code
+        c.add("--data-dir", str(folders[2]))
+        c.wait_linked()
+        assert new.ask("PUT", "/v1/series/home/code?in=3d&wait=all&timeout=30s", "SECRET").status == 201
+        wait_until(lambda: len(holders()) == 3, "all have saved the plan")
+        away.kill()
+        assert new.ask("DELETE", "/v1/series/home/code").json()["cancelled"]
+        wait_until(lambda: holders() == {"away"}, "the running nodes have erased it")
+        c.code = ours
+        c.add("--data-dir", str(folders[1]))
+        wait_until(lambda: not holders(), "the node that returns has erased it")
