@@ -31,6 +31,7 @@ def twice(node, installed, tmp_path):
     (tmp_path / "temp").write_text("41000\n")
     places = {
         "http://127.0.0.1:8080": node.url,
+        "http://nas:8080": node.url,
         "/usr/local/bin/backup": "true",
         "/usr/local/bin/dayfly": "dayfly",
         "/sys/class/thermal/thermal_zone0/": "",
@@ -59,7 +60,10 @@ def test_the_commands(twice, node):
 def test_cron_and_systemd(twice, node, tmp_path):
     need("systemd-analyze")
     service, timer = blocks("ini")
-    for command in (blocks("crontab")[0].split(" ", 5)[5], re.findall("ExecStart=(.*)", service)[0]):
+    for command in (
+        "export " + blocks("crontab")[0].replace("30 2 * * * ", ""),
+        re.findall("ExecStart=(.*)", service)[0],
+    ):
         Client(node.url).retract_series("backups/nightly")
         assert twice(command) == ["", ""]
         assert next(Client(node.url).series(prefix="backups/")).plan.expects
