@@ -4,7 +4,7 @@ ntfy runs Go templates. Here a template only looks up values, so its cost is bou
 """
 
 import re
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -27,10 +27,18 @@ TITLE_BYTES_MAX: Final = 1_024
 # Go's words for a missing field or null.
 _MISSING: Final = "<no value>"
 
-_WORKS: Final = "use field paths such as {{.alert.name}}, or the template " + " or ".join(NAMED)
+_WORKS: Final = (
+    "use field paths such as {{.alert.name}} and {{(index .alerts 0).name}}, or the template "
+    + " or ".join(NAMED)
+)
 
 # The inside of `{{ }}`. A dash with a blank beside it trims the text on that side.
-_PATH: Final = re.compile(r"(-\s)?\s*+(\.|(?:\.[^\W\d]\w*+)++)\s*?(\s-)?")
+_ACTION: Final = re.compile(r"(-\s)?(.*?)(\s-)?", re.DOTALL)
+_FIELD: Final = r"\.[^\W\d]\w*+"
+# What `index` reads is its first argument. So all calls and parentheses open before the one field path.
+_START: Final = re.compile(rf"((?:index\s++)?(?:\(\s*+(?:index\s++)?)*+)((?:{_FIELD})++|\.)")
+# After that path: a closing parenthesis with more fields, or a further argument of `index`.
+_STEP: Final = re.compile(rf'\s*+\)((?:{_FIELD})*+)|\s++(-?[0-9]{{1,18}}|"(?:[^"\\]|\\.)*+"|`[^`]*+`)')
 _DISALLOWED: Final = re.compile(r"-?\s*(call|template|define)\b")
 
 # Numbers stay as they were written.
@@ -38,6 +46,12 @@ _DATA = msgspec.json.Decoder[object](float_hook=lambda text: msgspec.Raw(text.en
 _VALID = msgspec.json.Decoder(msgspec.Raw)
 
 _Value = TypeVar("_Value")
+
+
+class _Index(NamedTuple):
+    """An argument of `index`. Unlike a field's name, it fails on a value that cannot have it."""
+
+    key: int | str
 
 
 def uses_template(params: NtfyParams) -> bool:
@@ -83,14 +97,17 @@ def _render(field: str, template: str, data: object, bytes_max: int) -> str:
     parts, size = [first], 0
     for action in actions:
         inside, closed, after = action.partition("}}")
-        if not closed or (path := _PATH.fullmatch(inside)) is None:
-            shown = ("{{" + inside + closed)[:80]
+        shown, marks = ("{{" + inside + closed)[:80], _ACTION.fullmatch(inside)
+        if not (closed and marks) or (steps := _steps(marks[2].strip())) is None:
             number = 40044 if _DISALLOWED.match(inside) else 40043
             raise _invalid(number, f"the {field} has {shown!r}, which is no field path; {_WORKS}")
-        if path[1]:
+        if marks[1]:
             parts[-1] = parts[-1].rstrip()
-        value = _look_up(data, path[2])
-        parts += [value, after.lstrip() if path[3] else after]
+        try:
+            value = _look_up(data, steps)
+        except LookupError as error:
+            raise _invalid(40045, f"the {field} has {shown!r}, but {error}") from None
+        parts += [value, after.lstrip() if marks[3] else after]
         if (size := size + len(value)) > bytes_max:
             break
     text = "".join(parts)
@@ -99,9 +116,43 @@ def _render(field: str, template: str, data: object, bytes_max: int) -> str:
     return text
 
 
-def _look_up(value: object, path: str) -> str:
-    for key in filter(None, path.split(".")):
-        value = value.get(key) if isinstance(value, dict) else None
+def _steps(action: str) -> list[str | _Index] | None:
+    """Return the fields and indexes that lead to the value, or None if the action is anything else."""
+    if (found := _START.match(action)) is None:
+        return None
+    opened = re.findall(r"index|\(", found[1])
+    steps: list[str | _Index] = [*filter(None, found[2].split("."))]
+    while found.end() < len(action):
+        if (found := _STEP.match(action, found.end())) is None:
+            return None
+        in_call = opened[-1:] == ["index"]
+        if found[2] is None and len(opened) > in_call:
+            del opened[-1 - in_call :]
+            steps += filter(None, found[1].split("."))
+        elif found[2] and in_call:
+            try:
+                steps.append(_Index(found[2][1:-1] if found[2][0] == "`" else msgspec.json.decode(found[2])))
+            except msgspec.DecodeError:
+                return None
+        else:
+            return None
+    return None if "(" in opened else steps
+
+
+def _look_up(value: object, steps: list[str | _Index]) -> str:
+    """Raises LookupError for an index that does not fit, as Go does."""
+    for step in steps:
+        if isinstance(step, str):
+            value = value.get(step) if isinstance(value, dict) else None
+        elif isinstance(value, dict) and isinstance(step.key, str):
+            value = value.get(step.key)
+        elif isinstance(value, list) and isinstance(step.key, int):
+            if not 0 <= step.key < len(value):
+                raise LookupError(f"the list has {len(value)} elements, which count from 0")
+            value = value[step.key]
+        else:
+            kind = "list" if isinstance(step.key, int) else "object"
+            raise LookupError(f"the JSON has no {kind} there")
     if value is None:
         return _MISSING
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()

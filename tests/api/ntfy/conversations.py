@@ -260,6 +260,8 @@ CONVERSATIONS = {
     "template title": renders("{{.a}}", {"a": "x", "b": "y"}, "Title: on {{.b}}"),
     "template priority": renders("{{.a}}", {"a": "x", "p": 5}, "Priority: {{.p}}"),
     "template missing field": renders("{{.a}} {{.b}}", {"a": "x"}),
+    "template index": renders('{{(index .e 0).a}} {{index .e 1 "b.c"}}', {"e": [{"a": "x"}, {"b.c": 2}]}),
+    "template index too large": renders("{{index .e 1}}", {"e": ["x"]}),
     "template logic": renders("{{if .a}}yes{{end}}", {"a": "x"}),
     "template broken": renders("{{.a", {"a": "x"}),
     "template without json": posts("Template: yes", "Message: {{.a}}"),

@@ -143,3 +143,36 @@ def test_a_webhook_that_is_longer_than_a_text_is_no_attachment():
         ]
     assert (answers[0]["title"], "attachment" in answers[0]) == ("Alert: DiskFull (3000 firing)", False)
     assert answers[1]["code"] == 41303
+
+
+LISTS = {"e": [{"title": "A", "n": [5, 6]}, {"title": "B"}, None], "l": {"a.b": "x", 'q")': "y"}, "s": "hey"}
+
+
+@pytest.mark.parametrize(
+    ("template", "text"),
+    [
+        ("{{(index .e 0).title}}", "A"),
+        ("a {{- ( index .e 1 ).title -}} b", "aBb"),
+        ('{{index .e 0 "n" 1}} {{index (index .e 0).n 0}}', "6 5"),
+        (r'{{index .l "a.b"}} {{index .l `a.b`}} {{index . "l" "q\")"}}', "x x y"),
+        ('{{index .l "no"}}|{{(index .e 0).no.x}}|{{(index .e 2).a}}', "|".join(["<no value>"] * 3)),
+    ],
+)
+def test_index_takes_an_element(template, text):
+    assert made(LISTS, message=template)[0] == text
+
+
+@pytest.mark.parametrize(
+    ("action", "code"),
+    [
+        *((f"index {rest}", 40045) for rest in (".e 3", ".e -1", '.e "a"', ".l 0", ".no 0", ".s 0")),
+        *((broken, 40043) for broken in ("(index .e 0", "index .e 0).title", "(index .e 0).", "index")),
+        *((broken, 40043) for broken in ("(index .e 0) .title", ".e 0", r'index .l "\q"', "")),
+        pytest.param("index .e " + "9" * 5_000, 40043, id="long"),
+        pytest.param("(" * 8_000 + ".s" + ")" * 7_999, 40043, id="deep"),
+    ],
+)
+def test_an_index_that_fails_is_named(action, code):
+    with pytest.raises(Problem) as refused:
+        made(LISTS, title="{{" + action + "}}")
+    assert (refused.value.ntfy, "the title has '{{" in refused.value.detail) == (code, True)
