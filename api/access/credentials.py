@@ -55,30 +55,37 @@ class Credentials:
         # Always compare with all secrets, so that the timing leaks nothing.
         is_user = _same(user, sha256(self.user.encode()).digest()) & _same(password, self.password)
         # Browsers, `curl -u` and the ntfy app can send a token only as a password, with any user name.
-        may_write = is_user | _same(token, self.write_token) | _same(password, self.write_token)
-        may_read = _same(token, self.read_token) | _same(password, self.read_token)
+        in_basic = _basic_token(given.strip())
+        may_write = is_user | _same(token, self.write_token) | _same(in_basic, self.write_token)
+        may_read = _same(token, self.read_token) | _same(in_basic, self.read_token)
         if may_write or may_read:
             return Right.WRITE if may_write else Right.READ
-        return Right.WRITE if _same(token or password, self.admin_token) else None
+        return Right.WRITE if _same(token or in_basic, self.admin_token) else None
 
     def is_admin(self, headers: Headers) -> bool:
         given = [value.split() for name, value in headers if name == b"authorization"]
         if len(given) != 1 or len(given[0]) != 2:
             return False
         scheme, secret = given[0][0].lower(), given[0][1]
-        token = secret if scheme == b"bearer" else _split_basic(secret)[1] if scheme == b"basic" else b""
+        token = secret if scheme == b"bearer" else _basic_token(secret) if scheme == b"basic" else b""
         return _same(token, self.admin_token)
 
 
 def secret_in(authorization: bytes) -> bytes:
-    """Return the Bearer token or the Basic password; empty for any other scheme."""
+    """Return the token of the scheme Bearer or Basic; empty for any other scheme."""
     if authorization.startswith(b"Bearer "):
         return authorization[7:].strip()
     scheme, _, given = authorization.strip().partition(b" ")
     scheme = scheme.lower()
     if scheme == b"bearer":
         return given.strip()
-    return _split_basic(given.strip())[1] if scheme == b"basic" else b""
+    return _basic_token(given.strip()) if scheme == b"basic" else b""
+
+
+def _basic_token(given: bytes) -> bytes:
+    """Return the password, or the user if there is none, as `http://TOKEN@HOST` sends it."""
+    user, password = _split_basic(given)
+    return password or user
 
 
 def _split_basic(given: bytes) -> tuple[bytes, bytes]:

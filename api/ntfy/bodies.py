@@ -16,6 +16,10 @@ FORM_FIELDS_MAX: Final = 64
 # What other services call the text. ntfy would drop it, and the phone would show "triggered".
 _TEXT_KEYS: Final = ("raw", "text", "body", "content", "msg")
 
+_NO_TOPIC: Final = (
+    "the URL names no topic; post a text to /TOPIC, such as /alerts. `/` takes a JSON object, but "
+)
+
 
 class _Strict(JsonMessage, frozen=True, forbid_unknown_fields=True):
     """Refuses all that needs `_rewrite`, so that a key such as `Message` is not skipped."""
@@ -33,7 +37,9 @@ def read_json(body: bytes, content_type: str = "") -> tuple[str, dict[str, str]]
     try:
         message = parse_json(body, _STRICT, "", content_type, _rewrite)
     except Problem as problem:
-        raise Problem(problem.code, problem.detail, ntfy=40024) from None
+        # The opening brace may follow a byte-order mark and blanks, in UTF-32 too.
+        advice = "" if body.lstrip(b"\0\xef\xbb\xbf\xfe\xff \t\r\n").startswith(b"{") else _NO_TOPIC
+        raise Problem(problem.code, advice + problem.detail, ntfy=40024) from None
     if not message.topic:
         raise Problem("bad-request", 'the JSON names no topic; add "topic", or post to /TOPIC', ntfy=40009)
     fields = msgspec.structs.asdict(message) | {"tags": ",".join(message.tags or ())}
