@@ -265,7 +265,7 @@ class Access:
         """Count a wrong secret, and return its refusal."""
         self._guesses.charge(address, 1, now_s)
         problem = self._unauthorized(
-            "the password or token is wrong; send a token as `Authorization: Bearer TOKEN`, or as the password"
+            "the password or token is wrong; send a token as `Authorization: Bearer TOKEN` or as the password"
         )
         refused = self._statistics.requests_unauthorized
         self._log_rarely(
