@@ -11,6 +11,7 @@ from cluster.broadcast.dissemination import large_among
 from cluster.protocol.messages import WireRecord
 from cluster.protocol.replica import Admitted
 from eventbus import Event, EventBus, RecordRetracted, RecordStored, RecordSuperseded
+from node.admission.file_conflicts import FileConflicts, veto_id
 from node.admission.posts import RESERVED_PREFIXES, OwnRecord, PostedRecord, PostResult, Submission, is_hidden
 from node.admission.series_order import SeriesOrder
 from node.inputs.duration import duration_s
@@ -82,6 +83,7 @@ class Admission:
         self.on_retracted: Callable[[Record], None] = lambda record: None
         self.screen: Callable[[list[Record], int], list[Record]] = lambda records, wall_ms: records
         self.series_order = SeriesOrder()
+        self.file_conflicts = FileConflicts(self, store)
         self.totals = dict.fromkeys(TOTALS, 0)
         self.refused = Counter[str]()
 
@@ -166,6 +168,8 @@ class Admission:
         self._last_ms = own_ms
         self.totals["retracted"] += 1
         notes = self._note_series(made, answer.loser, wall_ms)
+        if held is not None and (veto := veto_id(held)):
+            notes += self._store_note(veto, "", made.time_stamp, wall_ms)
         self._bus.publish(_retracted(made, answer.loser, ""), RecordStored(answer.seq, made, ""), *notes)
         return Submission(PostResult.STORED, made, held=held is not None)
 
@@ -182,14 +186,20 @@ class Admission:
         """Return the record that a post with attributes would be now, or its refusal. Store nothing."""
         return self.obstacle(wall_ms) or self._validate((posted,), [wall_ms], wall_ms)[0]
 
-    def store_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Submission:
-        """Sign and store a record that other nodes make too. Like theirs, it is taken if the disk fails."""
+    def make_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Record | Submission:
+        """Return the record that `store_own` would store, or its refusal."""
         signature = self._chain.sign(id, raw, label)
         if not isinstance(signature, str):
             return Submission(PostResult.REFUSED, verdict=signature)
         record = Record.of(id, raw, signature, time_stamp, label, self._ttl_ms)
         if (verdict := self._chain.check(record, wall_ms)).outcome is not Outcome.ACCEPT:
             return Submission(PostResult.REFUSED, verdict=verdict)
+        return record
+
+    def store_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Submission:
+        """Sign and store a record that other nodes make too. Like theirs, it is taken if the disk fails."""
+        if isinstance(record := self.make_own(id, raw, label, time_stamp, wall_ms), Submission):
+            return record
         (answer,) = self._store.add_many((record,), wall_ms, first_stays=True)
         if not isinstance(answer, Inserted):
             return self._not_stored(answer, record)
@@ -218,11 +228,13 @@ class Admission:
             self.on_retracted(loser)
         if loser is None or is_hidden(loser) or not (text := note_text(loser)):
             return []
-        id = note_id(tombstone.id)
+        return self._store_note(note_id(tombstone.id), text, tombstone.time_stamp, wall_ms)
+
+    def _store_note(self, id: str, text: str, time_stamp: int, wall_ms: int) -> list[RecordStored]:
         signature = self._chain.sign(id, text, "")
         if not isinstance(signature, str):
             return []
-        note = Record.of(id, text, signature, tombstone.time_stamp)
+        note = Record.of(id, text, signature, time_stamp)
         (answer,) = self._store.add_many((note,), wall_ms, first_stays=True)
         return [RecordStored(answer.seq, note, "")] if isinstance(answer, Inserted) else []
 
@@ -326,7 +338,7 @@ class Admission:
         news: list[Event] = []
         notes: list[RecordStored] = []
         valid = self._validate_relayed(records, wall_ms, admitted)
-        offered = self.screen(valid, wall_ms)
+        offered = self.file_conflicts.screen(self.screen(valid, wall_ms), wall_ms)
         if offered is not valid:
             admitted.ignored += sorted({r.digest for r in valid} - {r.digest for r in offered})
         try:

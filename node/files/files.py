@@ -19,6 +19,7 @@ from cluster.files.availability import COMPLETE
 from cluster.service import ClusterService
 from eventbus import Event, EventBus, RecordStored, Wakeup
 from node.admission import is_reserved
+from node.admission.file_conflicts import as_version
 from node.files.copies import Content, Copies
 from node.files.views import CopyView, FilesView
 from node.files.whereabouts import Whereabouts
@@ -116,6 +117,8 @@ class Files:
             return old
         manifest = None if record is None else manifest_of(record)
         file = None if record is None or manifest is None else File(record, manifest)
+        if old is not None and record is not None:  # it has lost its id, and its version needs the bytes
+            self.get(as_version(old.record)[0])
         # The winner of a conflict may have the same bytes as the loser. Then they stay.
         if content is not None and (manifest is None or manifest.content != content.availability.content):
             self._forget(id)

@@ -70,6 +70,7 @@ class Videos:
         )
         self._wakeup = Wakeup()
         self._polled = Wakeup()
+        admission.file_conflicts.prepare = self._forbid_like
 
     # --- following the node -----------------------------------------------------------------------------
 
@@ -144,6 +145,10 @@ class Videos:
         """
         job = None if self._is_off else self._job_index.note(record)
         return job is None or self._scheduler.cancel(job, self._clock())
+
+    def _forbid_like(self, old: Record, new: Record) -> bool:
+        """Forbid `new` if `old` was ever cancelled. The store is asked, as the index is empty at a start."""
+        return self._job_index.held(Job(old.id, old.key).id_of("stop/0")) is None or self.forbid(new)
 
     def _order(self, order: Callable[[Job, Now], bool], job: Job) -> None:
         if not order(job, self._clock()):
