@@ -71,8 +71,8 @@ WALL_CLOCK = {
     *("time.time", "time.time_ns", "time.localtime", "time.gmtime"),
     *("datetime.now", "datetime.utcnow", "datetime.today", "date.today"),
 }
-# Besides the demo: the node, the client, which makes ids, and the commands that show a record's age.
-WALL_CLOCK_READERS = {"node/node.py", "node/client/client.py", "node/cli/records.py"}
+# Besides the demo: the node, the client, which makes ids and renews files, and the commands that show an age.
+WALL_CLOCK_READERS = {"node/node.py", "node/client/client.py", "node/client/upload.py", "node/cli/records.py"}
 
 PLATFORM_NAMES = (
     *("sys.platform", "os.name", "os.uname", "platform.system"),

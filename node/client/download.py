@@ -122,14 +122,24 @@ class _Download:
                 self._receive(response)
                 return
             url = urlsplit(response.headers.get("location", ""))
-        # The node keeps no files and names another one. The user did not name it, so it gets no credentials.
-        self._transfer.address = NodeAddress(f"{url.scheme}://{url.netloc}", ca=self._transfer.address.ca)
+        # The user did not name the other node, so it gets no credentials.
+        asked, other = self._transfer.address, f"{url.scheme}://{url.netloc}"
+        self._transfer.address = NodeAddress(other, ca=asked.ca)
         try:
             self._attempt(may_move=False)
-        except NodeRefused as refused:
-            if refused.status != 401:
+        except (NodeRefused, NodeUnreachable) as error:
+            if isinstance(error, NodeRefused) and error.status not in (401, 403):
                 raise
-            raise NodeUnreachable(f"the file is at {self._transfer.address.node}; add it to --node") from None
+            raise NodeUnreachable(self._why_elsewhere(asked.node, other, error)) from None
+
+    def _why_elsewhere(self, asked: str, other: str, error: Exception) -> str:
+        own = [node for node in self._file.nodes[:1] if node.http == asked.rstrip("/")]
+        why = f"has no room for {self._file.id!r} (see --files-max, and its free disk space)"
+        if not own or own[0].state == "off":
+            why = "keeps no files (see --files)" if own else f"{why}, or keeps no files"
+        cause = "it needs a token" if isinstance(error, NodeRefused) else str(error).partition("; ")[0]
+        fix = f"log in with `dayfly login {other}`, and add it to --node"
+        return f"{asked} {why}; {other} has the file, but {cause}; {fix}"
 
     def _receive(self, response: NodeResponse) -> None:
         node, size = self._transfer.address.node, self._file.size

@@ -140,5 +140,5 @@ def _is_transient(error: Exception) -> bool:
 
 
 def _concerns_one_node(error: Exception) -> bool:
-    """Another node may have the file, or more space."""
-    return isinstance(error, NodeRefused) and error.status in (404, 413, 503, 507)
+    """Another node may also have the file, or higher limits. An upload is safe to repeat there."""
+    return isinstance(error, NodeRefused) and (error.is_local_trouble or error.status in (404, 413, 503, 507))

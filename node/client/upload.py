@@ -35,7 +35,7 @@ from node.files.media_types import HEAD_BYTES, type_by_content, type_by_name
 from node.files.views import CopyView, FileView
 from node.inputs.names import base_name
 from node.inputs.text import decode
-from node.new_id import make_id
+from node.new_id import make_id, new_member
 from node.reach import Reach
 from validator.manifest import FILE_TYPE, MEDIA_TYPE, FileHasher, Manifest, parse_manifest
 from validator.series import member
@@ -49,6 +49,11 @@ _LOCATIONS_MAX = 100
 
 class BadFile(BadOption):
     """This file cannot be sent, but others with the same options can."""
+
+
+def is_stale(item: ReceivedRecord | FileView, at_ms: int) -> bool:
+    """Whether half of its life is over. Whoever sends at least that often never lets a file expire."""
+    return item.expires_at - at_ms < at_ms - item.time_stamp
 
 
 def sent_name(path: str) -> str:
@@ -161,14 +166,15 @@ class FileMetadata:
         return self.series_name == self.id and self._signer is None and not self.renews
 
     def follow(self, newest: ReceivedRecord, manifest: Manifest) -> None:
-        """Become the version after `newest`, or `newest` itself if that has the same bytes.
+        """Become the version after `newest`, or `newest` itself if that has the same bytes and is not stale.
 
         The client chooses the id, because a signature covers it. It depends only on the two versions, so an
         upload resumes, and a failover stores the file once.
         """
         assert self.series_name is not None
         other = parse_manifest(newest.raw) if newest.attributes.get("type") == FILE_TYPE else None
-        if other is not None and other.sha256 == manifest.sha256 and not self.renews:
+        renews = self.renews or is_stale(newest, _now_ms())
+        if other is not None and other.sha256 == manifest.sha256 and not renews:
             self.id, series = newest.id, newest.attributes.get("series", "")
         else:
             entropy = int.from_bytes(hashlib.sha256(f"{newest.digest}{manifest.sha256}".encode()).digest())
@@ -176,6 +182,12 @@ class FileMetadata:
         self.attributes.pop("series", None)
         if series:
             self.attributes["series"] = series
+
+    def renew_unread(self) -> None:
+        """Become a new version, for a client that may not read the newest."""
+        assert self.series_name is not None
+        self.id, self.attributes["series"] = new_member(self.series_name, _now_ms())
+        self.series_name = None
 
     def skip_id(self) -> None:
         """Leave a retracted id for another, the same in every process, so that the upload can resume."""
@@ -254,7 +266,7 @@ class FileSender:
         except NodeRefused as refused:
             if refused.code != "forbidden":
                 raise
-            return self._put()
+            return self._put_or_renew()
         tus = TusUpload(self._ask, self.file.manifest.size)
         query = {"id": self.metadata.id}
         if self._needs_others():
@@ -276,7 +288,11 @@ class FileSender:
                 why = f"{manifest.name!r} changed while it was sent; send a copy that nothing writes to"
                 raise NodeRefused(refused.status, refused.code, why) from None
         self.locations.forget()
-        return self.transfer.availability(self.metadata.id) if self.wait is None else self._wait_for_nodes()
+        file = self.transfer.availability(self.metadata.id) if self.wait is None else self._wait_for_nodes()
+        if file.sha256 != manifest.sha256:  # an earlier file from another node has just taken the id
+            self._has_chosen = False
+            return self.attempt()
+        return file
 
     def attempt_at_once(self) -> FileView:
         """Like `attempt`, but usually in one request instead of six. For a file too small to resume."""
@@ -286,6 +302,14 @@ class FileSender:
             except NodeRefused as refused:
                 if refused.code != "forbidden":
                     raise
+        return self._put()
+
+    def _put_or_renew(self) -> FileView:
+        """Only the answer to an upload tells a token that may not read how old the newest version is."""
+        began_ms, file = _now_ms(), self._put()
+        if self.metadata.series_name is None or not is_stale(file, began_ms):
+            return file
+        self.metadata.renew_unread()
         return self._put()
 
     def _put(self) -> FileView:
@@ -433,3 +457,7 @@ def wait_for_nodes(
         if enough or not (pending or file.nodes_unlisted) or now_s >= deadline_s:
             return replace(file, reach=reach)
         time.sleep(_POLL_S)
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000

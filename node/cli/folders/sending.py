@@ -26,13 +26,13 @@ from node.client.upload import (
     FileSender,
     LocalFile,
     UploadLocations,
+    is_stale,
     needs_upload,
     reach_of,
     read_file,
     sent_name,
     wait_for_nodes,
 )
-from node.new_id import new_member
 from node.reach import Reach
 from validator.manifest import CHUNK_BYTES, Manifest
 
@@ -63,11 +63,6 @@ class Outcome:
     returned: list[str] = field(default_factory=list[str])
     orphans: list[str] = field(default_factory=list[str])
     stop: BaseException | None = None
-
-
-def is_stale(item: ReceivedRecord | FileView, at_ms: int) -> bool:
-    """Whether half of its life is over. Whoever sends at least that often never lets a file expire."""
-    return item.expires_at - at_ms < at_ms - item.time_stamp
 
 
 class FolderSender:
@@ -235,8 +230,7 @@ class FolderSender:
             raise BadFile("it expires soon, and only a node of a later release can renew it")
         if not self._may_read and is_stale(file, now_ms()):
             plan, metadata = "renewed", self._metadata(name)
-            metadata.id, metadata.attributes["series"] = new_member(name, now_ms())
-            metadata.series_name = None
+            metadata.renew_unread()
             file = self._store(name, metadata, move)
         return "sent" if plan == "unchanged" else plan, file
 
