@@ -1,4 +1,4 @@
-"""`dayfly post`, `dayfly set` and `dayfly retract`."""
+"""`dayfly post` and `dayfly set`."""
 
 import json
 import os
@@ -14,37 +14,24 @@ from pathlib import Path
 from typing import IO, Any, NoReturn, cast
 
 import click
-import msgspec
 
 from node.cli.attributes import attribute_options
+from node.cli.changes import end_partial, reached, signing, timeout_option, wait_option, waiting_query
 from node.cli.options import json_option, node_options, text_to_send, wants_json
-from node.cli.pasted import plain_record
-from node.cli.peer_words import ISOLATED, listed, tell_lost
+from node.cli.peer_words import tell_lost
 from node.cli.records import now_ms
+from node.cli.retract import retract as retract
 from node.cli.series.plans import delay_option, print_plan
-from node.client import Client, NodeRefused, NodeUnreachable, Reach, Receipt
-from node.client.ids import default_prefix
+from node.client import Client, NodeRefused, NodeUnreachable, Receipt
+from node.client.ids import LearnedPrefix, default_prefix
 from node.client.request import NodeResponse
-from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
+from node.client.series import SeriesRequests
 from node.inputs.names import plain
 from node.inputs.text import NotText, decode, sniff
 from node.new_id import new_id, new_ids
 from node.system import END_OF_INPUT
-from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, tell
+from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell
 from validator import RAW_BYTES_MAX
-
-_wait_option = click.option(
-    "--wait",
-    callback=text_to_send,
-    metavar="all|N",
-    help="Wait until all nodes, or N nodes, have confirmed the change.",
-)
-_timeout_option = click.option(
-    "--timeout",
-    callback=text_to_send,
-    metavar="TIME",
-    help="Longest time for --wait, up to 60s.  [default: 2s]",
-)
 
 
 def _due_time(_ctx: click.Context, _param: click.Parameter, value: str | None) -> datetime | None:
@@ -90,8 +77,8 @@ def _due_time(_ctx: click.Context, _param: click.Parameter, value: str | None) -
     metavar="WHEN",
     help="Post it at a time in your zone, such as 'friday 10am'.",
 )
-@_wait_option
-@_timeout_option
+@wait_option
+@timeout_option
 @node_options
 @json_option
 def post(
@@ -125,7 +112,7 @@ def post(
     """
     if words and file is not None:
         end("give a text or --file, not both", EXIT_USAGE)
-    query = _waiting(wait, timeout)
+    query = waiting_query(wait, timeout)
     if is_later := delay is not None or at is not None:
         _check_later(delay, at, {"--lines": lines, "--wait": wait, "--sign": key_file})
     if lines:
@@ -140,9 +127,17 @@ def post(
         return
     record: dict[str, Any] = {"id": id, "raw": raw, "attributes": attributes or None, "ttl": ttl}
     if key_file is not None:
-        _signing(key_file, client)(record)
-    with client.ask_post(query=query, **record) as response:
-        response.read()
+        signing(key_file, client)(record)
+
+    def ask(id: str | None) -> NodeResponse:
+        with client.ask_post(query=query, **(record | {"id": id})) as response:
+            response.read()
+        return response
+
+    if record["id"] is None and len(client.addresses) > 1:  # only with an id can every failure go on
+        response = LearnedPrefix().use(client.ask, new_id(now_ms()), ask)
+    else:
+        response = ask(record["id"])
     _print_receipt(response, None, wait, as_json)
 
 
@@ -178,8 +173,8 @@ class _TakesNegativeNumbers(click.Command):
 )
 @attribute_options
 @click.option("--ttl", callback=text_to_send, metavar="TIME", help="How long the value lives, such as 10m.")
-@_wait_option
-@_timeout_option
+@wait_option
+@timeout_option
 @node_options
 @json_option
 def set_value(
@@ -201,7 +196,7 @@ def set_value(
 
     Earlier values stay until they expire. A message or alarm that waits under this name is cancelled.
     """
-    query = _waiting(wait, timeout)
+    query = waiting_query(wait, timeout)
     with SeriesRequests(client.ask, now_ms).ask_set(
         name, _text(words, None), attributes, ttl, key_file, query
     ) as response:
@@ -218,11 +213,11 @@ def _print_receipt(response: NodeResponse, name: str | None, wait: str | None, a
         expires = datetime.fromtimestamp(receipt.expires_at / 1000).strftime("%a %H:%M:%S")
         click.echo(
             f"{plain(name or receipt.id)}  {what}, {receipt.size} bytes, expires {expires}"
-            + _reached(receipt.reach)
+            + reached(receipt.reach)
         )
     tell_lost(receipt.reach, "may lack the record")
     if receipt.reach is not None and response.status == 202:
-        _end_partial(receipt.reach, wait, "have the record")
+        end_partial(receipt.reach, wait, "have the record")
 
 
 def _post_lines(
@@ -231,7 +226,7 @@ def _post_lines(
     """`common` has the attributes, TTL and id prefix of all records."""
     from node.bridges.lines import post_lines
 
-    ids, sign = new_ids(now_ms), key_file and _signing(key_file)
+    ids, sign = new_ids(now_ms), key_file and signing(key_file)
     made_prefix = ""
     if not common["id"]:
         with suppress(NodeRefused, NodeUnreachable):  # the posts wait for the node, or report it
@@ -291,137 +286,3 @@ def _read(source: IO[bytes], name: str) -> bytes:
 def _end_too_long(name: str) -> NoReturn:
     limit = f"{RAW_BYTES_MAX} bytes (1 MiB), the limit of a text"
     end(f"refused (too-large): {name} has more than {limit}; use dayfly send, or --lines", EXIT_REFUSED)
-
-
-@click.command()
-@click.argument("id", callback=text_to_send)
-@click.option(
-    "--sign", "key_file", type=click.Path(path_type=Path), help="Sign the request with the key in this file."
-)
-@_wait_option
-@_timeout_option
-@node_options
-@json_option
-def retract(
-    id: str, key_file: Path | None, wait: str | None, timeout: str | None, client: Client, as_json: bool
-) -> None:
-    """Take back a text, or a series with its plan, on all nodes.
-
-    \b
-    dayfly retract alerts/door
-    dayfly retract --wait all alerts/door
-
-    Whoever has read the text still has it. The id cannot be used again until the time that the command
-    prints. The name of a series can get a new value at once.
-
-    With --wait, the exit code is 4 if too few nodes have deleted the text before the time is over.
-    """
-    query = _waiting(wait, timeout)
-    if key_file is not None:
-        _signing(key_file)  # a bad key is named before any node is asked
-    if not (is_series := _is_series(client, id)):
-        held = _retract_record(client, id, key_file, query, as_json)
-        if is_series is None and not held:
-            tell(f"if {id!r} is a name, its values and its plan remain: {OLD_NODE_REASON}")
-    elif key_file is None:
-        _retract_series(client, id, query, as_json)
-    else:  # a signature covers one id
-        for value in [*client.history(id)][::-1]:
-            _retract_record(client, value.id, key_file, query, as_json)
-        if (state := SeriesRequests(client.ask, now_ms).state_of(id)) and (state.plan or state.late_since):
-            _retract_series(client, id, query, as_json)  # nodes that take plans can sign
-
-
-def _is_series(client: Client, name: str) -> bool | None:
-    """None if the node is too old to know."""
-    if name and plain_record(client, name):
-        return False
-    try:
-        return SeriesRequests(client.ask, now_ms).state_of(name) is not None
-    except NodeRefused as refused:
-        if refused.code == OLD_NODE:
-            return None
-        if refused.code == "bad-request":  # no id can be so, which the retraction will explain
-            return False
-        raise
-
-
-def _retract_series(client: Client, name: str, query: dict[str, str | None], as_json: bool) -> None:
-    with SeriesRequests(client.ask, now_ms).ask_retract(name, query) as response:
-        shown = response.decode(dict[str, Any])
-    reach: Reach | None = msgspec.convert(shown.get("reach"), Reach | None)
-    if wants_json(as_json):
-        click.echo(json.dumps(shown))
-    else:
-        click.echo(f"{plain(name)}  taken back, with all values and any plan{_reached(reach)}")
-    tell_lost(reach, "may still serve the values")
-    if reach is not None and response.status == 202:
-        _end_partial(reach, query["wait"], "have deleted the values")
-    if reach is None and query["wait"] is not None:
-        end("the node has taken the series back, but did not confirm that others have", EXIT_PARTIAL)
-
-
-def _retract_record(
-    client: Client, id: str, key_file: Path | None, query: dict[str, str | None], as_json: bool
-) -> bool:
-    """Return whether the node knew the id."""
-    request: dict[str, Any] = {"id": id, "raw": "", "attributes": {}, "ttl": None}
-    if key_file is not None:
-        _signing(key_file)(request)
-    with client.ask_retract(id, query, signature=request.get("signature")) as response:
-        receipt, shown = response.decode(Receipt), response.decode(dict[str, Any])
-    if wants_json(as_json):
-        click.echo(json.dumps(shown))
-    else:
-        free = datetime.fromtimestamp(receipt.expires_at / 1000).strftime("%a %H:%M:%S")
-        click.echo(f"{plain(id)}  taken back{_reached(receipt.reach)}; the id is free again {free}")
-        if not receipt.held:
-            click.echo("This node did not know the id. Check it for a typing error.")
-        click.echo("Whoever has read the text still has it. If it was a password, change it.")
-    tell_lost(receipt.reach, "may still serve the text")
-    if receipt.reach is not None and response.status == 202:
-        _end_partial(receipt.reach, query["wait"], "have deleted the text")
-    return bool(receipt.held)
-
-
-def _waiting(wait: str | None, timeout: str | None) -> dict[str, str | None]:
-    """Return the URL parameters as typed: the node validates them."""
-    if timeout is not None and wait is None:
-        end("--timeout works only with --wait; add --wait all", EXIT_USAGE)
-    return {"wait": wait, "timeout": timeout}
-
-
-def _reached(reach: Reach | None) -> str:
-    if reach is None:
-        return ""
-    vias = [peer.via for peer in reach.peers if peer.via]
-    far = f" ({len(vias)} through {plain(listed(sorted({*vias})))})" if vias else ""
-    return f", on {reach.ok} of {reach.of} nodes after {reach.ms} ms{far}"
-
-
-def _end_partial(reach: Reach, wait: str | None, done: str) -> NoReturn:
-    if reach.isolated:
-        end(f"{ISOLATED}; the others follow when a link is back; run `dayfly doctor`", EXIT_PARTIAL)
-    if reach.ok == reach.of:
-        end(f"--wait asked for {wait} nodes, but the cluster has only {reach.of}", EXIT_PARTIAL)
-    end(f"only {reach.ok} of {reach.of} nodes {done} so far; the others follow later", EXIT_PARTIAL)
-
-
-def _signing(key_file: Path, client: Client | None = None) -> Callable[[dict[str, Any]], None]:
-    """Return a function that signs a record in place, first giving it an id, which the signature covers."""
-    from node.client.signing import KeyFileSigner, stored_attributes
-
-    signer = KeyFileSigner(key_file)
-
-    def sign(record: dict[str, Any]) -> None:
-        attributes = stored_attributes(record["attributes"] or {}, record["ttl"])
-        if record["id"] is None:
-            prefix = default_prefix(client.ask, signer.prefix) if client else signer.prefix
-            record["id"] = prefix + new_id(now_ms())
-        if not record["id"].startswith(signer.prefix):
-            end(
-                f"with this key, an id must begin with {signer.prefix!r}; change --id or --prefix", EXIT_USAGE
-            )
-        record["signature"] = signer.sign(record["id"], record["raw"], attributes)
-
-    return sign

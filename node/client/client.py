@@ -47,7 +47,7 @@ class Client:
 
     Args:
         nodes: URLs of nodes, such as `http://127.0.0.1:8080`, or only a host or a port. If a node does not
-            answer, the client asks the next.
+            answer, or has trouble of its own such as a full disk, the client asks the next.
         user: `name:password`, if the nodes need a password. `name:file:PATH` reads it from a file.
         token: a bearer token, if the nodes need one. `file:PATH` reads it from a file.
         ca: PEM file with the certificates to trust for https; None to trust those of the system.
@@ -466,14 +466,15 @@ class Client:
         """Send one request to the first node that answers. Use the response in a `with` block.
 
         A node that is catching up is skipped if its response could be incomplete. If no other
-        answers, the client waits for it, at most `timeout_s`.
+        answers, the client waits for it, at most `timeout_s`. A node is also skipped if its refusal
+        `is_local_trouble`. A refusal that `is_uncertain` counts like a missing answer.
 
         Args:
             repeatable: whether a POST request without an answer may be sent again to the next node. That is
                 safe if the posted record has an id.
 
         Raises:
-            NodeRefused: the first node that answered refused the request.
+            NodeRefused: a node refused the request itself, or each that answered had trouble.
             NodeUnreachable: no node answered.
             BadOption: an address or a credential cannot be used.
         """

@@ -28,9 +28,11 @@ def ask_any(
     repeatable: bool,
 ) -> Generator[NodeResponse]:
     deadline_s = time.monotonic() + timeout_s
+    # A node may store the record of a request that fails. Without an id, the next would store it again.
+    may_repeat = repeatable or method != "POST"
     while True:
         errors: list[str] = []
-        catching_up: NodeRefused | None = None
+        refusals: list[tuple[str, NodeRefused]] = []
         for address in addresses:
             sent = False
             with closing(address.connection(timeout_s)) as connection:
@@ -44,19 +46,26 @@ def ask_any(
                             raise
                         response = send(address, connection, method, path, body, headers)
                 except NodeRefused as refused:
-                    if refused.code != CATCHING_UP:
+                    if not (refused.is_local_trouble or (refused.is_uncertain and may_repeat)):
                         raise
-                    catching_up = refused
+                    refusals.append((address.node, refused))
                 except NodeUnreachable as error:
-                    # The node may have stored the record, so do not send it to the next one.
-                    if sent and method == "POST" and not repeatable:
+                    if sent and not may_repeat:
                         raise
                     errors.append(str(error))
                 else:
                     yield NodeResponse(address, response)
                     return
-        if catching_up is None:
+        if not refusals:
             raise NodeUnreachable("; ".join(errors))
-        if time.monotonic() + PAUSE_S >= deadline_s:
-            raise catching_up
+        is_worth_waiting = any(refused.code == CATCHING_UP for _, refused in refusals)
+        if not is_worth_waiting or time.monotonic() + PAUSE_S >= deadline_s:
+            raise _combined(refusals, errors)
         time.sleep(PAUSE_S)
+
+
+def _combined(refusals: list[tuple[str, NodeRefused]], errors: list[str]) -> NodeRefused:
+    """Return one refusal with the reasons of all nodes. That a node may hold the record matters most."""
+    (_, chosen), *others = sorted(refusals, key=lambda each: not each[1].is_uncertain)
+    chosen.args = ("; ".join([str(chosen), *(f"{node} {refused}" for node, refused in others), *errors]),)
+    return chosen

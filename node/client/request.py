@@ -89,6 +89,7 @@ class NodeRefused(Exception):
         self.status = status
         self.code = code
         self.pause_s = pause_s
+        self._detail = detail
 
     @property
     def is_local_trouble(self) -> bool:
@@ -99,7 +100,7 @@ class NodeRefused(Exception):
     def is_uncertain(self) -> bool:
         """Whether the node failed midway, and may hold the change. Repeat it only with the same id."""
         if self.code == "not-durable":  # in every release, only the text tells the two cases apart
-            return "; nothing was " not in str(self)
+            return "; nothing was " not in self._detail
         return self.code in ("internal", "timeout") or (not self.code and self.status >= 500)
 
 

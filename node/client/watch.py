@@ -127,7 +127,8 @@ class Watch(Iterator[ReceivedRecord]):
                 yield from self._stream(self._addresses[self._position.node])
                 reason = ""
             except NodeRefused as refused:
-                if refused.status < 500 and refused.status not in _TRY_ANOTHER:
+                has_other = refused.is_local_trouble and len(self._addresses) > 1
+                if refused.status < 500 and refused.status not in _TRY_ANOTHER and not has_other:
                     raise
                 reason = str(refused)
             except BadOption:  # it is a ValueError, but another node would not help

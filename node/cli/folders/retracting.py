@@ -1,0 +1,60 @@
+"""Retract the records below a folder."""
+
+import time
+from collections.abc import Callable, Iterator
+from copy import copy
+
+from node.client import Client, NodeRefused
+from node.client.request import PAUSE_S, NodeAddress, NodeResponse
+from node.client.series import OLD_NODE
+from validator.series import name_in
+
+
+def asking_first(client: Client, address: NodeAddress) -> Client:
+    moved = copy(client)
+    moved.addresses = sorted(client.addresses, key=address.__ne__)
+    return moved
+
+
+def waiting_below(client: Client, prefix: str) -> list[str]:
+    """Return the names that have an alarm or a message for later."""
+    try:
+        return [row.name for row in client.series(prefix=prefix, waiting=True)]
+    except NodeRefused as refused:
+        if refused.code != OLD_NODE:
+            raise
+    return []
+
+
+def retract_below(
+    client: Client, prefix: str, spared: set[str], retract: Callable[[Client, str], NodeResponse]
+) -> Iterator[tuple[str, NodeResponse]]:
+    """Yield the name and the response for each record. `retract` takes an id, and reads the response.
+
+    The oldest goes first, so that no old version becomes the newest.
+    """
+    done = set[str]()
+    for _ in client.addresses:
+        first = client.addresses[0]
+        listed = [
+            (record.time_stamp, record.id, name_in(record.id, record.attributes.get("series", "")))
+            for record in client.list(prefix=prefix)
+        ]
+        for _, id, name in sorted(listed):
+            if name not in spared and id not in done:
+                response = _paced(retract, client, id)
+                client = asking_first(client, response.address)
+                done.add(id)
+                yield name, response
+        if client.addresses[0] == first:  # otherwise the listing may be that of a node in trouble
+            return
+
+
+def _paced(retract: Callable[[Client, str], NodeResponse], client: Client, id: str) -> NodeResponse:
+    while True:
+        try:
+            return retract(client, id)
+        except NodeRefused as refused:
+            if refused.code != "too-many":
+                raise
+            time.sleep(refused.pause_s or PAUSE_S)
