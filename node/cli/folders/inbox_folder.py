@@ -9,7 +9,7 @@ import os
 import re
 import shutil
 import threading
-from collections.abc import Container
+from collections.abc import Callable, Container
 from contextlib import suppress
 from itertools import chain, count
 from pathlib import Path
@@ -37,9 +37,14 @@ class Placed(NamedTuple):
 
 
 class InboxFolder:
-    """Threads may work on different names at once. Methods raise OSError and sqlite3.Error."""
+    """Threads may work on different names at once. Methods raise OSError and sqlite3.Error.
 
-    def __init__(self, root: Path, state: InboxState) -> None:
+    `check` raises OSError while the folder is away. It precedes each write, and each conclusion from a
+    missing file.
+    """
+
+    def __init__(self, root: Path, state: InboxState, check: Callable[[], None] = lambda: None) -> None:
+        self._check = check
         self.root = root
         self._state = state
         self._lock = threading.RLock()
@@ -87,6 +92,7 @@ class InboxFolder:
         key = hashlib.sha256(version.name.encode()).hexdigest()[:16]
         begun = Begun(version.name, f"{folder}{slash}.dayfly-{key}", version.sha256)
         with self._lock:
+            self._check()
             if self._state.begun(version.name) != begun:
                 self.discard(version.name)
                 self._state.begin(begun)
@@ -102,6 +108,7 @@ class InboxFolder:
         # Hashing can take long, so it is done without the lock, and the file is looked at once more.
         stamp = self._stamp_if_unchanged(old) if old and old.ours else None
         with self._lock:
+            self._check()
             stage, why = path_under(self.root, begun.stage), ""
             if old and stamp and stamp == _stamp(self.root / old.path):
                 saved = _entry(version, old, old.wanted, old.number, ours=True)
@@ -140,6 +147,7 @@ class InboxFolder:
 
     def _settle(self, name: str) -> None:
         """Find out whether a rename that was about to happen did."""
+        self._check()
         begun = self._state.begun(name)
         if begun is None or begun.renaming is None:
             return
@@ -170,6 +178,7 @@ class InboxFolder:
     def prune(self, now_ms: int) -> int:
         """Forget files that are gone from both the nodes and the folder. Return how many remain."""
         with self._lock:
+            self._check()
             entries = self._state.all_saved()
             expired = (each for each in entries if each.until_ms + FORGET_AFTER_MS < now_ms)
             gone = [each.name for each in expired if not os.path.lexists(self.root / each.path)]

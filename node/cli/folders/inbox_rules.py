@@ -38,20 +38,23 @@ def version_in(record: ReceivedRecord) -> Version | None:
         return None
     wanted = name = name_in(record.id, record.attributes.get("series", ""))
     folder, slash, last = name.rpartition("/")
-    if last != manifest.name and _is_generated(last, record.time_stamp):
-        wanted = folder + slash + local_name(safe_name(manifest.name))
+    if last != manifest.name and (head := _before_generated(last, record.time_stamp)) is not None:
+        # The head stays, because a token for `backups/web*` must not write `backups/db.tar`.
+        own = local_name(safe_name(manifest.name))
+        wanted = folder + slash + (own if own.startswith(head) else _fitted(head + own))
     place = name, record.time_stamp, record.digest, record.id
     return Version(*place, record.expires_at, manifest.size, manifest.sha256, wanted)
 
 
-def _is_generated(last: str, time_ms: int) -> bool:
+def _before_generated(last: str, time_ms: int) -> str | None:
+    """Return None if `last` does not end with a generated id."""
+    if found := _ULID.search(last):
+        return last[: found.start()]
     earliest, latest = make_id(time_ms - _ID_SPREAD_MS, 0), make_id(time_ms + _ID_SPREAD_MS, 0)
-    return bool(_ULID.search(last) or (_MESSAGE_ID.fullmatch(last) and earliest <= last <= latest))
+    return "" if _MESSAGE_ID.fullmatch(last) and earliest <= last <= latest else None
 
 
 def is_later(version: Version, saved: Saved) -> bool:
-    if version.id == saved.id and version.sha256 != saved.sha256:
-        return True  # of two files that were posted under one id at once, the cluster keeps the earlier
     return (version.time_stamp, version.digest) > (saved.time_stamp, saved.digest)
 
 
@@ -60,7 +63,12 @@ def numbered(path: str, number: int) -> str:
     if number == 1:
         return path
     folder, slash, last = path.rpartition("/")
+    return folder + slash + _fitted(last, f" ({number})")
+
+
+def _fitted(last: str, insert: str = "") -> str:
+    """Put `insert` before the ending of a file name, and cut the stem so that the name fits."""
     ending = found[0] if (found := _ENDING.search(last)) else ""
-    tail = f" ({number}){ending}"
+    tail = insert + ending
     stem = last.removesuffix(ending).encode()[: NAME_BYTES_MAX - len(tail)].decode(errors="ignore")
-    return folder + slash + stem + tail
+    return stem + tail

@@ -17,12 +17,14 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from node.cli.folders.inbox_folder import InboxFolder, Placed
+from node.cli.folders.inbox_place import FolderAwayError, InboxPlace
 from node.cli.folders.inbox_rules import Version, version_in
 from node.cli.folders.inbox_state import InboxState, state_path
 from node.cli.folders.saving import BadPath
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import FileTransfer
+from node.client.watch import Watch
 from node.terminal import EXIT_REFUSED, end
 from storage import system
 
@@ -42,7 +44,7 @@ SWEEP_AFTER_S = 5.0
 
 
 class Link(NamedTuple):
-    """The connection has changed. `trouble` is empty if a node answers."""
+    """`trouble` is empty if a node answers and the folder is there."""
 
     trouble: str
 
@@ -64,7 +66,7 @@ class _Job:
 
 
 @contextmanager
-def opened(folder: Path) -> Generator[InboxFolder]:
+def opened(folder: Path, adopt: bool) -> Generator[tuple[InboxFolder, InboxPlace]]:
     """Create and lock the folder, and open its state. Ends the command if that fails."""
     root = Path(os.path.realpath(folder))
     path = state_path(root)
@@ -72,15 +74,15 @@ def opened(folder: Path) -> Generator[InboxFolder]:
         try:
             path.parent.mkdir(0o700, parents=True, exist_ok=True)
             stack.callback(os.close, system.lock_folder(path.parent))
-            if not root.exists():  # a new folder is a new inbox
+            # It has a connection of its own, because the folder's belongs to the threads that download.
+            place = InboxPlace(root, stack.enter_context(closing(InboxState(path))))
+            stack.callback(place.close)
+            if not root.exists() and (adopt or not place.is_on_absent_disk()):  # a new folder is a new inbox
                 if not root.parent.exists():  # such as a disk that is not mounted
                     end(f"there is no folder {root.parent}; create it first", EXIT_REFUSED)
-                for stale in path.parent.glob(f"{path.name}*"):
-                    stale.unlink()
-            root.mkdir(exist_ok=True)
-            if (held := system.lock_folder_itself(root)) is not None:  # against other users' inboxes
-                stack.callback(os.close, held)
-            inbox = stack.enter_context(closing(InboxFolder(root, InboxState(path))))
+                place.create()
+            place.enter(adopt=adopt)
+            inbox = stack.enter_context(closing(InboxFolder(root, InboxState(path), place.check)))
         except BlockingIOError:
             end(f"another inbox uses {folder}; stop it, or choose another folder", EXIT_REFUSED)
         except OSError as error:
@@ -88,13 +90,18 @@ def opened(folder: Path) -> Generator[InboxFolder]:
         except sqlite3.Error as error:
             advice = "without that file, the inbox would bring back what you have deleted"
             end(f"cannot use the state in {path}: {error}; {advice}", EXIT_REFUSED)
-        yield inbox
+        yield inbox, place
 
 
 class InboxRun:
     """With `patient`, it outwaits a node that refuses, or does not answer at the start."""
 
-    def __init__(self, client: Client, folder: InboxFolder, prefix: str, patient: bool) -> None:
+    def __init__(
+        self, client: Client, folder: InboxFolder, place: InboxPlace, prefix: str, patient: bool
+    ) -> None:
+        self._place = place
+        self._away = ""  # why the folder cannot be used
+        self._watch: Watch | None = None
         self._client, self._folder, self._prefix, self._patient = client, folder, prefix, patient
         self._events = queue.SimpleQueue[Placed | Link | str | Exception]()
         self._changed = threading.Condition()
@@ -113,6 +120,7 @@ class InboxRun:
             for _ in range(count):
                 self._start(partial(self._work, lane))
         while True:
+            yield from self._find_folder()
             with suppress(OSError, sqlite3.Error):  # the next file reports it
                 self._tidy()
             with suppress(queue.Empty):
@@ -120,7 +128,24 @@ class InboxRun:
                 if isinstance(event, Exception):
                     raise event
                 self._prune_in -= isinstance(event, Placed)
-                yield event
+                if not (self._away and isinstance(event, Link)):
+                    yield event
+
+    def _find_folder(self) -> Iterator[Link]:
+        if self._place.is_here():
+            return
+        try:
+            away = self._place.enter()
+        except BlockingIOError:
+            away = f"waiting: another inbox uses {self._folder.root}"
+        except (OSError, sqlite3.Error) as error:
+            away = f"waiting: cannot use {self._folder.root}: {error}"
+        if not away and self._watch is not None:
+            self._watch.close()  # the next one begins anew, and so names the files that this folder lacks
+        if away != self._away:
+            self._away = away
+            if link := Link(away) if away else self._link:
+                yield link
 
     def _tidy(self) -> None:
         if time.monotonic() > self._sweep_at_s:
@@ -150,7 +175,7 @@ class InboxRun:
             time.sleep(2)
 
     def _stream(self) -> None:
-        watch = self._client.watch(since="all", prefix=self._prefix)
+        watch = self._watch = self._client.watch(since="all", prefix=self._prefix)
         watch.report = lambda sentence: self._set_link(sentence if sentence.startswith("no node") else "")
         while batch := watch.wait_for_batch():
             self._set_link("")
@@ -256,7 +281,7 @@ class InboxRun:
         )
         if is_final:
             self._events.put(f"{version.name}: not saved: {why}")
-        elif why != job.told and not is_quiet:
+        elif why != job.told and not is_quiet and not isinstance(error, FolderAwayError):
             job.told = why
             self._events.put(f"{version.name}: not saved yet: {why}; trying again")
         return is_final

@@ -57,6 +57,19 @@ class Begun(msgspec.Struct, frozen=True):
     renaming: Saved | None = None
 
 
+class Folder(msgspec.Struct, frozen=True):
+    """The folder that the entries describe. See `inbox_place`.
+
+    Attributes:
+        earlier: the mark of the folder that this one replaced, which may be moved back.
+    """
+
+    mark: str
+    mount_depth: int
+    earlier: str
+    version: int = 1
+
+
 def state_path(root: Path) -> Path:
     """`root` is resolved."""
     key = hashlib.sha256(os.fsencode(os.path.normcase(root))).hexdigest()[:16]
@@ -76,12 +89,24 @@ class InboxState:
             self._db.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL")
             if not version:
                 self._db.executescript(_SCHEMA)
+            # Earlier releases ignore this table, so the version stays and they can still open the state.
+            self._db.execute(
+                "CREATE TABLE IF NOT EXISTS folder (id INTEGER PRIMARY KEY, entry BLOB NOT NULL)"
+            )
         except BaseException:
             self._db.close()
             raise
 
     def close(self) -> None:
         self._db.close()
+
+    def folder(self) -> Folder | None:
+        row = self._db.execute("SELECT entry FROM folder").fetchone()
+        return msgspec.json.decode(row[0], type=Folder) if row else None
+
+    def set_folder(self, folder: Folder) -> None:
+        with self._db:
+            self._db.execute("REPLACE INTO folder VALUES (1, ?)", (msgspec.json.encode(folder),))
 
     def saved(self, name: str) -> Saved | None:
         return next(iter(self._saved("SELECT entry FROM saved WHERE name = ?", name)), None)
