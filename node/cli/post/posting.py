@@ -16,11 +16,10 @@ from typing import IO, Any, NoReturn, cast
 import click
 
 from node.cli.attributes import attribute_options
-from node.cli.changes import end_partial, reached, signing, timeout_option, wait_option, waiting_query
 from node.cli.options import json_option, node_options, text_to_send, wants_json
 from node.cli.peer_words import tell_lost
+from node.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query
 from node.cli.records import now_ms
-from node.cli.retract import retract as retract
 from node.cli.series.plans import delay_option, print_plan
 from node.client import Client, NodeRefused, NodeUnreachable, Receipt
 from node.client.ids import LearnedPrefix, default_prefix

@@ -10,11 +10,11 @@ from typing import Any, cast
 import click
 import msgspec
 
-from node.cli.changes import end_partial, reached, signing, timeout_option, wait_option, waiting_query
-from node.cli.folders.retracting import asking_first, retract_below, waiting_below
 from node.cli.options import json_option, node_options, text_to_send, wants_json
 from node.cli.pasted import plain_record
 from node.cli.peer_words import tell_lost
+from node.cli.post.below import asking_first, retract_below, waiting_below
+from node.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query
 from node.cli.records import now_ms
 from node.client import Client, NodeRefused, NodeUnreachable, Reach, Receipt, ReceivedRecord
 from node.client.encoding import record_path
