@@ -15,7 +15,20 @@ import pytest
 from node.data.saved_tokens import SavedTokens
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
 from tests.releases import write_data
-from tests.releases.write_data import DATA, PATCH, TUS, UPLOAD, UPLOADED_BYTES, downloads, records
+from tests.releases.write_data import (
+    DATA,
+    HOME,
+    HOMES,
+    KEY_FILE,
+    PATCH,
+    SETTINGS,
+    TUS,
+    UPLOAD,
+    UPLOADED_BYTES,
+    Home,
+    downloads,
+    records,
+)
 
 # Stands before the command `python -m node ...`, and runs it with a wall clock that is set back.
 SET_BACK = """
@@ -28,17 +41,28 @@ runpy.run_module("node", run_name="__main__", alter_sys=True)
 """
 
 
-@contextmanager
-def opened(release, noted, folder):
-    """Yield a node on the data of a release, a minute after it stopped, and an empty peer that it can find
-    only through `peers.json`."""
-    with tarfile.open(DATA / f"{release}.tar.gz") as archive:
+def unpack(archive_path, noted, folder):
+    """Return the prefix for commands that run a minute after the release stopped."""
+    with tarfile.open(archive_path) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(folder)  # noqa: S202 - our own archive
     back_ns = time.time_ns() - (noted["stopped_ms"] + 60_000) * 1_000_000
-    prefix = (sys.executable, "-c", SET_BACK, str(back_ns))
-    with Path(tempfile.gettempdir(), f"dayfly-test-port-{noted['port']}").open("a") as lock, cluster() as c:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # the ports are fixed, and another run may be using them
+    return (sys.executable, "-c", SET_BACK, str(back_ns))
+
+
+@contextmanager
+def own_ports(noted):
+    """The ports are fixed, and another run may be using them."""
+    with Path(tempfile.gettempdir(), f"dayfly-test-port-{noted['port']}").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
+@contextmanager
+def opened(release, noted, folder):
+    """Yield a node on the data of a release, and an empty peer that it can find only through `peers.json`."""
+    prefix = unpack(DATA / f"{release}.tar.gz", noted, folder)
+    with own_ports(noted), cluster() as c:
 
         def start(port, *more):
             options = ["--http", f"127.0.0.1:{port}", "--cluster", c.name, "--multicast", "off"]
@@ -92,3 +116,27 @@ def test_the_data_of_a_release_opens_whole(release, tmp_path):
             assert set(SavedTokens(tmp_path / "data").read()) == set(write_data.TOKENS)
         if "downloads" in noted:
             check_files(node, noted)
+
+
+@pytest.mark.parametrize("release", sorted({"3d291161", *(p.stem for p in HOMES.glob("*.json"))}))
+@pytest.mark.heavy
+def test_the_home_of_a_release_opens_whole(release, tmp_path):
+    noted = json.loads((HOMES / f"{release}.json").read_text())
+    prefix = unpack(HOMES / f"{release}.tar.gz", noted, tmp_path)
+    owner, client = Home(tmp_path / "node", ROOT, prefix), Home(tmp_path / "client", ROOT, prefix)
+    settings, key_file = owner.folder / SETTINGS, owner.folder / KEY_FILE
+    settings.write_text(settings.read_text().replace(HOME, str(owner.folder)))
+    with own_ports(noted), owner.serving(noted["service"], noted["port"]) as node:
+        assert node.ask("GET", "/v1/records/a/kept").status == 401
+        # The cookie is signed with a secret from the cluster key, so it also shows that the key is the same.
+        record = node.ask("GET", "/v1/records/a/kept", cookie=noted["cookie"]).json()
+        assert (record["raw"], record["expires_at"] - record["time_stamp"]) == (
+            "posted with a login",
+            2 * 86_400_000,
+        )
+        assert "posted with a login" in client.run("get", "a/kept")
+
+        # Only the comments in the key file still know the removed node and the retired key.
+        (retired,) = (line for line in key_file.read_text().splitlines() if line.startswith("# retired"))
+        owner.run("rekey", "--remove", "sold", "--yes")
+        assert retired in key_file.read_text().splitlines()

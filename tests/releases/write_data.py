@@ -4,26 +4,38 @@
 
 `data/RELEASE.tar.gz` gets the directory, its keys and the state of a watch; an archive keeps modes and times,
 which git would not. `data/RELEASE.json` gets what that release answered about them.
+`data/homes/` gets the same pair for a user's home: a closed node's set-up after `rekey`, and a login.
+An archive that exists is left as it is.
 """
 
 import hashlib
 import json
+import os
 import re
+import shlex
 import signal
+import ssl
 import subprocess
 import sys
 import tarfile
 import tempfile
 import time
+from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
 import msgspec
 
 from cluster.tokens.entry import Entry, key_of
-from tests.processes import cluster, wait_until
+from node.client.logins import fingerprint_of
+from tests.processes import NodeProcess, cluster, wait_until
 
 DATA = Path(__file__).with_name("data")
+HOMES = DATA / "homes"
+# Stands for the path of the home, in `dayfly.toml` and in the command line of the service.
+HOME = "@HOME@"
+SETTINGS = ".config/dayfly/dayfly.toml"
+KEY_FILE = ".config/dayfly/keys/cluster.key"
 UPLOAD = bytes(range(256)) * 8
 UPLOADED_BYTES = 700
 TUS = {"tus_resumable": "1.0.0"}
@@ -41,6 +53,14 @@ import pathlib, sys, msgspec
 from cluster.tokens.entry import Entry
 from node.data.saved_tokens import SavedTokens
 SavedTokens(pathlib.Path(sys.argv[1])).write(msgspec.json.decode(sys.stdin.read(), type=list[Entry]))
+"""
+# Stands before `python -m node ...`, so that no name or address of this machine gets into a set-up.
+ANONYMOUS = """
+import runpy, socket, sys, ifaddr
+socket.gethostname = lambda: "attic"
+ifaddr.get_adapters = lambda: [ifaddr.Adapter("lo", "lo", [ifaddr.IP("127.0.0.1", 8, "lo")])]
+del sys.argv[:3]
+runpy.run_module("node", run_name="__main__", alter_sys=True)
 """
 
 
@@ -145,13 +165,86 @@ def write(code, release, folder):
             noted["name"] = node.get("/v1/node")["name"]
         noted["records"] = records(node)
         stop(node.process)
-    noted["stopped_ms"] = time.time_ns() // 1_000_000
-    (DATA / f"{release}.json").write_text(json.dumps(noted, indent=1) + "\n")
-    with tarfile.open(DATA / f"{release}.tar.gz", "w:gz") as archive:
-        for path in sorted(folder.iterdir()):
-            archive.add(path, path.name, filter=without_owner)
+    return noted
+
+
+class Home:
+    """Runs the commands of the release in `code` for a user whose home is `folder`."""
+
+    def __init__(self, folder, code, prefix):
+        self.folder, self.code = folder, code
+        self.command = [*prefix, sys.executable, "-m", "node"]
+        self.environment = {k: v for k, v in os.environ.items() if not k.startswith(("DAYFLY_", "XDG_"))}
+        self.environment |= {"HOME": str(folder), "PYTHONPATH": str(code), "PYTHONDONTWRITEBYTECODE": "1"}
+
+    def run(self, *arguments):
+        done = subprocess.run(
+            [*self.command, *arguments],
+            cwd=self.code,
+            env=self.environment,
+            input="",
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    @contextmanager
+    def serving(self, arguments, port):
+        """Yield the node of a service's command line. It sends no beacons."""
+        words = [word.replace(HOME, str(self.folder)) for word in arguments]
+        environment = self.environment | {"DAYFLY_MULTICAST": "off"}
+        with subprocess.Popen([*self.command, *words], cwd=self.code, env=environment) as process:
+            try:
+                node = NodeProcess([], port, process=process)
+                wait_until(lambda: process.poll() is not None or node.answers, "the service answers")
+                assert process.poll() is None
+                yield node
+            finally:
+                stop(process)
+
+
+def write_home(code, release, folder):
+    """`folder/node` is the home of the node's owner, and `folder/client` that of a user who has logged in."""
+    prefix = (sys.executable, "-c", ANONYMOUS)
+    owner, client = Home(folder / "node", code, prefix), Home(folder / "client", code, prefix)
+    port = Random(f"home of {release}").randrange(18_000, 20_000, 2)
+    owner.run("init", "--http", f"127.0.0.1:{port}", "--peer", f"127.0.0.1:{port + 1}", "--ttl", "2d")
+    settings = owner.folder / SETTINGS
+    unit = owner.run("service", "install", "--print", "--config", settings).replace(str(owner.folder), HOME)
+    words = shlex.split(re.search("ExecStart=(.*)", unit)[1])
+    noted = {"port": port, "service": words[words.index("service") :]}
+    with owner.serving(noted["service"], port) as node, cluster() as c:
+        key_file = owner.folder / KEY_FILE
+        joining = ("--cluster", "dayfly", "--ttl", "2d", "--join", f"127.0.0.1:{port + 1}")
+        c.code = code
+        c.add("--name", "sold", "--key-file", str(key_file), *joining, multicast=False)
+        wait_until(lambda: "sold" in owner.run("peers"), "the peer has linked")
+        owner.run("rekey", "--remove", "sold", "--yes")
+        c.close()
+        token = re.search(r"tk_\w+", owner.run("token", "add", "laptop", "--read", "a/", "--post", "a/"))[0]
+        pin = ssl.PEM_cert_to_DER_cert(key_file.with_name("https.crt").read_text())
+        client.run("login", f"127.0.0.1:{port}", "--token", token, "--fingerprint", fingerprint_of(pin))
+        client.run("post", "--id", "a/kept", "posted with a login")
+        login = node.ask("POST", "/v1/session", json.dumps({"secret": token, "remember": True}))
+        noted["cookie"] = login.headers["set-cookie"].partition(";")[0]
+    settings.write_text(settings.read_text().replace(str(owner.folder), HOME))
+    return noted
+
+
+def save(writer, code, release, target):
+    if (target / f"{release}.json").exists():
+        return
+    with tempfile.TemporaryDirectory() as temporary:
+        noted = writer(code, release, Path(temporary)) | {"stopped_ms": time.time_ns() // 1_000_000}
+        with tarfile.open(target / f"{release}.tar.gz", "w:gz") as archive:
+            for path in sorted(Path(temporary).iterdir()):
+                archive.add(path, path.name, filter=without_owner)
+    (target / f"{release}.json").write_text(json.dumps(noted, indent=1) + "\n")
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as temporary:
-        write(Path(sys.argv[1]).resolve(), sys.argv[2], Path(temporary))
+    save(write, Path(sys.argv[1]).resolve(), sys.argv[2], DATA)
+    save(write_home, Path(sys.argv[1]).resolve(), sys.argv[2], HOMES)
