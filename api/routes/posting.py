@@ -43,6 +43,7 @@ from api.routes.misplaced import (
     with_misplaced,
 )
 from node.admission import PostedRecord
+from node.json_lines import escape_breaks
 from node.node import Node
 
 
@@ -164,7 +165,7 @@ async def _post_batch(
         if ignored or notes_by_line:
             pairs = zip(views, some, strict=True)
             views = [_warned(view, [*ignored, *notes_by_line.get(line, ())]) for view, line in pairs]
-        return _ENCODER.encode_lines(views)
+        return escape_breaks(_ENCODER.encode_lines(views))
 
     slices = (parse_lines(some, _DECODER, parse) for some in to_parse)
     return b"".join(await publish_batch(node, slices, len(lines), encoded, wait))

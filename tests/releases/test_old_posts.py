@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.api.live import live
 from tests.api.nodes import lone_node
 from tests.processes import cluster
 from tests.releases.wheels import unpack
@@ -82,6 +83,17 @@ def test_only_its_own_line_of_a_batch_is_warned(new):
     lines = ['{"raw":"x"}'] * 250 + ["", "junk", '{"raw":"x","wait":true}', '{"raw":"x","title":"a"}']
     answer = new.ask("POST", "/v1/records", "\n".join(lines), content_type=NDJSON)
     assert [n for n, line in enumerate(answer.body.splitlines()) if b"warning" in line] == [251]
+
+
+async def test_a_field_of_a_websocket_message():
+    async with live() as it:
+        ws = await it.websocket("/v1/ws")
+        for fields, ignored, attributes in FIELDS:
+            answer = await ws.ask(op="post", raw="x", **fields)
+            assert f"`{ignored}` was ignored" in answer["warning"]
+            assert it.node.get(answer["id"]).attributes == attributes
+        assert "`wait` was ignored" in (await ws.ask(op="ping", wait=True))["warning"]
+        assert it.node.admission.totals["rejected"] == 0
 
 
 @pytest.mark.parametrize("route", ["/v1/records", "/v1/files"])

@@ -172,8 +172,8 @@ async def test_the_json_socket_has_the_same_rule():
         for fields, attributes in PLACED:
             assert it.node.get((await ws.ask(Op="post", **fields))["id"]).attributes == attributes
         for fields, name in MISPLACED:
-            refused = await ws.ask(op="post", ref=7, **fields)
-            assert (refused["ref"], refused["status"], name in refused["detail"]) == (7, 400, True)
+            warned = await ws.ask(op="post", ref=7, **fields)
+            assert (warned["ref"], warned["status"], name in warned["warning"]) == (7, 201, True)
         assert it.node.get((await ws.ask(op="post", raw="cut \ud83d"))["id"]).raw == "cut \ufffd"
 
 
