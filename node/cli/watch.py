@@ -17,10 +17,10 @@ import trio
 
 from eventbus.wakeup import Wakeup
 from node.bridges.sink import BridgeError, Sink, SinkRunner
-from node.bridges.state_file import StateFile
 from node.cli.attributes import headline
 from node.client import Client, ReceivedRecord
 from node.client.progress import Delivery, Progress
+from node.client.state_file import StateFile
 from node.client.trio_client import TrioWatch
 from node.inputs.names import plain
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS

@@ -9,11 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 from node.bridges import lines
-from node.bridges.state_file import StateFile
 from node.cli import jobs
 from node.cli.attributes import headline
 from node.cli.main import cli
 from node.client import Client, NodeRefused, WatchState
+from node.client.state_file import StateFile
 from node.logs import _escape_control_characters
 from node.settings.signing_keys import new_keys
 from tests.api.nodes import lone_node

@@ -12,9 +12,9 @@ import pytest
 import trio
 
 from node.bridges.sink import Sink, SinkRunner, run_command
-from node.bridges.state_file import STATE_BYTES_MAX
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
+from node.client.state_file import STATE_BYTES_MAX
 from tests.api.nodes import lone_node
 from tests.node.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.node.terminals import in_terminal

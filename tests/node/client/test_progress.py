@@ -9,7 +9,6 @@ from random import Random
 import msgspec
 import pytest
 
-from node.bridges.state_file import STATE_BYTES_MAX
 from node.client.progress import (
     FORGET_AFTER_MS,
     PURGE_SHARE,
@@ -21,6 +20,7 @@ from node.client.progress import (
     StreamPosition,
     WatchState,
 )
+from node.client.state_file import STATE_BYTES_MAX
 
 A, B = "http://a", "http://b"
 

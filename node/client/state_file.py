@@ -12,8 +12,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from node.client import WatchState
-from node.client.progress import Progress
+from node.client.progress import Progress, WatchState
 from node.inputs.text import NotText, decode
 from storage.data_dir import replace_file
 
