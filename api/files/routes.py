@@ -45,6 +45,7 @@ from api.routes.records import ID, RETRACT_PARAMETERS, RETRACT_PROBLEMS, answer_
 from api.series.values import retract_values
 from node.files.files import File
 from node.files.views import FileView
+from node.json_lines import escape_breaks
 from node.node import Node
 from validator import Record
 from validator.manifest import manifest_of
@@ -230,7 +231,7 @@ async def _answer_upload(receiver: Receiver, id: str | None) -> Response:
             status = status if is_enough else 202
         views.append(replace(file_view(receiver.node, file), reach=reach, warning=warning))
     headers = {"location": file_path(views[0].id), "content-type": JSON if len(views) == 1 else NDJSON}
-    response = Response(msgspec.json.Encoder().encode_lines(views), status, headers)
+    response = Response(escape_breaks(msgspec.json.Encoder().encode_lines(views)), status, headers)
     return with_warning(response, max(view.warning for view in views))
 
 
