@@ -11,32 +11,18 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
-from node.cli.main import cli
-from node.client import usual
 from node.client.local import nodes_folder, running_nodes
 from node.client.logins import fingerprint_of, logins_path
 from node.node import system_wall_ms
 from node.settings.self_signed import new_private_key, self_signed
 from tests.api.nodes import lone_node
 from tests.foreign import need
+from tests.node.cli.test_login import home, run  # noqa: F401 - `home` is an autouse fixture
 from tests.node.commands import COMMAND, ENVIRONMENT
-from tests.processes import ROOT, free_port, wait_until
+from tests.processes import ROOT, wait_until
 
 DAY_MS = 86_400_000
-
-
-@pytest.fixture(autouse=True)
-def home(tmp_path, monkeypatch):
-    for name in ("HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME"):
-        monkeypatch.setenv(name, str(tmp_path / name))
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(usual, "NODE_DEFAULT", f"http://127.0.0.1:{free_port()}")
-
-
-def run(*arguments):
-    return CliRunner().invoke(cli, arguments, catch_exceptions=False)
 
 
 def write_certificate(key, hosts=(), age_days=0):
