@@ -42,6 +42,7 @@ from api.series.later import AT, IN
 from api.series.routes import VALUE_ANSWERS, VALUE_PARAMETERS, VALUE_PROBLEMS
 from api.series.values import answer_value
 from api.websockets.routes import SocketRoutes
+from node.json_lines import encode_line
 from node.node import Node
 
 _NAMED = {"type": "string", "pattern": f"^{NAME}$"}
@@ -110,7 +111,7 @@ async def answer_post(publishing: Publishing, node: Node, post: TopicPost) -> Re
     params = NtfyParams(headers, Query(post.query, merged))
     sent = Publication(topic, series, params, post.body, headers.get("content-type", ""), base_url)
     message = await publishing.publish(within_rights(sent))
-    return Reply(_status(message), ANSWER_HEADERS, msgspec.json.encode(message) + b"\n")
+    return Reply(_status(message), ANSWER_HEADERS, encode_line(message) + b"\n")
 
 
 def _status(answer: Message) -> int:
