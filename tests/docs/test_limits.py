@@ -64,7 +64,7 @@ SOURCES = {
     "parts of an upload form": "form_parts_max api.files.bodies:FORM_TEXT_BYTES_MAX",
     "unfinished resumable uploads": "node.files.uploads:RESUMABLE_MAX",
     "downloads at once": "downloads_max downloads_per_address_max",
-    "`--state` file": "node.cli.watch:STATE_BYTES_MAX",
+    "`--state` file": "node.client.state_file:STATE_BYTES_MAX",
     "`bridge --topic`": "node.cli.bridge:FILTER_BYTES_MAX",
     "`dayfly.toml`": "node.settings.toml_file:CONFIG_BYTES_MAX",
     "password, token, or the line of a `file:PATH`": "node.settings.values:SECRET_CHARS_MAX",
