@@ -35,9 +35,9 @@ from node.client import BadOption, Client, NodeRefused, NodeUnreachable
 from node.demo.command import demo
 from node.settings.config import Config, load
 from node.settings.folders import ForeignHome, for_writing, state_folder
-from node.settings.sources import ConfigError, SettingText, gather
+from node.settings.sources import ConfigError, SettingText, gather, skipped_folder
 from node.settings.table import SETTINGS, Setting
-from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end, escaped
+from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end, escaped, tell
 from node.version import VERSION
 
 # Stands for a secret in `--print-config`.
@@ -152,6 +152,8 @@ def up(
     else:
         gathered = gather(flags, os.environ, file)
     config = load(gathered)
+    if file is None and (skipped := skipped_folder()):
+        tell(f"warning: this user cannot open {skipped}, so no settings are read from there")
     if print_config:
         _print_config(gathered, config)
         return

@@ -2,8 +2,8 @@
 
 Windows and macOS use one folder for several of these purposes, so names in them must differ.
 
-`sudo -E` leaves HOME as it is, and a file of root in these folders would lock their user out. So the folders
-that Dayfly writes to raise ForeignHome for root there. Like a missing home folder, that is a RuntimeError.
+`sudo -E` and `su -m` leave HOME as it is, and a file of root in these folders would lock their user out. So
+the folders that Dayfly writes to then raise ForeignHome. Like a missing home folder, that is a RuntimeError.
 """
 
 import os
@@ -26,13 +26,19 @@ def sudo_problem(path: Path) -> str:
     """Return why root must not use `path`, or "". What root already owns in another user's home is fine."""
     if user_id() != 0:
         return ""
-    with suppress(OSError, RuntimeError):
+    with suppress(OSError, RuntimeError, KeyError):  # KeyError: the home's owner has no name
         home = Path.home()
-        is_foreign = path.absolute().is_relative_to(home) and home.stat().st_uid != 0
+        is_foreign = path.absolute().is_relative_to(home) and _owner_became_root(home)
         if is_foreign and not (os.path.exists(path) and path.stat().st_uid == 0):
             fix = "run the command without sudo, or with root's own home: sudo -H"
             return f"you are root, but {path} is in another user's home; {fix}"
     return ""
+
+
+def _owner_became_root(home: Path) -> bool:
+    """Ownership alone says too little: in a container, root's HOME is often a volume of another uid."""
+    owner = home.stat().st_uid
+    return owner != 0 and (os.environ.get("SUDO_UID") == str(owner) or os.getlogin() == home.owner())
 
 
 def for_writing(path: Path) -> Path:

@@ -19,6 +19,8 @@ from node.system import shell_line, user_id
 
 FILE_NAME = "dayfly.toml"
 
+SHARED_FOLDER = Path("/etc/dayfly")
+
 _OLD_PORTS, _OLD_HOSTS = ("BROADCASTER_HTTP_PORT", "READER_HTTP_PORT"), "BROADCASTER_HOST_LIST"
 
 _NEXT_TARGET = re.compile(r",\s*(?=[a-z0-9+]{2,9}://|file:)")
@@ -165,8 +167,8 @@ def _standing_folders(shared: bool) -> Iterator[Path]:
     with contextlib.suppress(RuntimeError):  # no home folder
         yield config_folder()
     # On Windows this is relative to the current drive, where any user can create it.
-    if shared and (folder := Path("/etc/dayfly")).is_absolute():
-        yield folder
+    if shared and SHARED_FOLDER.is_absolute():
+        yield SHARED_FOLDER
 
 
 def _first_file(folders: Iterable[Path]) -> Path | None:
@@ -174,7 +176,8 @@ def _first_file(folders: Iterable[Path]) -> Path | None:
         # `~` is an error for a user without a home folder, for example in a container. Try the next place.
         with contextlib.suppress(ValueError, OSError):
             found = values.expand_home(folder / FILE_NAME)
-            if (folder != Path() and _is_locked_away(found)) or found.is_file():
+            # The machine's folder may be closed to guard a service's keys, and no set-up writes there.
+            if (folder not in (Path(), SHARED_FOLDER) and _is_locked_away(found)) or found.is_file():
                 return found
     return None
 
@@ -191,6 +194,12 @@ def _is_locked_away(file: Path) -> bool:
         home = Path(os.path.expanduser("~"))
         return locked == file.parent or (home in locked.parents and home.stat().st_uid == user_id())
     return False
+
+
+def skipped_folder() -> Path | None:
+    """Return the machine's folder, if `usual_file` finds nothing and could not look into it."""
+    is_closed = os.path.isdir(SHARED_FOLDER) and not os.access(SHARED_FOLDER, os.X_OK)
+    return SHARED_FOLDER if is_closed and usual_file() is None else None
 
 
 def standing_file(*, shared: bool = True) -> Path | None:

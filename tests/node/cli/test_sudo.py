@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from node.cli.main import cli
+from node.settings import sources
 from node.settings.folders import cache_folder, config_folder
 from tests.processes import free_port
 
@@ -28,11 +29,14 @@ def run(*arguments):
     return result.exit_code, result.output
 
 
-def become_root(home, monkeypatch):
+def become_root(home, monkeypatch, by="sudo"):
     if os.geteuid() == 0:
         for path in (home, *home.rglob("*")):
             os.chown(path, 4321, 4321)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setenv("SUDO_UID", str(home.stat().st_uid) if by == "sudo" else "")
+    monkeypatch.setattr(os, "getlogin", lambda: "ann" if by == "su" else "root")
+    monkeypatch.setattr(Path, "owner", lambda _: "ann")
 
 
 def lock(folder, monkeypatch):
@@ -47,7 +51,7 @@ def lock(folder, monkeypatch):
         return call
 
     monkeypatch.setattr(os, "stat", guarded(os.stat))
-    monkeypatch.setattr(os, "access", lambda path, mode: os.path.exists(path))
+    monkeypatch.setattr(os, "access", lambda path, mode: path != folder and os.path.exists(path))
 
 
 @pytest.mark.parametrize("levels_up", [0, 1])
@@ -69,6 +73,17 @@ def test_a_home_that_is_closed_altogether_has_no_settings(home, monkeypatch):
         assert run("up", "--print-config")[0] == 0
 
 
+def test_a_closed_folder_of_the_machine_is_skipped_with_a_warning(home, tmp_path, monkeypatch):
+    (shared := tmp_path / "etc").mkdir()
+    with monkeypatch.context() as patch:
+        patch.setattr(sources, "SHARED_FOLDER", shared)
+        lock(shared, patch)
+        code, output = run("up", "--print-config")
+        assert (code, f"cannot open {shared}" in output) == (0, True)
+        assert run("init")[0] == 0
+        assert "cannot open" not in run("up", "--print-config")[1]
+
+
 @pytest.mark.parametrize("set_up", [False, True])
 def test_root_leaves_nothing_in_a_users_home(home, monkeypatch, set_up):
     lines = ["init --force", "service install", "logout --all", "inbox in", "token list"]
@@ -85,3 +100,9 @@ def test_root_leaves_nothing_in_a_users_home(home, monkeypatch, set_up):
     with pytest.raises(RuntimeError):  # `send` then keeps nothing for a resume
         cache_folder()
     assert set(home.rglob("*")) == before
+
+
+@pytest.mark.parametrize(("by", "code"), [("sudo", 1), ("su", 1), ("container", 0)])
+def test_only_the_homes_owner_is_stopped_as_root(home, monkeypatch, by, code):
+    become_root(home, monkeypatch, by)
+    assert run("init")[0] == code
