@@ -145,6 +145,7 @@ class Query(Mapping[str, str]):
     """The first value of each parameter of a URL, by its name in lower case.
 
     Reading a value that is in no known encoding raises Problem. `merge` replaces the rule for repeated names.
+    `pairs` has all names and values as sent, read as Latin-1.
     """
 
     def __init__(
@@ -153,6 +154,7 @@ class Query(Mapping[str, str]):
         pairs = (
             parse_qsl(query.decode("latin-1"), keep_blank_values=True, encoding="latin-1") if query else []
         )
+        self.pairs = pairs
         self._latin1 = merge(pairs) if merge else {name.lower(): value for name, value in reversed(pairs)}
 
     def __getitem__(self, name: str) -> str:

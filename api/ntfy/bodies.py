@@ -14,7 +14,7 @@ from node.inputs.json_text import DELAY_NAMES, place_fields
 FORM_FIELDS_MAX: Final = 64
 
 # What other services call the text. ntfy would drop it, and the phone would show "triggered".
-_TEXT_KEYS: Final = ("raw", "text", "body", "content", "msg")
+TEXT_KEYS: Final = ("raw", "text", "body", "content", "msg")
 
 _NO_TOPIC: Final = (
     "the URL names no topic; post a text to /TOPIC, such as /alerts. `/` takes a JSON object, but "
@@ -47,12 +47,12 @@ def read_json(body: bytes, content_type: str = "") -> tuple[str, dict[str, str]]
 
 
 def _rewrite(data: bytes) -> bytes:
-    fields = _OBJECT.decode(place_fields(data, (*_Strict.__struct_fields__, *_TEXT_KEYS, *DELAY_NAMES)))
+    fields = _OBJECT.decode(place_fields(data, (*_Strict.__struct_fields__, *TEXT_KEYS, *DELAY_NAMES)))
     # ntfy knows only `delay` here, and would send the message at once.
     times = [fields.pop(key) for key in DELAY_NAMES if key in fields]
     if times := [raw for raw in times if bytes(raw) not in (b"null", b'""')]:
         fields["delay"] = times[-1]
-    others = [fields.pop(key) for key in _TEXT_KEYS if key in fields]
+    others = [fields.pop(key) for key in TEXT_KEYS if key in fields]
     texts = [raw for raw in others if bytes(raw).startswith(b'"')]
     if texts and bytes(fields.get("message", b"null")) in (b"null", b'""'):
         fields["message"] = texts[0]

@@ -129,22 +129,22 @@ class NtfyParams:
     def __init__(
         self, headers: Mapping[str, str], query: Mapping[str, str], json: Mapping[str, str] | None = None
     ) -> None:
-        self._headers = headers
-        self._query = query
+        self.headers = headers
+        self.query = query
         self._json = json or {}
         # Most fields are absent, and to try all their aliases would take longer than to store the record.
         self._sent = {*self._json, *map(FIELD_BY_NAME.get, (*headers, *query))}
 
     def with_fields(self, json: Mapping[str, str]) -> "NtfyParams":
-        return NtfyParams(self._headers, self._query, json)
+        return NtfyParams(self.headers, self.query, json)
 
     def text(self, *names: str) -> str:
         """Return the first non-empty header or URL parameter with one of these names. Headers come first."""
         for name in names:
-            text = header_text(name, self._headers[name]).strip() if name in self._headers else ""
+            text = header_text(name, self.headers[name]).strip() if name in self.headers else ""
             if text and not (name == "priority" and _TRAFFIC_PRIORITY.fullmatch(text)):
                 return text
-        return next((text for name in names if (text := self._query.get(name, "").strip())), "")
+        return next((text for name in names if (text := self.query.get(name, "").strip())), "")
 
     def value(self, name: str) -> str:
         """Return a field of `_NAMES`, or an empty string."""
@@ -160,11 +160,11 @@ class NtfyParams:
 
     def is_encrypted(self) -> bool:
         """Return whether the body is a message of UnifiedPush or Web Push."""
-        return self.is_set("up") or self._headers.get("content-encoding", "").lower() == "aes128gcm"
+        return self.is_set("up") or self.headers.get("content-encoding", "").lower() == "aes128gcm"
 
     def may_be_file(self) -> bool:
         """Return False if the request says that its body is the message, or has its fields in the body."""
-        is_packed = self._headers.get("content-encoding", "identity").lower() != "identity"
+        is_packed = self.headers.get("content-encoding", "identity").lower() != "identity"
         return not (self._json or is_packed or self.value("attach") or self.is_set("up"))
 
     def forbids_cache(self) -> bool:

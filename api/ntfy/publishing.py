@@ -4,10 +4,13 @@ import secrets
 from collections.abc import Callable
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from api.access.grant import current_grant
 from api.errors import Problem
 from api.feeds.encodings import record_view
 from api.http.reply import media_type
+from api.ntfy.added_names import SINGLES_MAX, without_added
 from api.ntfy.attachments import ONE_COPY, Attachments, Rest
 from api.ntfy.bodies import read_form, read_json
 from api.ntfy.later import due_ms_of, send_later
@@ -18,8 +21,10 @@ from api.ntfy.posting import NtfyParams, end_of, record_of
 from api.ntfy.reading import TopicFeeds
 from api.ntfy.templates import WEBHOOK_BYTES_MAX, apply_template, uses_template
 from api.publish import publish
+from api.routes.misplaced import warning_of
 from node.admission import PostedRecord
 from node.files.uploads import PostedFile
+from node.inputs.json_text import ignored_note
 from node.node import Node
 from validator import RAW_BYTES_MAX
 
@@ -54,7 +59,25 @@ class Publishing:
         self._topics = topics
 
     async def publish(self, sent: Publication) -> Message:
-        """An answer with a `warning` has the status 202."""
+        """The answer's `warning` names ignored fields, or is `ONE_COPY`."""
+        try:
+            return await self._publish(sent)
+        except Problem as problem:
+            # A stream cannot be read again, and a sender's rights were checked for the request as it is.
+            if problem.status != 400 or sent.rest is not None or current_grant().is_push:
+                raise
+            for names, params, json in without_added(sent.params, b"" if sent.topic else sent.body):
+                try:
+                    answer = await self._publish(sent._replace(params=params, body=json or sent.body))
+                except Problem as again:
+                    if again.status != 400:  # the message may be stored
+                        raise
+                else:
+                    notes = [ignored_note(name, problem.detail) for name in names[:SINGLES_MAX]]
+                    return replace(answer, warning=warning_of([*notes, answer.warning]))
+            raise
+
+    async def _publish(self, sent: Publication) -> Message:
         topic, series, params, body, content_type = sent[:5]
         if sent.rest is not None and uses_template(params):
             body = await _read_webhook(body, sent.rest)

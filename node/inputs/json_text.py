@@ -81,7 +81,7 @@ def place_fields(data: bytes, names: Collection[str]) -> bytes:
     If `attributes` is among them, an attribute such as `title` that stands beside it is moved into it.
     Raises MisplacedField, and what msgspec raises for input that is not an object.
     """
-    return _placed(_known_fields(data, names), names)
+    return _placed(known_fields(data, names), names)
 
 
 def place_or_ignore(
@@ -100,7 +100,7 @@ def place_or_ignore(
         except (MisplacedField, msgspec.ValidationError) as invalid:
             return str(invalid)
 
-    sent = _known_fields(data, names)
+    sent = known_fields(data, names)
     kept = {key: value for key, value in sent.items() if key in names}
     if len(kept) == len(sent) or not error(sent) or error(kept):
         return _placed(sent, names)
@@ -123,7 +123,8 @@ def ignored_note(name: str, reason: str) -> str:
     return f"`{name}` was ignored: {reason[:200]}"
 
 
-def _known_fields(data: bytes, names: Collection[str]) -> dict[str, msgspec.Raw]:
+def known_fields(data: bytes, names: Collection[str]) -> dict[str, msgspec.Raw]:
+    """Return the fields that `place_fields` looks at, under their names as sent."""
     known = {*names, *LABEL_NAMES, "wait"} if "attributes" in names else names
     return {
         str(key): value

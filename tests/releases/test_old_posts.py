@@ -1,6 +1,7 @@
 """A post that 1ab1b01 accepted still succeeds, and the answer names what the node ignored."""
 
 import json
+import re
 
 import pytest
 
@@ -171,3 +172,23 @@ def test_a_series_ignores_nothing(new):
 def test_a_ttl_header_that_can_be_used_is_used(new):
     receipt = new.ask("POST", "/v1/records", "x", ttl="60").json()
     assert (receipt["expires_at"] - receipt["time_stamp"], "warning" in receipt) == (60_000, False)
+
+
+@pytest.mark.parametrize(
+    ("path", "headers", "fields", "ignored"),
+    [
+        ("/t?Priority=P1&Title=Door", {}, None, ["Priority"]),
+        ("/t?Email=a&Icon=b&title=Door", {}, None, ["Email", "Icon"]),
+        ("/t", {"dayfly_priority": "P1", "dayfly_title": "Door"}, None, ["dayfly-priority"]),
+        ("/", {}, {"at": "home", "Title": "Door"}, ["at"]),
+        ("/", {}, {"Tags": "a", "title": "Door"}, ["Tags"]),
+    ],
+)
+def test_a_name_that_ntfys_routes_have_learned_since(old, new, path, headers, fields, ignored):
+    body = json.dumps({"topic": "t", "message": "x", **fields}) if fields else "x"
+    for node in (old, new):
+        answer = node.ask("POST", path, body, **headers)
+        assert (answer.status, answer.json()["message"]) == (200, "x")
+    assert answer.json()["title"] == "Door"
+    assert re.findall("`([^`]*)` was ignored", answer.json()["warning"]) == ignored
+    assert new.ask("POST", "/t?priority=P1&Title=Door", "x").json()["code"] == 40007

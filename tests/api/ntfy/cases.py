@@ -154,12 +154,12 @@ BEYOND_NTFY = [
 
 TOKEN = b"view, a, https://a.lan/?token=" + b"t" * 700
 REFUSED = [
-    Case((40004, "not a time"), (), b'{"topic":"t","Message":"hi","Delay":"soon"}', "POST /"),
-    Case((40013, "not an http"), (), b'{"topic":"t","ATTACH":"a.png"}', "POST /"),
-    Case((40042, "template needs JSON"), request="POST /t?Template=yes"),
+    Case((40004, "not a time"), (), b'{"topic":"t","Message":"hi","delay":"soon"}', "POST /"),
+    Case((40013, "not an http"), (), b'{"topic":"t","attach":"a.png"}', "POST /"),
+    Case((40042, "template needs JSON"), request="POST /t?template=yes"),
     Case((40009, "no topic"), (), b'{"message":"a"}', "POST /"),
-    Case((40024, "$.tags"), (), b'{"topic":"t","Tags":"a"}', "POST /"),
-    Case((40024, "twice"), (), b'{"topic":"t","message":"a","Message":"b"}', "POST /"),
+    Case((40024, "$.tags"), (), b'{"topic":"t","tags":"a"}', "POST /"),
+    Case((40024, "twice"), (), b'{"topic":"t","message":"a","message":1,"Message":"b"}', "POST /"),
     Case((40024, "actions"), (), b'{"topic":"t","actions":7}', "POST /"),
     Case((40024, "nested"), (), b'{"topic":"t","x":' + b"[" * 400_000, "POST /"),
     Case((40018, "65536"), (), b'{"topic":"t","actions":[' + b"{}," * 30_000 + b"{}]}", "POST /"),
