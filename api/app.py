@@ -32,7 +32,7 @@ from api.ntfy import account, links, reading
 from api.ntfy import routes as ntfy_routes
 from api.ntfy.attachments import Attachments
 from api.ntfy.publishing import Publishing
-from api.routes import admin, listing, metrics, misplaced, phone, posting, records, status, stream, tokens
+from api.routes import admin, listing, metrics, phone, posting, records, status, stream, tokens
 from api.routes import topics as topic_routes
 from api.routes.docs import REFERENCE_PATHS, add_reference
 from api.series import plot
@@ -65,8 +65,6 @@ def create_app(
     access = access or Access()
     sockets = websocket_routes.SocketRoutes()
     app = QuartTrio("dayfly", static_folder=None)
-    app.extensions["node"] = node
-    app.after_request(misplaced.warn_of_ignored)
     login = _add_access(app, node, access)
     app.asgi_http_class = LeanHTTP
     app.config["MAX_CONTENT_LENGTH"] = None  # api/http/body.py limits the size of bodies instead

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TypeVar, cast
 
 import msgspec
-from quart import Response, current_app, g, request
+from quart import Blueprint, Response, current_app, g, request
 
 from api.errors import STATUS_BY_CODE, Problem
 from api.http.fast_path import NTFY_HEADERS
@@ -27,6 +27,12 @@ RECORD_PARAMETERS = (*PostedRecord.__struct_fields__, *LABEL_NAMES)
 RecordOf = Callable[[Mapping[str, str]], PostedRecord]
 
 _Value = TypeVar("_Value")
+
+
+def install(routes: Blueprint, node: Node) -> None:
+    """Prepare the whole application of `routes` for the functions that read the current request."""
+    routes.record_once(lambda state: state.app.extensions.update(node=node))
+    routes.after_app_request(_warn_of_ignored)
 
 
 def parse_placed(
@@ -133,7 +139,7 @@ def warning_header(warning: str) -> str:
     return '299 - "{}"'.format(warning.encode("unicode_escape").decode().replace('"', '\\"'))
 
 
-async def warn_of_ignored(response: Response) -> Response:
+async def _warn_of_ignored(response: Response) -> Response:
     """Run after every view. It adds the header `Warning`, unless the view has put the same text there."""
     if response.status_code < 300 and (notes := ignored_in_request()):
         header = warning_header(warning_of(notes))

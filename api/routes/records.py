@@ -23,7 +23,7 @@ from api.openapi.declare import (
 )
 from api.publish import ReceiptView
 from api.routes.catching_up import misses_need_ready
-from api.routes.misplaced import RECORD_PARAMETERS, ignore, ignored_in_request, misplaced, own_fields
+from api.routes.misplaced import RECORD_PARAMETERS, ignore, ignored_in_request, install, misplaced, own_fields
 from api.routes.posting import (
     answer_post,
     body_bytes,
@@ -110,6 +110,7 @@ class AnyIdConverter(BaseConverter):
 
 def make_blueprint(node: Node) -> Blueprint:
     routes = Blueprint("records", __name__)
+    install(routes, node)
 
     @routes.post("/v1/records")
     @needs(Need.POST)
