@@ -75,7 +75,7 @@ class Message(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         event: `message` is a notification. `message_clear` and `message_delete` remove the notification that
             `sequence_id` names. `open` and `keepalive` only show that the connection works.
-        warning: only in the answer 202 to a post. Why its attachment is not safe yet.
+        warning: only in the answer to a post. What was ignored, or with 202 why its attachment is not safe.
     """
 
     id: str

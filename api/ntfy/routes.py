@@ -18,7 +18,7 @@ from api.http.body import client_address, has_unread_body
 from api.http.params import Query
 from api.http.reply import Reply, TopicPost
 from api.ntfy.account import ANSWER_HEADERS, json_answer
-from api.ntfy.attachments import read_beginning
+from api.ntfy.attachments import ONE_COPY, read_beginning
 from api.ntfy.messages import Form, Message
 from api.ntfy.posting import JsonMessage, NtfyParams, merged
 from api.ntfy.publishing import Publication, Publishing
@@ -115,7 +115,7 @@ async def answer_post(publishing: Publishing, node: Node, post: TopicPost) -> Re
 
 
 def _status(answer: Message) -> int:
-    return 202 if answer.warning else 200
+    return 202 if ONE_COPY in answer.warning else 200
 
 
 def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) -> None:

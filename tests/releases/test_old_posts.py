@@ -188,7 +188,7 @@ def test_a_name_that_ntfys_routes_have_learned_since(old, new, path, headers, fi
     body = json.dumps({"topic": "t", "message": "x", **fields}) if fields else "x"
     for node in (old, new):
         answer = node.ask("POST", path, body, **headers)
-        assert (answer.status // 100, answer.json()["message"]) == (2, "x")
+        assert (answer.status, answer.json()["message"]) == (200, "x")
     assert answer.json()["title"] == "Door"
     assert re.findall("`([^`]*)` was ignored", answer.json()["warning"]) == ignored
     assert new.ask("POST", "/t?priority=P1&Title=Door", "x").json()["code"] == 40007
