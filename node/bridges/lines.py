@@ -11,9 +11,9 @@ import msgspec
 
 from node.bridges.source import NewRecord, Report, post_with_retries
 from node.client import Client, NodeRefused
-from node.inputs.json_text import decode_json, place_fields
+from node.inputs.json_text import decode_json, place_or_ignore
 from node.inputs.text import NotText, decode, sniff
-from validator import RAW_BYTES_MAX
+from validator import RAW_BYTES_MAX, LabelError, write_label
 
 LINES_AT_ONCE = 500
 LINES_READ_BYTES = 64 * 1024
@@ -35,7 +35,14 @@ class _JsonLine(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
 
 
 _DECODER = msgspec.json.Decoder(_JsonLine)
-_PLACE = partial(place_fields, names=_JsonLine.__struct_fields__)
+
+
+def _line_error(placed: bytes) -> str:
+    try:
+        write_label(_DECODER.decode(placed).attributes)
+    except LabelError as error:
+        return str(error)
+    return ""
 
 
 def _text(line: bytes, encoding: str) -> str:
@@ -51,12 +58,13 @@ def _text(line: bytes, encoding: str) -> str:
     return text.removeprefix("\ufeff")  # `cat` leaves the BOM of each file
 
 
-def _parse(line: str, is_json: bool) -> NewRecord:
-    """Raises ValueError."""
+def _parse(line: str, is_json: bool, ignored: list[str]) -> NewRecord:
+    """Add a note to `ignored` for each misplaced field that cannot be used. Raises ValueError."""
     if not is_json:
         return {"raw": line}
+    place = partial(place_or_ignore, names=_JsonLine.__struct_fields__, error_of=_line_error, ignored=ignored)
     try:
-        return dict(msgspec.to_builtins(decode_json(line.encode(), _DECODER, rewrite=_PLACE)))
+        return dict(msgspec.to_builtins(decode_json(line.encode(), _DECODER, rewrite=place)))
     except NotText as error:
         raise ValueError(f"it {error}") from None
     except RecursionError:
@@ -87,7 +95,10 @@ def post_lines(
             try:
                 text = _text(line, encoding)
                 if text.strip() if is_json else text:
-                    records[number] = complete(_parse(text, is_json))
+                    ignored: list[str] = []
+                    records[number] = complete(_parse(text, is_json, ignored))
+                    for note in ignored:
+                        report(f"line {number}: {note}")
             except ValueError as error:
                 skipped[number] = str(error)
         receipts = post_with_retries(client, records.copy, report)
