@@ -8,7 +8,7 @@ from node.cli.folders.inbox_state import Saved
 from node.client import ReceivedRecord
 from node.client.download import local_name
 from node.inputs.names import NAME_BYTES_MAX, safe_name
-from node.new_id import make_id
+from node.new_id import make_id, new_id
 from validator.series import name_in
 
 _ULID = re.compile(r"0[0-9a-hjkmnp-tv-z]{25}\Z")
@@ -47,9 +47,11 @@ def version_in(record: ReceivedRecord) -> Version | None:
 
 
 def _before_generated(last: str, time_ms: int) -> str | None:
-    """Return None if `last` does not end with a generated id."""
+    """Return what precedes the generated id at the end of `last`, or None if there is no such id."""
     if found := _ULID.search(last):
-        return last[: found.start()]
+        # The digits of a prefix such as `web02` also look like the start of a ULID, but not of a recent one.
+        is_plausible = "01" <= found[0][:10] <= new_id(time_ms + _ID_SPREAD_MS)[:10]
+        return last[: found.start()] if is_plausible or not found.start() else None
     earliest, latest = make_id(time_ms - _ID_SPREAD_MS, 0), make_id(time_ms + _ID_SPREAD_MS, 0)
     return "" if _MESSAGE_ID.fullmatch(last) and earliest <= last <= latest else None
 

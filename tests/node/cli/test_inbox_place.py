@@ -9,6 +9,7 @@ import pytest
 
 from node.cli.folders.inbox_rules import version_in
 from node.cli.folders.inbox_state import state_path
+from node.cli.records import now_ms
 from node.client import Client
 from node.new_id import new_id
 from tests.api.nodes import lone_node
@@ -126,6 +127,12 @@ def test_a_path_begins_with_what_the_id_has_before_its_generated_part(node):
         ("backups/", "db.tar", "backups/db.tar"),
         ("web", "x" * 251 + ".tar", "web" + "x" * 248 + ".tar"),
     ):
-        id = head + new_id(1)
+        id = head + new_id(now_ms())
         assert node.ask("PUT", f"/v1/files/{id}?name={name}", b"1").status == 201
         assert version_in(Client(node.url).get(id)).wanted == path
+
+
+@pytest.mark.parametrize("id", ["web02" + "a" * 24, "web100" + "a" * 24, "web2024" + "a" * 23])
+def test_digits_of_a_prefix_are_not_taken_for_a_generated_id(node, id):
+    assert node.ask("PUT", f"/v1/files/{id}?name=web03.tar", b"1").status == 201
+    assert version_in(Client(node.url).get(id)).wanted == id
