@@ -53,7 +53,11 @@ def veto_id(retracted: Record) -> str:
 
 
 class FileConflicts:
-    """`prepare` is given the loser and its version before that is stored. False means no room."""
+    """Stores the losers of conflicts as versions.
+
+    Attributes:
+        prepare: called with a loser and its version before that is stored. Returns False if there is no room.
+    """
 
     def __init__(self, admission: _Admission, store: Store) -> None:
         self._admission = admission

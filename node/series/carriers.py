@@ -31,7 +31,7 @@ class _Name:
 
 
 class Carriers:
-    """It holds no texts, and may name records that the store does not hold."""
+    """An index of the carriers by name. It has no texts, and may list records that the store lacks."""
 
     def __init__(self, ttl_ms: int) -> None:
         self.doomed = deque[Carrier]()

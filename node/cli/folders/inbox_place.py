@@ -4,7 +4,8 @@ The state takes a saved file that is missing for deleted by the user, which hold
 nothing is written while another stands there, such as an empty mount point. Before the inbox changes to
 another folder, the state forgets what that one lacks, so a wrong guess saves a file twice and loses none.
 
-A folder is known by what the file system says of it, because it must hold nothing but the user's files.
+A folder is identified by its *mark*: its inode number, with its birth time or the id of its file system. A
+marker file would not do, because the folder must hold nothing but the user's files.
 """
 
 import errno

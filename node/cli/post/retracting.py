@@ -65,7 +65,7 @@ def retract(
     if not exact and _retract_many(client, id, key_file, query, as_json):
         return
     response = _ask_retract(client, id, key_file, query)
-    # The node that did not know the name may be in trouble, and lack what this one has.
+    # After a failover, look again: the node that answered may know a series that the first one lacks.
     is_unsure = not (exact or response.decode(Receipt).held) and response.address != client.addresses[0]
     if not (
         is_unsure and _retract_many(asking_first(client, response.address), id, key_file, query, as_json)
@@ -106,7 +106,10 @@ def _retract_many(
 def _retract_folder(
     client: Client, prefix: str, key_file: Path | None, query: dict[str, str | None], as_json: bool
 ) -> bool:
-    """Return False if nothing is below `prefix`. An alarm stays, because nobody would miss it in time."""
+    """Return False if nothing is below `prefix`.
+
+    Names with a plan stay: an alarm that is cancelled by mistake goes unnoticed until it fails to ring.
+    """
     waiting, counts = waiting_below(client, prefix), Counter[str]()
     reach, is_partial = cast("Reach | None", None), False
 
@@ -159,7 +162,7 @@ def _is_series(client: Client, name: str) -> bool | None:
     except NodeRefused as refused:
         if refused.code == OLD_NODE:
             return None
-        if refused.code == "bad-request":  # no id can be so, which the retraction will explain
+        if refused.code == "bad-request":  # the id is invalid, and the retraction will say why
             return False
         raise
 
