@@ -11,8 +11,8 @@ The HTTP server charges the rate for each writing request before it is routed (`
 routes call the functions. A connection that carries many posts has a `Publisher`, which charges for them.
 """
 
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Generator, Iterable, Sequence
+from contextlib import contextmanager, nullcontext
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -21,6 +21,7 @@ import trio
 from api.access.grant import CURRENT_GRANT, Grant
 from api.access.rules import Access
 from api.errors import Problem
+from api.http.state import CURRENT_SLOT
 from node.admission import PostedRecord, PostResult, Submission
 from node.new_id import new_id
 from node.node import Node
@@ -299,15 +300,21 @@ async def wait_until_saved(node: Node, record: Record, wait: Wait | None = None)
         raise _not_saved(error)
 
 
-def begin_wait(node: Node, records_max: int, wait: Wait | None) -> AbstractContextManager[Waiter | None]:
-    """Register a waiter. Call this before storing: it raises Problem if too many wait already."""
+@contextmanager
+def begin_wait(node: Node, records_max: int, wait: Wait | None) -> Generator[Waiter | None]:
+    """Register a waiter. Enter this before storing: it raises Problem if too many wait already."""
     if wait is None:
-        return nullcontext()
-    try:
-        return node.waiters.begin(records_max, *wait)
-    except TooManyWaiters as full:
-        detail = f"{full}; nothing has changed; leave out `wait`, or try again later"
-        raise Problem("busy", detail, {"retry-after": "1"}) from None
+        yield None
+        return
+    slot = CURRENT_SLOT.get(None)
+    with nullcontext() if slot is None else slot.awaiting(records_max):
+        try:
+            waiter = node.waiters.begin(records_max, *wait)
+        except TooManyWaiters as full:
+            detail = f"{full}; nothing has changed; leave out `wait`, or try again later"
+            raise Problem("busy", detail, {"retry-after": "1"}) from None
+        with waiter:
+            yield waiter
 
 
 # --- receipts ---------------------------------------------------------------------------------------------
