@@ -7,7 +7,9 @@ from hashlib import sha256
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import WireRecord
 from cluster.protocol.replica import Admitted
+from eventbus import Event, RecordStored
 from node.admission import OwnRecord, PostedRecord, PostResult, Submission
+from node.admission.file_conflicts import VETO_PREFIX
 from node.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex, Rendition
 from node.media.jobs import JobStatus, Scheduler
 from tests.sim.faults import Chaos
@@ -15,6 +17,7 @@ from tests.sim.host import Host
 from tests.sim.world import Machine, Violation, World
 from validator import Record
 from validator.manifest import FILE_TYPE, Manifest
+from validator.series import name_of
 
 RESULT = Encoded(9.0, [Rendition("v0.mp4", "avc1.64000b", 160, 90, 1, 1, 1, 800, 900)])
 FAILURES = {"poison": GaveUp("encoder-failed", "it crashed"), "text": GaveUp("not-media", "it is a text")}
@@ -43,6 +46,7 @@ class Studio(Host):
         self.encoding: tuple[Job, Claim] | None = None
         self._poll_due = False
         self._later(world.rng.random(), self._poll_every_second)
+        self.bus.listen(self._on_events)
 
     def upload(self, id: str, work_s: int = 5, name: str = "", ttl_s: int | None = None) -> Record | None:
         text = Manifest(name or id, work_s, "video/mp4", sha256((name or id).encode()).hexdigest()).text()
@@ -143,6 +147,17 @@ class Studio(Host):
         self.feed(io.RecordsPosted([record.digest]))
         self._note(record)
         return record
+
+    def _on_events(self, events: Sequence[Event]) -> None:
+        """Announce what admission makes by itself, such as the version of a file that lost its id."""
+        for event in events:
+            if type(event) is RecordStored and not event.source:
+                record = event.record
+                if record.id.startswith(VETO_PREFIX) or (
+                    name_of(record) != record.id and record.id[0] != "."
+                ):
+                    self.world.posted.setdefault(record.digest, (record, self.world.now_s))
+                    self._later(0.0, partial(self._publish, Submission(PostResult.STORED, record)))
 
     def _note(self, record: Record) -> None:
         if self.job_index.note(record) and not self._poll_due:

@@ -258,7 +258,7 @@ def test_a_whole_result_replaces_an_earlier_one_that_lacks_a_file() -> None:
     assert (world.totals["encoded"], violations(world)) == (2, [])
 
 
-def test_nothing_stays_of_a_short_lived_video_that_loses_its_id() -> None:
+def test_a_short_lived_video_that_loses_its_id_stays_as_a_version_until_it_expires() -> None:
     world, nodes = started(2)
     world.sides = {nodes[0].address: 1}
     nodes[0].upload("video")
@@ -267,6 +267,8 @@ def test_nothing_stays_of_a_short_lived_video_that_loses_its_id() -> None:
     world.run(30)
     world.sides = {}
     world.run(120)
+    assert [len(node.kept("/out/")) for node in nodes] == [2, 2]
+    world.run(180)
     assert [len(node.kept("/out/")) for node in nodes] == [1, 1]
 
 
