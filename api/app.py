@@ -64,15 +64,8 @@ def create_app(
     node = feeds.node
     access = access or Access()
     sockets = websocket_routes.SocketRoutes()
-    app = QuartTrio("dayfly", static_folder=None)
+    app = _bare_app()
     login = _add_access(app, node, access)
-    app.asgi_http_class = LeanHTTP
-    app.config["MAX_CONTENT_LENGTH"] = None  # api/http/body.py limits the size of bodies instead
-    app.config["RESPONSE_TIMEOUT"] = None
-    app.config["BODY_TIMEOUT"] = None
-    app.url_map.merge_slashes = False  # an id may contain any slashes
-    app.url_map.converters["any_id"] = records.AnyIdConverter
-    app.url_map.converters["video_part"] = videos.VideoPartConverter
     # /docs lists the routes in this order.
     app.register_blueprint(records.make_blueprint(node))
     app.register_blueprint(listing.make_blueprint(feeds))
@@ -105,6 +98,18 @@ def create_app(
     app.register_error_handler(FileError, _show_file_error)
     app.register_error_handler(HTTPException, partial(_show_http, paths))
     app.register_error_handler(Exception, _show_bug)
+    return app
+
+
+def _bare_app() -> QuartTrio:
+    app = QuartTrio("dayfly", static_folder=None)
+    app.asgi_http_class = LeanHTTP
+    app.config["MAX_CONTENT_LENGTH"] = None  # api/http/body.py limits the size of bodies instead
+    app.config["RESPONSE_TIMEOUT"] = None
+    app.config["BODY_TIMEOUT"] = None
+    app.url_map.merge_slashes = False  # an id may contain any slashes
+    app.url_map.converters["any_id"] = records.AnyIdConverter
+    app.url_map.converters["video_part"] = videos.VideoPartConverter
     return app
 
 
