@@ -5,7 +5,6 @@ import sys
 from typing import NoReturn, cast
 
 from node.inputs.names import UNSAFE, plain
-from node.json_lines import escape_breaks
 
 EXIT_REFUSED = 1
 EXIT_USAGE = 2
@@ -31,6 +30,8 @@ def tell(sentence: str) -> None:
 
 def shown_json(line: bytes) -> bytes:
     """Return one line of JSON to print. On a terminal, control and direction characters are escaped."""
+    from node.json_lines import escape_breaks  # it loads msgspec, which `dayfly health` does not need
+
     return escaped(line.decode(errors="replace")).encode() if sys.stdout.isatty() else escape_breaks(line)
 
 
