@@ -1,26 +1,6 @@
-"""Entry point of `dayfly` and `python -m node`.
+"""`python -m node`, which earlier checkouts documented and wrote into the command lines of services."""
 
-Imports are deferred, so that Ctrl-C during an import prints no traceback.
-"""
-
-import sys
-
-
-def main() -> None:
-    try:
-        from node.system import prepare_streams
-
-        prepare_streams()
-        if sys.argv[1:2] == ["health"]:
-            from node.cli.health import run_health
-
-            run_health(sys.argv[2:])
-        from node.cli.main import main as run_command
-
-        run_command()
-    except KeyboardInterrupt:
-        sys.exit(130)  # 128 + SIGINT
-
+from dayfly.__main__ import main
 
 if __name__ == "__main__":
     main()

@@ -39,5 +39,5 @@ prepare() {
 
 # Run `dayfly` from any folder. Because of -P, Python does not import files from the current folder.
 run_dayfly() {
-    PYTHONPATH=$root${PYTHONPATH:+:$PYTHONPATH} exec "$python" -P -m node "$@"
+    PYTHONPATH=$root${PYTHONPATH:+:$PYTHONPATH} exec "$python" -P -m dayfly "$@"
 }

@@ -18,7 +18,7 @@ from hypothesis.internal.conjecture import providers
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
-from node.cli.running.serve import GC_THRESHOLDS
+from dayfly.cli.running.serve import GC_THRESHOLDS
 from tests.foreign import TOOLS
 from tests.installed import Installed, install
 from tests.processes import use_temporary_home, use_temporary_state_folder
@@ -29,6 +29,7 @@ LONGEST_FIRST = (
     "deploy",
     "system",
     "releases",
+    "dayfly",
     "node",
     "scripts",
     "api",

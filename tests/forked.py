@@ -11,10 +11,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from node.__main__ import main
+from dayfly.__main__ import main
 
 _SERVER = multiprocessing.get_context("forkserver")
-_SERVER.set_forkserver_preload([__name__, "node.cli.main", "node.cli.running.serve"])
+_SERVER.set_forkserver_preload([__name__, "dayfly.cli.main", "dayfly.cli.running.serve"])
 
 
 class Forked:

@@ -12,8 +12,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.dayfly.commands import ENVIRONMENT
 from tests.foreign import need
-from tests.node.commands import ENVIRONMENT
 from tests.processes import wait_until
 
 

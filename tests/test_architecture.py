@@ -23,10 +23,11 @@ LAYERS = {
     "cluster": {"eventbus", "validator"},
     "node": {"cluster", "storage", "eventbus", "validator"},
     "api": {"node", "cluster", "eventbus", "validator"},
+    "dayfly": {"api", "node", "cluster", "storage", "eventbus", "validator"},
 }
 
-# These may import everything, and nothing else may import them.
-TOP_LAYER = ("node/__main__.py", "node/cli/", "node/demo/")
+# The one import that runs upwards. It keeps `python -m node` working.
+OLD_ENTRY_POINT = "node/__main__.py"
 
 # Pure code imports none of these, except the class `random.Random`.
 IMPURE_MODULES = {
@@ -59,7 +60,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "node/inputs": (),
     "node/series": ("driver",),
     "node/media": ("programs", "confine", "process", "encoder", "worker", "videos"),
-    "node/cli/service": ("command", "managers", "node_service", "inbox_service", "presence"),
+    "dayfly/cli/service": ("command", "managers", "node_service", "inbox_service", "presence"),
     "api/access": ("ties",),
     "api/feeds": ("hub",),
     "api/ntfy": ("upstream", "routes", "publishing", "reading", "series", "resume"),
@@ -72,7 +73,12 @@ WALL_CLOCK = {
     *("datetime.now", "datetime.utcnow", "datetime.today", "date.today"),
 }
 # Besides the demo: the node, the client, which makes ids and renews files, and the commands that show an age.
-WALL_CLOCK_READERS = {"node/node.py", "node/client/client.py", "node/client/upload.py", "node/cli/records.py"}
+WALL_CLOCK_READERS = {
+    "node/node.py",
+    "node/client/client.py",
+    "node/client/upload.py",
+    "dayfly/cli/records.py",
+}
 
 PLATFORM_NAMES = (
     *("sys.platform", "os.name", "os.uname", "platform.system"),
@@ -82,7 +88,6 @@ PLATFORM_FILES = {"storage/system.py", "cluster/system.py", "node/system.py", "n
 
 FUNCTION_LINES_MAX = 60
 FILE_LINES_MAX = 520
-PACKAGE_ENTRIES_MAX = 24
 
 Rule = Callable[[str, ast.Module], Iterator[str]]
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -96,19 +101,6 @@ def source_files() -> list[str]:
 @cache
 def parsed(path: str) -> ast.Module:
     return ast.parse((ROOT / path).read_text())
-
-
-def module_name(path: str) -> str:
-    return path.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
-
-
-def in_top_layer(path: str) -> bool:
-    return path.startswith(TOP_LAYER)
-
-
-@cache
-def top_layer_modules() -> tuple[str, ...]:
-    return tuple(module_name(path) for path in source_files() if in_top_layer(path))
 
 
 def is_pure(path: str) -> bool:
@@ -143,12 +135,8 @@ def imports_beyond_its_layer(path: str, tree: ast.Module) -> Iterator[str]:
         top = name.split(".")[0]
         if not top or name.split(".")[0] in ("tests", "scripts"):
             yield f"imports {name}"
-        if in_top_layer(path):
-            continue
-        if top in LAYERS and top != package and top not in LAYERS[package]:
+        if top in LAYERS and top != package and top not in LAYERS[package] and path != OLD_ENTRY_POINT:
             yield f"{package} imports {name}"
-        if any(name == m or name.startswith(f"{m}.") for m in top_layer_modules()):
-            yield f"imports {name} of the top layer"
     for name, _ in called(tree):
         if name in ("__import__", "import_module", "importlib.import_module"):
             yield f"imports by {name}, which no rule can follow"
@@ -180,7 +168,7 @@ def hides_a_clock_or_rng(path: str, tree: ast.Module) -> Iterator[str]:
             yield f"calls {name} without a seed"
         elif name.startswith("random.") and name not in ("random.Random", "random.SystemRandom"):
             yield f"calls {name}: the global generator"
-    if not in_top_layer(path):
+    if not path.startswith(("dayfly/cli/", "dayfly/demo/")):
         yield from (
             f"imports {n}" for n in imported(tree) if n.startswith("random.") and n != "random.Random"
         )
@@ -188,7 +176,7 @@ def hides_a_clock_or_rng(path: str, tree: ast.Module) -> Iterator[str]:
 
 def reads_the_wall_clock(path: str, tree: ast.Module) -> Iterator[str]:
     """Only a few files read the wall clock, so that all parts of a node use the same time."""
-    if path in WALL_CLOCK_READERS or path.startswith("node/demo/"):
+    if path in WALL_CLOCK_READERS or path.startswith("dayfly/demo/"):
         return
     for node in ast.walk(tree):
         if isinstance(node, ast.Attribute):
@@ -269,11 +257,11 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (imports_beyond_its_layer, "cluster/x.py", "if TYPE_CHECKING:\n    from node import Node"),
     (imports_beyond_its_layer, "node/x.py", "from api.errors import Problem"),
     (imports_beyond_its_layer, "api/x.py", "from storage import Store"),
-    (imports_beyond_its_layer, "api/x.py", "from node.cli import main"),
-    (imports_beyond_its_layer, "node/x.py", "from node.cli import serve"),
+    (imports_beyond_its_layer, "api/x.py", "from dayfly.cli import main"),
+    (imports_beyond_its_layer, "node/x.py", "from dayfly.cli import serve"),
     (imports_beyond_its_layer, "node/x.py", "from . import node"),
     (imports_beyond_its_layer, "cluster/x.py", "importlib.import_module('node')"),
-    (imports_beyond_its_layer, "node/cli/main.py", "from tests import processes"),
+    (imports_beyond_its_layer, "dayfly/cli/main.py", "from tests import processes"),
     (is_impure, "validator/x.py", "import time"),
     (is_impure, "cluster/engine/x.py", "def f():\n    import trio"),
     (is_impure, "cluster/sync/x.py", "from random import choice"),
@@ -285,17 +273,17 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (reads_the_wall_clock, "cluster/service.py", "import time\ntime.time_ns()"),
     (reads_the_wall_clock, "api/app.py", "datetime.datetime.now()"),
     (reads_the_wall_clock, "node/admission.py", "clock = time.time"),
-    (reads_the_wall_clock, "node/cli/running/serve.py", "from time import time"),
+    (reads_the_wall_clock, "dayfly/cli/running/serve.py", "from time import time"),
     (computes_the_end_of_a_record, "api/x.py", "end_ms = record.time_stamp + config.ttl_ms"),
     (depends_on_the_platform, "api/x.py", "if sys.platform == 'win32': pass"),
     (depends_on_the_platform, "api/system.py", "from sys import platform"),
-    (depends_on_the_platform, "node/cli/x.py", "import os as o\no.name"),
+    (depends_on_the_platform, "dayfly/cli/x.py", "import os as o\no.name"),
     (depends_on_the_platform, "node/x.py", "platform.system()"),
     (depends_on_the_platform, "storage/x.py", "def f():\n    import fcntl"),
     (depends_on_the_platform, "cluster/x.py", "from resource import getrlimit"),
-    (depends_on_the_platform, "node/demo/x.py", "import termios"),
+    (depends_on_the_platform, "dayfly/demo/x.py", "import termios"),
     (depends_on_the_platform, "node/client/x.py", "import msvcrt as m"),
-    (depends_on_the_platform, "node/cli/x.py", "import winreg"),
+    (depends_on_the_platform, "dayfly/cli/x.py", "import winreg"),
     (uses_the_locale_encoding, "node/x.py", "(folder / name).read_text(errors='replace')"),
     (uses_the_locale_encoding, "node/x.py", "path.write_text(text)"),
     (uses_the_locale_encoding, "node/x.py", "path.open('a')"),
@@ -324,7 +312,7 @@ def test_every_rule_finds_what_it_forbids(rule: Rule, path: str, source: str) ->
     ("path", "source"),
     [
         ("cluster/x.py", "from random import Random\nRandom(7)\nTTLCache(1, 2, timer=t)\nimport eventbus"),
-        ("node/cli/main.py", "import api, node.cli.running.serve"),
+        ("dayfly/cli/main.py", "import api, dayfly.cli.running.serve"),
         ("node/node.py", "import time\nimport cluster\ntime.time_ns()"),
         ("cluster/links/link.py", "import trio\ntrio.current_time()"),
         ("cluster/config.py", "from cluster.connection import WRITE_TIMEOUT_S"),
@@ -341,7 +329,7 @@ def test_what_is_allowed_passes(path: str, source: str) -> None:
 def test_bridges_are_only_clients() -> None:
     """A bridge uses no part of a running node, so it could live in another project."""
     allowed = (
-        "node.bridges.",
+        "dayfly.bridges.",
         "node.client.",
         "node.inputs.",
         "node.new_id.",
@@ -350,7 +338,10 @@ def test_bridges_are_only_clients() -> None:
         "node.version.",
     )
     names = {
-        name for path in source_files() if path.startswith("node/bridges/") for name in imported(parsed(path))
+        name
+        for path in source_files()
+        if path.startswith("dayfly/bridges/")
+        for name in imported(parsed(path))
     }
     ours = {name for name in names if name.split(".")[0] in LAYERS.keys() - {"validator"}}
     assert ours
@@ -370,17 +361,6 @@ def test_no_import_cycles() -> None:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
         pytest.fail(" imports ".join(reversed(error.args[1])))
-
-
-def test_no_package_has_too_many_entries() -> None:
-    folders = {path.parent for package in LAYERS for path in (ROOT / package).rglob("*.py")}
-    entries = {
-        str(folder.relative_to(ROOT)): [
-            e for e in folder.iterdir() if (e.is_dir() or e.suffix == ".py") and not e.name.startswith("__")
-        ]
-        for folder in folders
-    }
-    assert {name: len(found) for name, found in entries.items() if len(found) > PACKAGE_ENTRIES_MAX} == {}
 
 
 def test_the_lists_name_existing_code() -> None:

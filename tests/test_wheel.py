@@ -48,10 +48,11 @@ def files(installed: Installed) -> set[str]:
 
 
 def test_only_the_product_is_installed_and_all_of_it(installed: Installed) -> None:
-    """The package has every file of the six folders. There are no tests or scripts, and no other packages."""
+    """The package has every file of the root folders. There are no tests or scripts, and no other packages."""
     there = files(installed)
     ours = {file for top in PACKAGES for file in (ROOT / top).rglob("*.*") if file.suffix != ".pyc"}
     assert {f"dayfly/{file.relative_to(ROOT)}" for file in ours} <= there
+    assert {str(file.relative_to(ROOT)) for file in (ROOT / "dayfly").rglob("*.py")} <= there
     assert {re.sub(r"^dayfly-.*info$", "info", name.partition("/")[0]) for name in there} == {
         "..",
         "dayfly",

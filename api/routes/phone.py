@@ -192,7 +192,7 @@ def _self_signed(pem: bytes) -> Certificate | None:
     from cryptography import x509
     from cryptography.hazmat.primitives.serialization import Encoding
 
-    from node.client.logins import fingerprint_of
+    from node.client.connection import fingerprint_of
     from node.settings.self_signed import valid_hosts
 
     try:

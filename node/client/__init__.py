@@ -7,8 +7,7 @@
     for record in client.watch(prefix="alerts/"):
         print(record.id, record.raw)
 
-In a checkout, write `from node.client import Client`. If your program uses trio, use `TrioClient`. It has the
-same methods as async functions.
+If your program uses trio, use `TrioClient`. It has the same methods as async functions.
 """
 
 from node.client.client import Client

@@ -3,6 +3,7 @@
 import http.client
 import ssl
 from base64 import b64encode
+from hashlib import sha256
 from urllib.parse import SplitResult, unquote_to_bytes
 
 
@@ -24,6 +25,11 @@ def unverified_context() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
+
+
+def fingerprint_of(der: bytes) -> str:
+    """Return a certificate's fingerprint as browsers and `openssl x509 -fingerprint -sha256` show it."""
+    return sha256(der).digest().hex(":").upper()
 
 
 def basic_auth(user_and_password: bytes) -> dict[str, str]:

@@ -54,7 +54,7 @@ def _measure(count: int, mib: int) -> Figures:
         room = ("--files-max", f"{mib + count + 1}MiB")
         first, second = (made.add("--data-dir", f"{home}/node{n}", *room) for n in range(2))
         made.wait_linked()
-        dayfly = (sys.executable, "-m", "node")
+        dayfly = (sys.executable, "-m", "dayfly")
         figures = {
             "send_s": _time(*dayfly, "send", source, "--node", first.url),
             "get_s": _time(*dayfly, "get", "source/", "-o", home / "copy", "--node", second.url),
@@ -75,7 +75,7 @@ def _measure(count: int, mib: int) -> Figures:
 
 def _time_inbox(home: Path, url: str, count: int) -> float:
     """An inbox never ends, so the time ends with its line for the last file."""
-    command = (sys.executable, "-m", "node", "inbox", home / "inbox", "--node", url)
+    command = (sys.executable, "-m", "dayfly", "inbox", home / "inbox", "--node", url)
     environment, began_s = os.environ | {"XDG_STATE_HOME": str(home / "state")}, time.monotonic()
     pipe = subprocess.PIPE
     with subprocess.Popen(command, cwd=ROOT, env=environment, stdout=pipe, stderr=subprocess.STDOUT) as inbox:

@@ -73,7 +73,7 @@ def measure_idle(count: int, records: int, seconds: float, step: Step) -> Figure
 
 def measure_start(step: Step) -> Figures:
     port, start_s = free_port(), time.monotonic()
-    command = [sys.executable, "-m", "node", "up", "--multicast", "off", "--log-level", "error"]
+    command = [sys.executable, "-m", "dayfly", "up", "--multicast", "off", "--log-level", "error"]
     with subprocess.Popen([*command, "--http", str(port)], cwd=ROOT) as server:
         try:
             while not listens(port):

@@ -20,7 +20,7 @@ from types import CodeType, FrameType
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT))
 
-from node.cli.main import main  # noqa: E402 - the path comes first
+from dayfly.cli.main import main  # noqa: E402 - the path comes first
 
 PERIOD_S = 0.004
 ROWS = 60

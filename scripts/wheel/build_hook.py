@@ -14,7 +14,6 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 PACKAGES = ("api", "cluster", "eventbus", "node", "storage", "validator")
-PACKAGE = Path("scripts", "wheel", "dayfly")
 
 
 class OnePackage(BuildHookInterface[Any]):
@@ -24,7 +23,7 @@ class OnePackage(BuildHookInterface[Any]):
         self._folder = TemporaryDirectory(prefix="dayfly-wheel-")
         package = Path(self._folder.name)
         ignore = shutil.ignore_patterns("__pycache__")
-        shutil.copytree(Path(self.root, PACKAGE), package, ignore=ignore, dirs_exist_ok=True)
+        shutil.copytree(Path(self.root, "dayfly"), package, ignore=ignore, dirs_exist_ok=True)
         for top in PACKAGES:
             shutil.copytree(Path(self.root, top), package / top, ignore=ignore)
         for file in package.rglob("*.py"):

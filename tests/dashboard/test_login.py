@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import expect
 
 from cluster.keys.cluster_key import ClusterKey
-from node.client.local import running_nodes
+from dayfly.cli.connect.local import running_nodes
 from node.settings.self_signed import new_private_key, self_signed
 from tests.clips import clip, needs_ffmpeg
 from tests.dashboard.conftest import NAMED_HOST, single

@@ -24,9 +24,9 @@ from playwright.sync_api import expect, sync_playwright
 from websockets.sync.client import connect
 
 from tests.certificates import make_certificate
+from tests.dayfly.commands import dayfly
 from tests.files import MIB, noise
 from tests.foreign import need, python
-from tests.node.commands import dayfly
 from tests.processes import ROOT, Cluster, NodeProcess, cluster, free_port, wait_until
 
 pytestmark = pytest.mark.heavy

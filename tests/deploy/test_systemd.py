@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.commands import COMMAND, ENVIRONMENT, dayfly
+from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.processes import ROOT, free_port, wait_until
 
 UNIT = (ROOT / "scripts" / "deploy" / "dayfly.service").read_text()

@@ -60,7 +60,7 @@ def broker(tmp_path: Path) -> Generator[str]:
 
 def test_results_failures_and_dead_letters_have_the_old_shapes(broker: str, tmp_path: Path) -> None:
     good, bad = ({"resource_id": "r", "file_path": name} for name in ("a/film.mp4", "text.mp4"))
-    example, modules = ROOT / "docs/examples/amqp_jobs.py", f"{ROOT}:{ROOT}/scripts/wheel"
+    example, modules = ROOT / "docs/examples/amqp_jobs.py", str(ROOT)
     with (
         lone_node(*Gate(tmp_path).options) as node,
         pika.BlockingConnection(pika.URLParameters(broker)) as connection,

@@ -65,7 +65,7 @@ SOURCES = {
     "unfinished resumable uploads": "node.files.uploads:RESUMABLE_MAX",
     "downloads at once": "downloads_max downloads_per_address_max",
     "`--state` file": "node.client.state_file:STATE_BYTES_MAX",
-    "`bridge --topic`": "node.cli.bridge:FILTER_BYTES_MAX",
+    "`bridge --topic`": "dayfly.cli.bridge:FILTER_BYTES_MAX",
     "`dayfly.toml`": "node.settings.toml_file:CONFIG_BYTES_MAX",
     "password, token, or the line of a `file:PATH`": "node.settings.values:SECRET_CHARS_MAX",
     "file of cluster keys": "node.settings.key_files:CLUSTER_KEY_FILE_BYTES_MAX",

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.api.nodes import lone_node
+from tests.dayfly.commands import COMMAND
 from tests.foreign import need
-from tests.node.commands import COMMAND
 from tests.processes import ROOT, NodeProcess, free_port, wait_until
 from tests.programs import Program, hook, running, wait_for_port
 

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 import pytest
 
 from scripts.benches.folders import write_folder
+from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.hosts.nodes import LONG, host_cluster
-from tests.node.commands import COMMAND, ENVIRONMENT
 from tests.processes import wait_until
 
 pytestmark = pytest.mark.heavy

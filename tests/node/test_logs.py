@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from node.logs import LINES_WAITING_MAX, LogOutput
+from tests.dayfly.commands import COMMAND, ENVIRONMENT
+from tests.dayfly.terminals import in_terminal
 from tests.mounts import mounted
-from tests.node.commands import COMMAND, ENVIRONMENT
-from tests.node.terminals import in_terminal
 from tests.processes import ROOT, NodeProcess, free_port, wait_until
 
 PATIENT = "import node.logs; node.logs.LAST_LINES_S = 60"

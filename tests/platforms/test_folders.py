@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.dayfly.cli.test_folders import read, write
 from tests.files import MIB, noise, put
-from tests.node.cli.test_folders import read, write
 from tests.processes import cluster, wait_until
 
 pytestmark = pytest.mark.heavy

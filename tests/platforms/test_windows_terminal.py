@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from tests.node.terminals import in_terminal
+from tests.dayfly.terminals import in_terminal
 from tests.platforms.wine import PYTHON
 from tests.processes import cluster, free_port, wait_until
 

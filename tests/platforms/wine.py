@@ -31,7 +31,7 @@ class Wine:
         self.c = prefix / "drive_c"
         self.environment = {name: os.environ[name] for name in _KEPT if name in os.environ} | {
             "LC_ALL": "C.UTF-8",  # for file names; Windows programs get code page 1252
-            "PYTHONPATH": f"Z:{ROOT};Z:{ROOT / 'scripts/wheel'}",
+            "PYTHONPATH": f"Z:{ROOT}",
             "WINEDEBUG": "-all",
             "WINEDLLOVERRIDES": "mscoree,mshtml=;winemenubuilder.exe=d",
             "WINEPREFIX": str(prefix),

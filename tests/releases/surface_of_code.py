@@ -89,7 +89,7 @@ def literals(folder, kind):
 
 def scattered():
     """Yield the names that no table holds, from the literals in the source."""
-    for text in literals("node", str):
+    for text in (*literals("node", str), *literals("dayfly", str)):
         if re.fullmatch(r"(DAYFLY|BROADCASTER|READER)_[A-Z_]+", text):
             yield f"setting {text}"
     for word in literals("api/redis", bytes):
@@ -104,6 +104,7 @@ def scattered():
 
 
 if __name__ == "__main__":
+    # Up to 0.2.0, the package `dayfly` lay in scripts/wheel, and the command in `node`.
     sys.path[:1] = [str(Path.cwd()), str(Path.cwd() / "scripts" / "wheel")]
-    cli = import_module("node.cli.main").cli
+    cli = import_module("dayfly.cli.main" if Path("dayfly/cli").is_dir() else "node.cli.main").cli
     print(*python_names(), *flags("dayfly", cli), *settings(), *scattered(), sep="\n")

@@ -27,7 +27,7 @@ from random import Random
 import msgspec
 
 from cluster.tokens.entry import Entry, key_of
-from node.client.logins import fingerprint_of
+from node.client.connection import fingerprint_of
 from tests.processes import NodeProcess, cluster, wait_until
 
 DATA = Path(__file__).with_name("data")

@@ -17,11 +17,11 @@ from urllib.parse import quote, urlsplit
 
 import pytest
 
-from node.cli.attributes import headline
+from dayfly.cli.attributes import headline
 from node.client import Client
 from tests.api.nodes import lone_node
+from tests.dayfly.terminals import in_terminal
 from tests.foreign import need
-from tests.node.terminals import in_terminal
 from tests.processes import ROOT, cluster, wait_until
 
 pytestmark = pytest.mark.heavy

@@ -15,9 +15,9 @@ from random import Random
 import pytest
 
 from tests.api.nodes import peak_mb, rss_mb
+from tests.dayfly.commands import COMMAND
 from tests.files import MIB, begin_request, copy_on, folders, noise, put, status_of, wait_state
 from tests.mounts import mounted
-from tests.node.commands import COMMAND
 from tests.processes import ROOT, Cluster, NodeProcess, cluster, wait_until
 from validator.manifest import FILE_TYPE, Manifest
 

@@ -13,8 +13,8 @@ import pytest
 from cluster.files.routes import SETTLE_S
 from node.media.jobs import CLAIM_GRACE_S
 from tests.clips import clip, needs_ffmpeg
+from tests.dayfly.commands import Result, dayfly
 from tests.files import MIB, copy_on, noise, put, wait_state
-from tests.node.commands import Result, dayfly
 from tests.processes import Cluster, NodeProcess, cluster, free_port, wait_until
 from tests.videos import Gate, job_events, wait_video
 

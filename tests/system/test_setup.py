@@ -12,8 +12,8 @@ from contextlib import contextmanager
 import pytest
 
 from tests.certificates import make_certificate
+from tests.dayfly.commands import ENVIRONMENT
 from tests.foreign import need
-from tests.node.commands import ENVIRONMENT
 from tests.processes import cluster, wait_until
 
 pytestmark = pytest.mark.heavy

@@ -14,9 +14,9 @@ import pytest
 
 from node.files.targets.queues import TARGET_QUEUE_MAX
 from tests.api.nodes import forget_peak, lone_node, peak_mb, rss_mb
+from tests.dayfly.commands import answering
 from tests.files import MIB, noise, put
 from tests.foreign import need
-from tests.node.commands import answering
 from tests.processes import ROOT, Answer, NodeProcess, cluster, free_port, wait_until
 from tests.relay import relay_to
 

@@ -9,7 +9,7 @@ import { NO_LOGIN, Refusal, upload } from "./tus.js";
 const FILE_COST_BYTES = 256 * 1024;
 /** A reason names its value, so there can be as many reasons as files. */
 const REASONS_MAX = 200;
-/** Mirrors `path_parts` in node/cli/folders/saving.py. */
+/** Mirrors `path_parts` in dayfly/cli/folders/saving.py. */
 const UNSAVABLE = /^[A-Za-z]:|[\p{Cc}\p{Bidi_Control}\u2028\u2029]/u;
 const LINKS = "Browsers may leave out or follow symbolic links without saying so. “dayfly send” reports them.";
 

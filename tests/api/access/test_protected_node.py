@@ -9,7 +9,7 @@ import pytest
 
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
-from tests.node.commands import dayfly
+from tests.dayfly.commands import dayfly
 from tests.processes import NodeProcess
 from validator import sign
 

@@ -10,7 +10,7 @@ import pytest
 from api.access.proxies import Sender
 from api.access.rates import is_own_machine
 from node.client import Client
-from tests.node.commands import dayfly
+from tests.dayfly.commands import dayfly
 from tests.processes import NodeProcess, cluster, wait_until
 
 TRUSTED = [ip_network(each) for each in ("127.0.0.1", "10.0.0.0/24", "fd00::/64")]

@@ -15,8 +15,8 @@ import pytest
 from api.media.player import SHAKA
 from tests.api.nodes import lone_node
 from tests.clips import Kind, clip, make, needs_ffmpeg, numbered
+from tests.dayfly.commands import dayfly, on_terminal
 from tests.files import put
-from tests.node.commands import dayfly, on_terminal
 from tests.processes import Answer, NodeProcess, wait_until
 from tests.videos import Gate, file_count, wait_video
 

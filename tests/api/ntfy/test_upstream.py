@@ -9,7 +9,7 @@ import pytest
 
 from api.ntfy.upstream import REQUESTS_PER_TOPIC_MAX
 from tests.api.nodes import lone_node
-from tests.node.commands import COMMAND, ENVIRONMENT
+from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.processes import cluster, free_port, wait_until
 from tests.programs import hook, running
 

@@ -5,7 +5,7 @@ import pytest
 from api.access.visitor import Visitor
 from api.routes.phone import Certificate, instructions, servers
 from cluster.address import format_address
-from node.cli.access.phone import code_lines
+from dayfly.cli.phone import code_lines
 from tests.cluster.peer import config
 
 LAN = ("lan", "true")

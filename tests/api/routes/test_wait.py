@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.api.nodes import lone_node
-from tests.node.commands import dayfly, on_terminal
+from tests.dayfly.commands import dayfly, on_terminal
 from tests.processes import NodeProcess
 
 NDJSON = "application/x-ndjson"

@@ -12,8 +12,8 @@ from cluster.keys.cluster_key import ClusterKey
 from cluster.protocol import engine_io as io
 from cluster.tokens import service
 from cluster.tokens.entry import Entry, key_of
-from node.cli.running import members
-from node.cli.running.members import Members
+from dayfly.cli.running import members
+from dayfly.cli.running.members import Members
 from node.client.admin_messages import RekeyRequest
 from node.data import saved_tokens
 from node.node import Node

@@ -17,7 +17,7 @@ from node.client import Client, NodeRefused, NodeUnreachable, Reach, ReceivedRec
 from node.client.request import NodeAddress, NodeResponse
 from node.client.trio_client import TrioClient
 from tests.api.nodes import lone_node
-from tests.node.commands import answering
+from tests.dayfly.commands import answering
 from tests.processes import NodeProcess, cluster, free_port, wait_until
 
 SLOW_S = 15.0 if os.environ.get("DAYFLY_TEST_LONG") else 0.5

@@ -7,8 +7,8 @@ import pytest
 from node.client import Client, NodeUnreachable, upload
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
+from tests.dayfly.commands import answering
 from tests.files import noise, put
-from tests.node.commands import answering
 from tests.processes import cluster, free_port, wait_until
 
 

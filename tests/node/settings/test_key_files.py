@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from cluster.keys.cluster_key import KEY_PREFIX, ClusterKey
-from node.cli.main import cli
+from dayfly.cli.main import cli
 from node.settings.config import load
 from node.settings.key_files import (
     CLUSTER_KEY_FILE_BYTES_MAX,
@@ -24,9 +24,9 @@ from node.settings.key_files import (
     read_cluster_key_file,
 )
 from node.settings.sources import ConfigError, gather
+from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
+from tests.dayfly.terminals import in_terminal
 from tests.mounts import mounted
-from tests.node.commands import COMMAND, ENVIRONMENT, dayfly
-from tests.node.terminals import in_terminal
 from tests.processes import ROOT, wait_until
 
 ONE, TWO = ClusterKey(b"1" * 32), ClusterKey(b"2" * 32)

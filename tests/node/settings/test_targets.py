@@ -6,7 +6,7 @@ import pytest
 
 from node.settings.config import Config, load
 from node.settings.sources import ConfigError, gather
-from tests.node.commands import dayfly
+from tests.dayfly.commands import dayfly
 
 
 def config(*targets: str, **environment: str) -> Config:

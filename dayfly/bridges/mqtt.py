@@ -1,0 +1,280 @@
+"""A two-way MQTT 5 bridge with at-least-once delivery.
+
+A message is acknowledged only after a node has stored it; until then the broker keeps it. paho calls the
+`_on_*` methods from its own thread.
+"""
+
+import math
+import queue
+import socket
+import ssl
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import trio
+from paho.mqtt import client as paho
+from paho.mqtt.packettypes import PacketTypes
+from paho.mqtt.properties import Properties
+from paho.mqtt.reasoncodes import ReasonCode
+from paho.mqtt.subscribeoptions import SubscribeOptions
+
+from dayfly.bridges.mqtt_client import MqttClient
+from dayfly.bridges.mqtt_rules import Incoming, MqttRules, properties_of, topic_of, unshared
+from dayfly.bridges.sink import BridgeError, Failure
+from dayfly.bridges.source import NewRecord, Report, post_with_retries
+from node.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
+from node.inputs.duration import DAY_S
+
+# MQTT's Receive Maximum.
+UNACKNOWLEDGED_MAX = 20
+
+# Timeout of the first connect and subscribe.
+BROKER_ANSWER_S = 30.0
+
+_QUOTA_EXCEEDED = 0x97
+
+# DISCONNECT reasons that blame the last message: malformed, forbidden, its topic, size or format.
+_BAD_MESSAGE = (0x81, 0x82, 0x87, 0x90, 0x95, 0x99)
+
+
+class Broker(NamedTuple):
+    """`client_id` names the session in which the broker keeps messages while the bridge is disconnected."""
+
+    host: str
+    port: int
+    tls: ssl.SSLContext | None
+    user: str
+    password: str
+    client_id: str
+
+
+class _Connection:
+    """One connection, with the limits that the broker has set for it."""
+
+    def __init__(self, told: object = None) -> None:
+        self.packet_bytes_max: float = getattr(told, "MaximumPacketSize", math.inf)
+        self.qos: int = min(getattr(told, "MaximumQoS", 1), 1)
+        self.answers = queue.Queue[tuple[int | None, ReasonCode]]()  # by packet id; None for the end
+
+
+class _Arrived(NamedTuple):
+    mid: int
+    qos: int
+    connection: _Connection  # an acknowledgement is valid only on the connection that brought the message
+    incoming: Incoming | None  # None if it is skipped
+    size: int
+
+
+class MqttBridge:
+    def __init__(
+        self,
+        broker: Broker,
+        topics: Sequence[str],
+        rules: MqttRules,
+        wall_ms: Callable[[], int],
+        report: Report,
+    ) -> None:
+        self._broker = broker
+        self._topics = topics
+        self._rules = rules
+        self._wall_ms = wall_ms
+        self._report = report
+        self._receives = False
+        self._filters = [unshared(topic) for topic in topics]
+        self._connection = _Connection()
+        self._up = threading.Event()
+        self._start: queue.Queue[str] | None = queue.Queue()  # gets why the start has failed, or no text
+        self._arrived = queue.Queue[_Arrived](5 * UNACKNOWLEDGED_MAX)
+        mqtt = MqttClient(broker.client_id)
+        mqtt.on_connect, mqtt.on_subscribe = self._on_connect, self._on_subscribe
+        mqtt.on_message, mqtt.on_publish = self._on_message, self._on_publish
+        mqtt.on_disconnect = self._on_disconnect
+        mqtt.reconnect_delay_set(1, 5)
+        self._mqtt = mqtt
+
+    def connect(self, *, receives: bool) -> None:
+        """Connect to the broker, or raise BridgeError. If the connection breaks later, reconnect for ever."""
+        broker, start, self._receives = self._broker, self._start, receives
+        assert start is not None
+        if broker.user:
+            self._mqtt.username_pw_set(broker.user, broker.password or None)
+        if broker.tls is not None:
+            self._mqtt.tls_set_context(broker.tls)
+        properties = _properties(
+            PacketTypes.CONNECT, SessionExpiryInterval=DAY_S, ReceiveMaximum=UNACKNOWLEDGED_MAX
+        )
+        try:
+            self._mqtt.connect(broker.host, broker.port, clean_start=False, properties=properties)
+            self._mqtt.loop_start()
+            problem = start.get(timeout=BROKER_ANSWER_S)
+        except (OSError, ValueError, queue.Empty) as error:
+            problem = getattr(error, "strerror", None) or str(error) or "it does not answer"
+        if problem:
+            raise BridgeError(f"cannot use the broker at {broker.host}:{broker.port}: {problem}")
+        self._start = None
+
+    def carry_in(self, client: Client) -> None:
+        """Post the broker's messages for ever. Raises NodeRefused on a permanent error."""
+        while True:
+            try:
+                arrived = [self._arrived.get(timeout=0.5)]  # on Windows, Ctrl-C does not interrupt the wait
+            except queue.Empty:
+                continue
+            while not self._arrived.empty() and sum(a.size for a in arrived) < 64 * 1024:
+                arrived.append(self._arrived.get())
+                if len(arrived) == UNACKNOWLEDGED_MAX:
+                    break
+            self._post(client, [each.incoming for each in arrived if each.incoming])
+            for each in arrived:
+                if each.connection is self._connection and self._up.is_set():
+                    self._mqtt.ack(each.mid, each.qos)
+
+    async def send(self, record: ReceivedRecord) -> Failure | None:
+        """Publish a record if it belongs to a topic of the bridge. Wait until the broker has it."""
+        topic = topic_of(record.id, record.attributes.get("series", ""))
+        is_carried = self._is_carried(topic)
+        if not (
+            (is_carried or self._is_carried(record.id.rpartition("/")[0])) and self._rules.goes_out(record)
+        ):
+            return None
+        if not is_carried:  # whoever chose the filter by the id expects this record
+            return Failure(f"it is a value of {topic[:100]}, which no --topic matches", final=True)
+        try:
+            return await trio.to_thread.run_sync(self._publish, topic, record, abandon_on_cancel=True)
+        except ValueError as error:
+            return Failure(str(error).rstrip("."), final=True)
+
+    def _is_carried(self, topic: str) -> bool:
+        return bool(topic) and any(paho.topic_matches_sub(wanted, topic) for wanted in self._filters)
+
+    def _record_of(self, message: paho.MQTTMessage) -> Incoming | None:
+        topic, told = message.topic, message.properties
+        try:
+            if not (self._receives and self._is_carried(topic)):
+                raise ValueError(
+                    "the options do not ask for it; to leave old subscriptions, change --client-id"
+                )
+            incoming = self._rules.incoming(
+                topic,
+                bytes(message.payload),
+                dict[str, str](getattr(told, "UserProperty", ())),
+                getattr(told, "MessageExpiryInterval", math.inf),
+                self._wall_ms(),
+                getattr(told, "ContentType", ""),
+            )
+        except ValueError as error:
+            self._report(f"a message on {topic[:100]} is skipped: {error}")
+            return None
+        if incoming.guessed:
+            self._report(f"a message on {topic[:100]} is not UTF-8, and is read as Windows-1252")
+        return incoming
+
+    def _post(self, client: Client, batch: list[Incoming]) -> None:
+        receipts = post_with_retries(client, lambda: self._rules.living(batch, self._wall_ms()), self._report)
+        for place, (record, *_) in enumerate(batch):
+            receipt = receipts.get(place)
+            if not receipt or receipt.status != 201:
+                self._rules.forget(record["id"])
+            # A record that comes twice has a shorter TTL the second time, so the node sees a conflict.
+            if receipt and (not receipt.code or (receipt.code == "id-conflict" and _holds(client, record))):
+                continue
+            why = receipt.detail if receipt else "it has expired meanwhile"
+            self._report(f"a message on {record['id'].rpartition('/')[0][:100]} is skipped: {why}")
+
+    def _publish(self, topic: str, record: ReceivedRecord) -> Failure | None:
+        properties = properties_of(record)
+        self._up.wait()
+        connection = self._connection
+        ttl_s = (record.expires_at - self._wall_ms()) // 1000
+        if ttl_s <= 0:
+            raise ValueError("it has expired meanwhile")
+        told = _properties(PacketTypes.PUBLISH, MessageExpiryInterval=ttl_s, UserProperty=properties)
+        if record.size + len(topic.encode()) + len(told.pack()) + 9 > connection.packet_bytes_max:
+            raise ValueError(f"the broker takes at most {connection.packet_bytes_max} bytes")
+        sent = self._mqtt.publish(topic, record.raw, qos=connection.qos, properties=told)
+        mid, reason = connection.answers.get()
+        while mid not in (sent.mid, None):
+            mid, reason = connection.answers.get()
+        if mid is None:
+            return Failure(_ended(reason), away=reason.value not in _BAD_MESSAGE)
+        if not reason.is_failure:
+            return None
+        is_busy = reason.value == _QUOTA_EXCEEDED
+        return Failure(f"the broker answered: {reason}", final=not is_busy, away=is_busy)
+
+    def _on_connect(
+        self, mqtt: paho.Client, _: object, _flags: object, reason: ReasonCode, told: object
+    ) -> None:
+        if reason.is_failure:
+            self._tell(f"it has refused the bridge ({reason}); check the login, and that it speaks MQTT 5")
+            return
+        if isinstance(sock := mqtt.socket(), socket.socket):
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._mqtt.forget_unacknowledged()  # `send` is called again, and obeys the new limits
+        self._connection = _Connection(told)
+        if not self._connection.qos:
+            self._report("the broker allows only QoS 0, so it confirms nothing, and messages can get lost")
+        self._up.set()
+        if self._receives:
+            mqtt.subscribe([(topic, _subscription(topic)) for topic in self._topics])
+        else:
+            self._tell("")
+
+    def _on_subscribe(
+        self, _mqtt: object, _: object, _mid: int, reasons: list[ReasonCode], _told: object
+    ) -> None:
+        refused = [f"{t} ({r})" for t, r in zip(self._topics, reasons, strict=False) if r.is_failure]
+        self._tell(f"it has refused the topic {refused[0]}" if refused else "")
+
+    def _on_message(self, _mqtt: object, _: object, message: paho.MQTTMessage) -> None:
+        incoming = self._record_of(message)  # now, so that no oversized payload waits in the queue
+        self._arrived.put(
+            _Arrived(message.mid, message.qos, self._connection, incoming, len(message.payload))
+        )
+
+    def _on_publish(self, _mqtt: object, _: object, mid: int, reason: ReasonCode, _told: object) -> None:
+        self._connection.answers.put((mid, reason))
+
+    def _on_disconnect(
+        self, _mqtt: object, _: object, _flags: object, reason: ReasonCode, _told: object
+    ) -> None:
+        was_up = self._up.is_set()
+        self._up.clear()
+        if was_up:
+            self._connection.answers.put((None, reason))
+        if was_up or self._start is not None:
+            self._tell(_ended(reason))
+
+    def _tell(self, problem: str) -> None:
+        if start := self._start:
+            start.put(problem)
+        else:
+            self._report(f"waiting for the broker: {problem}" if problem else "the broker answers again")
+
+
+def _holds(client: Client, record: NewRecord) -> bool:
+    with suppress(NodeRefused, NodeUnreachable):
+        held = client.get(record["id"])
+        return held is not None and held.raw == record["raw"]
+    return False
+
+
+def _ended(reason: ReasonCode) -> str:
+    # paho reports 0x80, "Unspecified error", if the broker gave no reason.
+    return "the connection has ended" + (f" ({reason})" if reason.value > 0x80 else "")
+
+
+def _subscription(topic: str) -> SubscribeOptions:
+    # No Local is a protocol error on a shared subscription (MQTT-3.8.3-4).
+    return SubscribeOptions(
+        qos=1, noLocal=unshared(topic) == topic, retainHandling=SubscribeOptions.RETAIN_DO_NOT_SEND
+    )
+
+
+def _properties(packet: int, **values: object) -> Any:
+    properties = Properties(packet)  # type: ignore[no-untyped-call]  # paho has no types for this class
+    for name, value in values.items():
+        setattr(properties, name, value)
+    return properties

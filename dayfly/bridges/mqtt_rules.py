@@ -1,0 +1,161 @@
+"""Convert MQTT messages to records, and decide which records are sent to an MQTT broker.
+
+The record `a/b/c` gets the MQTT topic `a/b`, and a value gets its name. Each message includes the record's id
+and expiry time. So if the broker sends a record back, the cluster recognizes the duplicate, and no endless
+loop starts.
+"""
+
+import math
+import os.path
+import re
+from collections import OrderedDict
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from dayfly.bridges.source import NewRecord
+from node.client import ReceivedRecord
+from node.inputs.text import NotText, charset_of, decode, sniff
+from node.new_id import new_id
+from validator import RAW_BYTES_MAX, TTL_S_MIN
+from validator.label import ATTRIBUTE_NAMES
+from validator.manifest import FILE_TYPE
+from validator.series import name_in
+
+# Ids from the broker, remembered until they appear in the feed, so that they are not echoed.
+CAME_IN_MAX = 100_000
+
+_ULID = re.compile("[0-7][0-9a-hjkmnp-tv-z]{25}")
+
+_ID, _END = "dayfly-id", "dayfly-expires-at"
+_ATTRIBUTES = {f"dayfly-{name}": name for name in ATTRIBUTE_NAMES if name != "ttl"}
+
+
+class Incoming(NamedTuple):
+    """A record from the broker. `ends_ms` is its expiry in Unix milliseconds."""
+
+    record: NewRecord
+    ends_ms: float
+    guessed: bool = False  # its text was read as Windows-1252
+
+
+class MqttRules:
+    """`name` goes into the generated ids, `TOPIC/NAME-ULID`. `ttl_ms` is the cluster's TTL."""
+
+    def __init__(self, name: str, ttl_ms: int) -> None:
+        self._mark = f"{name}-"
+        self._own = re.compile(rf".*/{re.escape(self._mark)}[0-9a-z]{{26}}")
+        self._ttl_ms = ttl_ms
+        self._came_in = OrderedDict[str, bool]()
+
+    def incoming(
+        self,
+        topic: str,
+        payload: bytes,
+        properties: Mapping[str, str],
+        ttl_s: float,
+        wall_ms: int,
+        content_type: str = "",
+    ) -> Incoming:
+        """Convert an MQTT message to a record. Raises ValueError if the payload cannot be a record's text."""
+        if not payload:
+            raise ValueError("it is empty")
+        if len(payload) > RAW_BYTES_MAX:
+            raise ValueError(f"it has more than {RAW_BYTES_MAX} bytes")
+        try:
+            # A record from another bridge must stay the same record.
+            raw, guessed = (
+                (decode(payload, exact=True), False) if _ID in properties else _text(payload, content_type)
+            )
+        except NotText as error:
+            raise ValueError(f"it {error}") from None
+        # A client that may write to one topic must not choose an id under another. Bridges of
+        # earlier releases send a value on the topic of its id.
+        id, end = properties.get(_ID, ""), properties.get(_END, "")
+        if topic in (id.rpartition("/")[0], topic_of(id, properties.get("dayfly-series", ""))):
+            self._came_in[id[:256]] = True
+            if len(self._came_in) > CAME_IN_MAX:
+                self._came_in.popitem(last=False)
+        else:
+            id = f"{topic}/{self._mark}{new_id(wall_ms)}"
+        attributes = {name: properties[key] for key, name in _ATTRIBUTES.items() if key in properties}
+        ends_ms = min(wall_ms + ttl_s * 1000, int(end) if re.fullmatch("[0-9]{1,15}", end) else math.inf)
+        return Incoming({"id": id, "raw": raw, "attributes": attributes}, ends_ms, guessed)
+
+    def living(self, batch: list[Incoming], wall_ms: int) -> dict[int, NewRecord]:
+        """Return the unexpired records by their index in `batch`, with their remaining TTL."""
+        records: dict[int, NewRecord] = {}
+        for place, (record, ends_ms, _) in enumerate(batch):
+            if ends_ms > wall_ms:
+                ttl_ms = max(ends_ms - wall_ms, TTL_S_MIN * 1000)
+                records[place] = record | {"ttl": int(ttl_ms // 1000)} if ttl_ms < self._ttl_ms else record
+        return records
+
+    def forget(self, id: str) -> None:
+        """Note that a message made no new record. A later record with its id is ours, and must go out."""
+        self._came_in.pop(id, None)
+
+    def goes_out(self, record: ReceivedRecord) -> bool:
+        """Return whether to publish a record over MQTT: not if it came from the same broker."""
+        return not (self._came_in.pop(record.id, False) or self._own.fullmatch(record.id))
+
+
+def topic_of(id: str, series: str) -> str:
+    """A message for later that got no name has a generated one, for which nobody can subscribe."""
+    return name_in(id, series) if series and not _ULID.fullmatch(series) else id.rpartition("/")[0]
+
+
+def feed_prefix(topic_filters: Sequence[str]) -> str:
+    """Return a prefix of the ids of all records that can match the filters."""
+    heads = [re.split("[+#]", unshared(each))[0] for each in topic_filters]
+    # `a/b/#` also matches the name `a/b`, and the ids of its values begin with `a/` only.
+    stem = os.path.commonprefix(heads).removesuffix("/")  # noqa: RUF071 - no paths
+    return stem[: stem.index("/") + 1] if stem.count("/") == 1 else stem
+
+
+def unshared(topic_filter: str) -> str:
+    """Return the filter that topics must match: `a/#` for the shared subscription `$share/GROUP/a/#`."""
+    return re.sub(r"^\$share/[^/+#]+/(?=.)", "", topic_filter)
+
+
+def _text(payload: bytes, content_type: str) -> tuple[str, bool]:
+    """Return the text of a payload, and whether its encoding is a guess.
+
+    Sensors send packed numbers, which can look like UTF-16 or Windows-1252, so this guesses less than HTTP.
+    """
+    charset = charset_of(content_type)
+    if charset or sniff(payload)[1]:
+        return decode(payload, charset), False
+    with suppress(NotText):
+        return decode(payload, exact=True), False
+    if sniff(payload)[0] or 2 * len(payload.decode("ascii", "ignore")) <= len(payload):
+        raise NotText("is not UTF-8; if it is text, name its charset in the content type")
+    return decode(payload), True
+
+
+def properties_of(record: ReceivedRecord) -> list[tuple[str, str]]:
+    """Return a record's id, expiry time and attributes as MQTT user properties.
+
+    Raises ValueError if the record is a file, or its id or an attribute is not allowed in MQTT.
+    """
+    if record.attributes.get("type") == FILE_TYPE:
+        raise ValueError("it is a file, and the bridge carries only texts")
+    properties = [
+        (key, record.attributes[name]) for key, name in _ATTRIBUTES.items() if name in record.attributes
+    ]
+    properties += [(_ID, record.id), (_END, str(record.expires_at))]
+    # mosquitto ends the connection for such messages, each time that they are sent again.
+    topic = topic_of(record.id, record.attributes.get("series", ""))
+    if topic.count("/") >= 200:
+        raise ValueError("its topic has more than 200 levels")
+    texts = topic, *(text for _, text in properties)
+    points = [ord(character) for text in texts if not text.isprintable() for character in text]
+    if any(map(_is_forbidden, points)):
+        raise ValueError("its id or an attribute has a character that MQTT does not allow")
+    return properties
+
+
+def _is_forbidden(point: int) -> bool:
+    """Controls and non-characters (MQTT 5, 1.5.4), and U+FEFF, at which subscribers with paho disconnect."""
+    is_control = point < 0x20 or 0x7F <= point <= 0x9F
+    return is_control or 0xFDD0 <= point <= 0xFDEF or point == 0xFEFF or point & 0xFFFE == 0xFFFE

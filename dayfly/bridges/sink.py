@@ -1,0 +1,145 @@
+"""Deliver records to an external system, with retries."""
+
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from typing import NamedTuple
+
+import trio
+
+from dayfly.bridges.scripts import as_script
+from node.client import ReceivedRecord
+from node.client.progress import Delivery
+from node.system import OWN_PROCESS_GROUP
+
+# First and longest backoff.
+SINK_RETRY_S = (1.0, 60.0)
+
+# Grace for deliveries in flight after Ctrl-C. A command then gets SIGTERM, and 5 s later SIGKILL.
+SINK_STOP_S = 5.0
+
+
+class BridgeError(Exception):
+    """Ends the bridge. The message is for the user."""
+
+
+class Failure(NamedTuple):
+    """A failed delivery.
+
+    Attributes:
+        final: a retry would not help.
+        away: the sink is unreachable or busy. This does not use up a retry.
+        pause_s: the delay that the sink asked for.
+    """
+
+    reason: str
+    final: bool = False
+    away: bool = False
+    pause_s: float = 0.0
+
+
+class Sink(NamedTuple):
+    """A command, a webhook or an MQTT broker.
+
+    Attributes:
+        send: may raise BridgeError.
+        parallel: concurrent deliveries. With 1, the order is kept.
+        retries: before a record is skipped.
+    """
+
+    send: Callable[[ReceivedRecord], Awaitable[Failure | None]]
+    parallel: int = 1
+    retries: int = 3
+
+
+class SinkRunner:
+    """Calls `done` when a record is delivered or skipped, and `failed(record, reason, skipped)` at each
+    failure.
+    """
+
+    def __init__(
+        self,
+        sink: Sink,
+        done: Callable[[Delivery], None],
+        failed: Callable[[ReceivedRecord, str, bool], None],
+    ) -> None:
+        self._sink = sink
+        self._done = done
+        self._failed = failed
+        self._free = trio.Semaphore(sink.parallel)
+        self._stopping = trio.Event()
+
+    async def run(self, wait_for_batch: Callable[[], Awaitable[list[Delivery]]]) -> None:
+        """Deliver until `stop` is called or `wait_for_batch` returns an empty list."""
+        async with trio.open_nursery() as running:
+            async with trio.open_nursery() as reading:
+                reading.start_soon(self._cancel_at_stop, reading.cancel_scope)
+                while batch := await wait_for_batch():
+                    for delivery in batch:
+                        if delivery.record is not None:
+                            await self._free.acquire()
+                            running.start_soon(self._process, delivery, delivery.record)
+                reading.cancel_scope.cancel()
+            if self._stopping.is_set():
+                running.cancel_scope.deadline = trio.current_time() + SINK_STOP_S
+
+    def stop(self) -> None:
+        self._stopping.set()
+
+    async def _cancel_at_stop(self, scope: trio.CancelScope) -> None:
+        await self._stopping.wait()
+        scope.cancel()
+
+    async def _process(self, delivery: Delivery, record: ReceivedRecord) -> None:
+        (pause_s, longest_s), retries = SINK_RETRY_S, self._sink.retries
+        try:
+            while failure := await self._sink.send(record):
+                if self._stopping.is_set():
+                    return
+                retries -= not failure.away
+                skipped = failure.final or retries < 0
+                self._failed(record, failure.reason, skipped)
+                if skipped:
+                    break
+                with trio.move_on_after(failure.pause_s or pause_s):
+                    await self._stopping.wait()
+                    return
+                pause_s = min(2 * pause_s, longest_s)
+            self._done(delivery)
+        finally:
+            self._free.release()
+
+
+async def run_command(command: Sequence[str], record: ReceivedRecord) -> Failure | None:
+    """Run a program with a record's text on standard input, and its other fields in the environment."""
+    fields = {
+        "DAYFLY_ID": record.id,
+        "DAYFLY_TIME": str(record.time_stamp),
+        "DAYFLY_EXPIRES": str(record.expires_at),
+        "DAYFLY_SIGNATURE": record.signature,
+        "DAYFLY_DIGEST": record.digest,
+        "DAYFLY_SIZE": str(record.size),
+    }
+    # With a prefix of their own, so that no attribute can replace another variable.
+    fields |= {
+        f"DAYFLY_ATTRIBUTE_{name.upper().replace('-', '_')}": text for name, text in record.attributes.items()
+    }
+
+    async def run(words: Sequence[str]) -> int:
+        ended = await trio.run_process(
+            words,
+            stdin=record.raw.encode(),
+            env=os.environ | fields,
+            check=False,
+            **OWN_PROCESS_GROUP,  # Ctrl-C must not end the command, only this program
+        )
+        return ended.returncode
+
+    try:
+        try:
+            code = await run(command)
+        except OSError as error:
+            code = await run(as_script(command, error))
+    except (OSError, ValueError) as error:
+        return Failure(f"the command failed ({getattr(error, 'strerror', None) or error})")
+    how = f"signal {-code}" if code < 0 else f"exit code {code}"
+    return Failure(f"the command failed ({how})") if code else None

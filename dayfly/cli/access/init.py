@@ -1,0 +1,91 @@
+"""`dayfly init`."""
+
+import secrets
+import ssl
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
+from node.client.connection import fingerprint_of
+from node.inputs.names import plain
+from node.settings.sources import standing_file
+from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
+
+if TYPE_CHECKING:
+    from node.settings.setup import Setup
+
+
+@click.command()
+@click.option("--cluster", metavar="NAME", help="Name of the cluster.  [default: dayfly]")
+@click.option("--name", metavar="NAME", help="Name of this node.  [default: the host's]")
+@click.option("--http", metavar="HOST:PORT", help="Address for clients.  [default: [::]:8080]")
+@click.option("--peer", metavar="HOST:PORT", help="Address for other nodes.  [default: [::]:7946]")
+@click.option("--ttl", metavar="DURATION", help="How long a record lives.  [default: 24h]")
+@click.option("--force", is_flag=True, help="Replace an earlier set-up, and so leave its cluster.")
+@click.option(
+    "--certificate", is_flag=True, help="Only renew the certificate, for this machine's present addresses."
+)
+def init(force: bool, certificate: bool, **given: str | None) -> None:
+    """Set up the first node of a closed cluster.
+
+    It writes a cluster key, a certificate and dayfly.toml into your folders. `dayfly up` then needs no flag:
+    the node is reachable on the local network, keeps its records on disk, and refuses clients without a
+    token. Other machines get in with `dayfly invite`.
+    """
+    from node.settings.setup import SetupError, write_setup
+
+    settings = {key: text for key, text in given.items() if text is not None}
+    if certificate and (force or settings):
+        end("--certificate changes nothing else; give it alone", EXIT_USAGE)
+    try:
+        if certificate:
+            _renew()
+            return
+        setup = write_setup([ClusterKey(secrets.token_bytes(SECRET_BYTES))], settings, force=force)
+    except SetupError as error:
+        end(str(error), EXIT_REFUSED)
+    report(setup, "This machine is set up. Only clients with a token can read and post.")
+
+
+def _renew() -> None:
+    from node.settings.setup import renew_certificate
+
+    if (file := standing_file()) is None:
+        end("this machine is not set up; type: dayfly init", EXIT_REFUSED)
+    renewed = renew_certificate(file)
+    click.echo("\n".join([plain(f"Renewed: {renewed}"), *_fingerprint(renewed)]))
+    click.echo("Restart the node. Logins go on working; give phones, browsers and curl the new file.")
+
+
+def _fingerprint(certificate: Path | None) -> list[str]:
+    if certificate is None:
+        return []
+    der = ssl.PEM_cert_to_DER_cert(certificate.read_text(encoding="ascii"))
+    return ["`dayfly login` and browsers will show this SHA-256 fingerprint:", fingerprint_of(der)]
+
+
+def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
+    """Say what was written and what to type next. `more` follows the paths."""
+    config = setup.config
+    lines = [
+        headline,
+        f"Settings:    {setup.file}",
+        f"Cluster key: {config.key_file}",
+        f"Certificate: {config.http_cert}",
+        f"Data:        {config.data_dir}",
+        *more,
+        *_fingerprint(config.http_cert),
+    ]
+    if setup.earlier is not None:
+        lines += [f"Earlier:     {setup.earlier}", "The earlier keys and data stay where that file says."]
+        lines += ["A node that runs keeps its earlier settings until you restart it."]
+    lines += [
+        "",
+        "dayfly up                 start the node",
+        "dayfly invite             then add another machine",
+        "dayfly service install    or run the node in the background, from each login on",
+    ]
+    click.echo("\n".join(map(plain, lines)))

@@ -1,0 +1,210 @@
+"""`dayfly token`."""
+
+import json
+import secrets
+import sys
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from cluster.tokens.entry import Entry, is_token, key_of, new_token
+from dayfly.cli.connect.local import ask_as_admin
+from dayfly.cli.options import Command, json_option, text_to_send, wants_json
+from dayfly.cli.records import now_ms
+from dayfly.cli.reload import choose, own_node_option
+from dayfly.cli.table import print_table, wrapped
+from node.client.request import BadOption, secret_option
+from node.settings.tokens_file import RIGHTS, expiry_ms, format_line, make_entry
+from node.terminal import EXIT_PARTIAL
+
+_PATH = "/v1/admin/tokens"
+
+_Json = dict[str, Any]
+
+
+@click.group()
+def token() -> None:
+    """Make, list and revoke tokens with limited rights.
+
+    \b
+    dayfly token add backup --post backups/
+    dayfly token add oncall --read alerts/ --expires 90d
+    dayfly token revoke oncall
+
+    Run it on any node's machine, as the user who started the node. A token is valid on every node.
+    """
+
+
+def _entry_options(command: Command) -> Command:
+    prefix = "ids that begin with PREFIX, which ends with / or *. Can be repeated."
+    options: list[Callable[[Command], Command]] = [
+        click.argument("name", callback=text_to_send),
+        *(click.option(f"--{r}", multiple=True, metavar="PREFIX", help=f"May {r} {prefix}") for r in RIGHTS),
+        click.option("--encode", is_flag=True, help="Encode its videos. ffmpeg can read the cluster key."),
+        click.option("--expires", metavar="DURATION", help="For example 90d.  [default: never]"),
+        click.option("--anonymous", is_flag=True, help="Give the rights to clients without a token."),
+        click.option(
+            "--unifiedpush", is_flag=True, help="Let anybody send small messages to topics of UnifiedPush."
+        ),
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def _entry(key: bytes, name: str, expires: str | None, **given: Any) -> Entry:
+    try:
+        expires_ms = None if expires is None else expiry_ms(expires, now_ms())
+        more = {flag: given[flag] for flag in ("encode", "anonymous", "unifiedpush")}
+        return make_entry(key, name, given, expires_ms=expires_ms, **more)
+    except ValueError as error:
+        raise BadOption(str(error)) from None
+
+
+@token.command()
+@_entry_options
+@own_node_option
+@click.option("--json", "as_json", is_flag=True, help="Print the node's whole answer as JSON.")
+def add(name: str, expires: str | None, wanted: str, as_json: bool, **given: Any) -> None:
+    """Make a token and print it, this once.
+
+    \b
+    (umask 077; dayfly token add backup --post backups/ > token.txt)
+    dayfly token add phone --read '*'
+    dayfly token add push --unifiedpush
+
+    In a pipe, only the token is printed. Warnings go to standard error.
+    """
+    _entry(key_of(""), name, expires, **given)  # a mistake is a usage error, also without a node
+    body = {"name": name, "expires_in": expires, **given}
+    if not body["unifiedpush"]:  # a node of an earlier release refuses the field
+        del body["unifiedpush"]
+    added = ask_as_admin(choose(wanted), "POST", _PATH, _Json, body)
+    confirmation = added["confirmation"]
+    if as_json:
+        click.echo(json.dumps(added))
+    elif added["token"]:
+        click.echo(added["token"])
+    if not as_json and (sys.stdout.isatty() or not added["token"]):
+        who = name if added["token"] else "anybody"
+        once = " Keep the token now: it is not shown again." if added["token"] else ""
+        _say(f"{who} may {_rights(added['entry'])}.{once}")
+    if added["namesakes"]:
+        _say(f"warning: {name!r} already has a token, which stays; `dayfly token revoke` ends all of a name")
+    _name(confirmation["unconfirmed"], "not confirmed by {}; the token works there once they have linked")
+    _name(confirmation["unable"], "unable to check tokens, because the release is too old: {}; upgrade")
+    _name(confirmation["open"], "open to clients without a token: {}; use --private there")
+    if not confirmation["saved"]:
+        _say("warning: no disk has saved the token, so it ends when the last node stops; use --data-dir")
+
+
+@token.command("list")
+@click.option("--all", "everything", is_flag=True, help="Also show revoked tokens.")
+@own_node_option
+@json_option
+def list_tokens(everything: bool, wanted: str, as_json: bool) -> None:
+    """List the tokens and their rights. The secrets are stored nowhere."""
+    found = ask_as_admin(choose(wanted), "GET", _PATH, _Json)
+    entries = [entry for entry in found["tokens"] if everything or entry["state"] != "revoked"]
+    if not found["ready"]:
+        _say("warning: the node is starting, and may lack changes")
+    if wants_json(as_json):
+        for entry in entries:
+            click.echo(json.dumps(entry))
+        return
+    rows = [
+        [e["name"], _end(e), "--tokens-file" if e["local"] else e["added_on"], _kind(e) + _rights(e)]
+        for e in entries
+    ]
+    empty = "no tokens; make one with: dayfly token add NAME --post PREFIX"
+    print_table(["name", "expires", "from", "may"], rows, spare=("from",), empty=empty)
+
+
+@token.command()
+@click.argument("name", callback=text_to_send)
+@own_node_option
+@json_option
+def revoke(name: str, wanted: str, as_json: bool) -> None:
+    """End all tokens of this name on every node, and cut their connections.
+
+    The exit code is 4 if a node has not confirmed, or if no disk has saved the change. Repeat the command to
+    ask again.
+
+    Messages that the token has scheduled are still sent. `dayfly list --waiting` shows all plans, and
+    `dayfly retract NAME` cancels one.
+    """
+    if not name:
+        raise BadOption("NAME is empty; `dayfly token list` shows the names")
+    done = ask_as_admin(choose(wanted), "DELETE", f"{_PATH}/{quote(name, safe='')}", _Json)
+    confirmation, count = done["confirmation"], done["revoked"]
+    if wants_json(as_json):
+        click.echo(json.dumps(done))
+    else:
+        several = f" ({count} tokens)" if count > 1 else ""
+        click.echo(
+            wrapped(f"{name}{several} is revoked on {', '.join(confirmation['confirmed']) or 'no node'}")
+        )
+        _say("Messages that it has scheduled are still sent; see: dayfly list --waiting")
+    _name(confirmation["unconfirmed"], "not confirmed by {}; the token may work there until they have linked")
+    _name(confirmation["unable"], "unable to check tokens, because the release is too old: {}; upgrade")
+    _name(confirmation["open"], "open to clients without a token: {}; use --private there")
+    if not confirmation["saved"]:
+        _say(
+            "warning: no disk has saved this, so the token can return from the disk of a stopped node; "
+            "if no node has a --data-dir, it cannot"
+        )
+    if confirmation["unconfirmed"] or not confirmation["saved"]:
+        sys.exit(EXIT_PARTIAL)
+
+
+@token.command("hash")
+@_entry_options
+@click.option("--token", "secret", metavar="SECRET", help="Use this token. file:PATH reads it from a file.")
+def hash_token(name: str, expires: str | None, secret: str | None, **given: Any) -> None:
+    """Print a line for --tokens-file. This needs no node.
+
+    \b
+    dayfly token hash backup --post backups/ >> tokens
+
+    The line has only the token's hash. The new token itself goes to standard error.
+    """
+    public = next((flag for flag in ("anonymous", "unifiedpush") if given[flag]), None)
+    if secret is not None and public:
+        raise BadOption(f"give --token or --{public}, not both")
+    text = new_token(secrets.SystemRandom()) if secret is None else secret_option("--token", secret)
+    if not is_token(text):  # nodes do not limit guesses of these, and the hash is a fast one
+        raise BadOption("--token: a token is tk_ and 29 random lower-case letters and digits")
+    click.echo(format_line(_entry(key_of(text), name, expires, **given)))
+    if secret is None and not public:
+        click.echo(f"the token, shown this once: {text}", err=True)
+
+
+def _rights(entry: _Json) -> str:
+    if entry.get("unifiedpush"):
+        return "send small messages to the topics of UnifiedPush"
+    rights = [f"{right} {' '.join(entry[right])}" for right in RIGHTS if entry[right]]
+    return ", ".join(rights + ["encode"] * entry["encode"])
+
+
+def _kind(entry: _Json) -> str:
+    return "" if entry["kind"] == "token" else f"({entry['kind']}) "
+
+
+def _end(entry: _Json) -> str:
+    if entry["state"] != "valid":
+        return str(entry["state"])
+    if entry["expires_at"] is None:
+        return "never"
+    return f"{datetime.fromtimestamp(entry['expires_at'] / 1000).astimezone():%Y-%m-%d %H:%M}"
+
+
+def _name(nodes: Sequence[str], sentence: str) -> None:
+    if nodes:
+        _say(f"warning: {sentence.format(', '.join(nodes))}")
+
+
+def _say(sentence: str) -> None:
+    click.echo(wrapped(sentence), err=True)

@@ -1,0 +1,38 @@
+"""The findings on the certificate that a node shows to its clients."""
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime, timedelta
+
+from cryptography import x509
+
+from dayfly.cli.checks.finding import Finding
+from node.settings.certificates import EXPIRY_WARNING_DAYS
+from node.settings.self_signed import is_ours, valid_hosts
+
+
+def certificate_findings(der: bytes, addresses: Sequence[str], wall_ms: int) -> Iterator[Finding]:
+    """`addresses` are those at which clients reach the node. Only a set-up's certificate must name them."""
+    try:
+        certificate = x509.load_der_x509_certificate(der)
+        ours, hosts = is_ours(certificate), valid_hosts(certificate)
+    except ValueError:
+        yield Finding("https", "warning", "the certificate could not be checked", "try the node with curl")
+        return
+    renew = "run `dayfly init --certificate` on the node's machine" if ours else "renew it where you got it"
+    fix = f"{renew}, then restart the node"
+    start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    now = datetime.fromtimestamp(wall_ms / 1000, UTC)
+    missing = [address for address in addresses if ours and address not in hosts]
+    if now > end:
+        yield Finding("https", "bad", f"the certificate expired on {end:%Y-%m-%d}", fix)
+    elif now < start:
+        found = f"the certificate is not valid before {start:%Y-%m-%d}"
+        yield Finding("https", "bad", found, f"check the clock, or {fix}")
+    # A certificate of 90 days is always near its end, and its issuer renews it in time.
+    elif end - now < min(timedelta(days=EXPIRY_WARNING_DAYS), (end - start) / 10):
+        yield Finding("https", "warning", f"the certificate expires on {end:%Y-%m-%d}", fix)
+    elif not missing:
+        yield Finding("https", "good", f"the certificate is valid until {end:%Y-%m-%d}")
+    if missing:
+        found = f"the certificate does not name {', '.join(missing)}, so curl and phones refuse it there"
+        yield Finding("https", "warning", found, fix)

@@ -1,0 +1,225 @@
+"""Probe a node, its machine and its network for `dayfly doctor`. `findings.py` judges the results."""
+
+import json
+import secrets
+import sys
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import asdict, replace
+from ipaddress import ip_address
+from typing import Any
+from urllib.parse import urlsplit
+
+import click
+import trio
+
+from cluster.address import format_address, is_loopback, parse_address
+from cluster.discovery.beacon import Beacon, BeaconCodec
+from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery, own_addresses
+from cluster.links.transport import LinkError, dial, listening_socket, resolve
+from dayfly.cli.checks.finding import Finding
+from dayfly.cli.checks.findings import Facts, Probe, Responses, exit_code, findings
+from dayfly.cli.connect.known import KnownAddress, any_certificate
+from dayfly.cli.health import WILDCARDS
+from dayfly.cli.table import wrapped
+from node.client import Client, NodeRefused, NodeUnreachable
+from node.client.request import NODE_DEFAULT
+from node.logs import logging_to_stderr
+from node.settings.config import Config
+from node.settings.key_files import KeyFileError
+from node.settings.signing_keys import read_signature
+from node.system import guards_local_network
+from node.version import VERSION
+
+# A busy node responds slowly.
+HTTP_TIMEOUT_S = 5.0
+
+PROBE_TIMEOUT_S = 2.0
+
+
+def run_checks(
+    config: Config, given: Collection[str], client: Client, url: str, *, quiet: bool, as_json: bool
+) -> int:
+    """Print the findings unless `quiet`, and return the exit code.
+
+    `given` names the settings that are not defaults. An empty `url` is derived from `config`.
+    """
+    address = client.addresses[0]
+    guessed = isinstance(address, KnownAddress) and not address.named
+    by_settings = address.node == NODE_DEFAULT or (guessed and (url or "http" in given))
+    node = (url or _url(config)) if by_settings else address.node
+    client = Client(node, timeout_s=HTTP_TIMEOUT_S)
+    client.addresses = [replace(address, node=node)]
+    with logging_to_stderr("text", "error"):  # no warnings: the findings report them
+        facts = trio.run(_gather_facts, config, given, client, node)
+    found = list(findings(facts))
+    if not quiet:
+        for finding in found:
+            _print(finding, as_json or not sys.stdout.isatty())
+    return exit_code(facts, found)
+
+
+def _url(config: Config) -> str:
+    host, port = config.http
+    scheme = "http" if config.http_cert is None else "https"
+    return f"{scheme}://{format_address(WILDCARDS.get(host, host), port)}"
+
+
+def _print(finding: Finding, as_json: bool) -> None:
+    if as_json:
+        click.echo(json.dumps(asdict(finding)))
+        return
+    indent = " " * 20
+    click.echo(wrapped(finding.found, f"{finding.level:8} {finding.check:10} ", indent))
+    if finding.fix:
+        click.echo(wrapped(f"fix: {finding.fix}", indent, indent))
+
+
+async def _gather_facts(config: Config, given: Collection[str], client: Client, url: str) -> Facts:
+    """Raises BadOption if the credentials or the URL cannot be used."""
+    responses = await trio.to_thread.run_sync(_ask, client, url)
+    target = urlsplit(url)
+    is_here = target.hostname == "localhost" or is_loopback(target.hostname or "")
+    # Without a port, the URL is a proxy's: the ports of this machine say nothing about the node.
+    nobody = responses.node is None and not responses.refused and target.port is not None
+    settings = {"cluster": config.cluster, "ttl": f"{config.ttl_ms} ms"}
+    facts = Facts(
+        url=url,
+        version=VERSION,
+        open_meant=config.open,
+        settings={name: text for name, text in settings.items() if name in given},
+        key_error=_key_error(config),
+        group="" if config.multicast is None else format_address(*config.multicast),
+        responses=responses,
+        permission_needed=guards_local_network() and is_here,
+        lan=(responses.node or {}).get("lan", config.lan),
+        free=[_listen(*port) for port in (config.http, config.peer) if port[1]] if nobody else [],
+    )
+    if responses.node is not None and responses.node.get("access", {}).get("https"):
+        facts = await trio.to_thread.run_sync(_with_certificate, facts, responses.node)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_send_beacon, config, facts)
+        for join in config.join:
+            nursery.start_soon(_resolve_and_connect, join, facts.joins.setdefault(join, []))
+        # Behind a proxy, the node's own addresses need not be reachable from here.
+        if responses.node is not None and (is_here or target.port is not None):
+            host, port = parse_address(responses.node["peer"])
+            for each in (
+                responses.node["announced_on"] or [LOOPBACK_INTERFACE] if host in WILDCARDS else [host]
+            ):
+                if is_here or not is_loopback(each):
+                    nursery.start_soon(_connect, format_address(each, port), facts.own)
+    return facts
+
+
+def _ask(client: Client, url: str) -> Responses:
+    try:
+        node = client.show("/v1/node")
+        if "limits" in node:
+            peers, health, ready = (
+                client.show("/v1/peers"),
+                _status(client, "/healthz"),
+                _status(client, "/readyz"),
+            )
+            others, heard = peers.get("other_clusters", []), peers.get("heard_in_vain", {})
+            return Responses(
+                "", node, peers["peers"], health, ready, other_clusters=others, heard_in_vain=heard
+            )
+        why = "other JSON"
+    except NodeRefused as refused:
+        if refused.code:
+            return Responses(str(refused), refused=refused.code)
+        why = f"HTTP status {refused.status}"
+    except NodeUnreachable as error:
+        return Responses(str(error).partition("; start")[0])
+    return Responses(f"the program at {url} is not a dayfly node ({why})")
+
+
+def _with_certificate(facts: Facts, node: dict[str, Any]) -> Facts:
+    """Ask the port and not the file, because a renewed file is served only after a restart."""
+    target, listener = urlsplit(facts.url), urlsplit(node["http"][0])
+    host, own, der = target.hostname or "", own_addresses(), b""
+    port = target.port or (443 if target.scheme == "https" else 80)
+    with suppress(NodeUnreachable):
+        connection, der = any_certificate(f"https://{format_address(host, port)}", HTTP_TIMEOUT_S)
+        connection.close()
+    addresses: list[str] = []
+    with suppress(ValueError):  # a host name
+        addresses.append(str(ip_address(host)))
+    is_here = host == "localhost" or is_loopback(host) or host in own
+    if is_here and listener.hostname in WILDCARDS and listener.port == port:
+        addresses += [each for each in own if ":" not in each or listener.hostname == "::"]
+    return replace(facts, certificate=der, addresses=list(dict.fromkeys(addresses)))
+
+
+def _status(client: Client, path: str) -> int:
+    try:
+        with client.ask("GET", path) as response:
+            return response.status
+    except NodeRefused as refused:
+        return refused.status
+
+
+def _key_error(config: Config) -> str:
+    try:
+        config.read_cluster_keys()
+        read_signature(config.validator, config.validator_key_file)
+    except KeyFileError as error:
+        return str(error)
+    return ""
+
+
+def _listen(host: str, port: int) -> Probe:
+    address = format_address(host, port)
+    try:
+        listening_socket(host, port).close()
+    except OSError as error:
+        return Probe(address, (error.strerror or str(error)).partition(" (while")[0])
+    return Probe(address)
+
+
+async def _send_beacon(config: Config, facts: Facts) -> None:
+    """Send a beacon on each interface, and record in `facts` where it loops back."""
+    if config.multicast is None:
+        return
+    codec = BeaconCodec([secrets.token_bytes(32)])  # other nodes ignore it: they lack this key
+    announced_on: list[str] = (facts.responses.node or {}).get("announced_on", [])
+    lan = config.lan or facts.lan or not all(map(is_loopback, announced_on))
+    discovery = Discovery(*config.multicast, lan=lan, codec=codec)
+    ours, all_back = secrets.token_bytes(16), trio.Event()
+
+    def heard(beacon: Beacon, source: str) -> None:
+        if beacon.node_id == ours and source not in facts.heard_on:
+            facts.heard_on.append(source)
+            if set(discovery.interfaces) <= set(facts.heard_on):
+                all_back.set()
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(discovery.run, heard)
+        facts.sent_on.extend(discovery.interfaces)
+        if discovery.interfaces:
+            discovery.announce(Beacon(ours, 1, 0))
+            with trio.move_on_after(PROBE_TIMEOUT_S):
+                await all_back.wait()
+        nursery.cancel_scope.cancel()
+
+
+async def _resolve_and_connect(join: str, probes: list[Probe]) -> None:
+    try:
+        with trio.fail_after(PROBE_TIMEOUT_S):
+            addresses = await resolve(join)
+    except (LinkError, trio.TooSlowError) as error:
+        probes.append(Probe(join, str(error) or "the name lookup takes too long"))
+        return
+    async with trio.open_nursery() as nursery:
+        for address in addresses:
+            nursery.start_soon(_connect, address, probes)
+
+
+async def _connect(address: str, probes: list[Probe]) -> None:
+    try:
+        with trio.fail_after(PROBE_TIMEOUT_S):
+            await trio.aclose_forcefully(await dial(address))
+        probes.append(Probe(address))
+    except (LinkError, trio.TooSlowError) as error:
+        probes.append(Probe(address, str(error) or f"no answer within {PROBE_TIMEOUT_S:.0f} s"))

@@ -1,0 +1,1 @@
+"""How a command finds its node and its credentials: the user's own nodes, logins and the settings."""

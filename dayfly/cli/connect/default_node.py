@@ -1,0 +1,76 @@
+"""Which node a command means without `--node`.
+
+The choice follows from what the user has set up, not from what happens to run: an alert must fail rather than
+go to another cluster while its node is down.
+"""
+
+import os
+from contextlib import suppress
+from urllib.parse import urlsplit
+
+from cluster.address import WILDCARD_HOSTS, format_address, is_loopback
+from dayfly.cli.connect.local import answers, listed_nodes
+from dayfly.cli.connect.logins import read_logins
+from node.client.failover import ask_any
+from node.client.request import NODE_DEFAULT, NodeAddress, NodeRefused, NodeUnreachable
+from node.settings.sources import ConfigError, gather, private_file, read_setting
+from node.terminal import tell
+
+PROBE_S = 1.0
+
+
+def usual_node(*, or_demo: bool = True) -> str:
+    """Return the URL. Raises BadOption if the logins cannot be read."""
+    url, private = configured_node()
+    logins = [] if private else read_logins()
+    if logins:
+        url = logins[-1].url
+    elif url == NODE_DEFAULT and not private:
+        url = _only_private_node() or url
+    if url == NODE_DEFAULT or not or_demo:
+        return url
+    cluster = _cluster_at(NODE_DEFAULT)
+    if cluster is not None and cluster.startswith("demo-"):
+        tell(f"using the demo at {NODE_DEFAULT}; for your other node, add --node {url}")
+        return NODE_DEFAULT
+    # Without `init` or a login, a node at the default address keeps the commands that it has always had.
+    return url if private or logins or cluster is None else NODE_DEFAULT
+
+
+def configured_node() -> tuple[str, bool]:
+    """Return the URL of the node that `dayfly up` would start, and whether it is private."""
+    try:
+        gathered = gather({}, os.environ, private_file())
+        host, port = read_setting(gathered, "http")
+        private = read_setting(gathered, "private")
+    except ConfigError:  # such as another user's file in /etc; `up` and `doctor` report it
+        return NODE_DEFAULT, False
+    if gathered["http"][-1].source == "default":
+        return NODE_DEFAULT, private
+    host = "127.0.0.1" if host in (*WILDCARD_HOSTS, "", "localhost") else host
+    url = f"http://{format_address(host, port)}"
+    # A dayfly.toml in the current folder must not send posts to another machine.
+    is_here = is_loopback(urlsplit(url).hostname or "") or any(node.is_at(url) for node in listed_nodes())
+    return url if port and is_here else NODE_DEFAULT, private
+
+
+def _only_private_node() -> str:
+    nodes = [node for node in listed_nodes() if node.private]
+    if any(node.is_at(NODE_DEFAULT) for node in nodes):
+        return ""
+    running = [node for node in nodes if answers(node)]
+    return running[0].url if len(running) == 1 else ""
+
+
+def _cluster_at(url: str) -> str | None:
+    """Return None if no node is there, and "" if it does not tell."""
+    if any(node.is_at(url) and answers(node) for node in listed_nodes()):
+        return ""
+    with suppress(NodeUnreachable):
+        try:
+            with ask_any([NodeAddress(url)], PROBE_S, "GET", "/v1/node", None, {}, True) as response:
+                found = response.decode(dict[str, object])
+                return str(found["cluster"]) if "cluster" in found else None
+        except NodeRefused as refused:
+            return "" if refused.code else None
+    return None

@@ -1,0 +1,396 @@
+"""`dayfly send` and `dayfly get`."""
+
+import json
+import os
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, nullcontext
+from datetime import datetime
+from io import BufferedReader
+from pathlib import Path
+from typing import Any, Literal, cast
+
+import click
+import msgspec
+
+from dayfly.cli.attributes import attribute_options, headline, manifest_in
+from dayfly.cli.jobs import wait_for_video
+from dayfly.cli.lookup import current, find_pasted, why_missing
+from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
+from dayfly.cli.peer_words import tell_lost
+from dayfly.cli.records import now_ms
+from dayfly.cli.table import byte_size, print_table
+from node.client import Client, FileView, NodeRefused
+from node.client.download import destination
+from node.client.transfer import OnFileProgress, file_path
+from node.inputs.duration import duration_s
+from node.inputs.names import plain
+from node.media.views import play_path
+from node.new_id import new_id
+from node.settings.folders import cache_folder
+from node.settings.values import positive
+from node.system import expand_wildcards
+from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, shown_json, tell
+
+_STDIN = Path("-")
+# Paths of open descriptors, as from `<(command)`. Their last part is not a file name.
+_DESCRIPTOR = re.compile(r"/dev/stdin|/(dev|proc/[^/]+)/fd/[0-9]+")
+
+
+def _node_count(text: str) -> str | int:
+    if not (text in ("all", "ready") or text.isdigit()):
+        raise ValueError(f"{text!r} is not all, ready or a number; write --wait after the files")
+    return positive(text) if text.isdigit() else text
+
+
+def _existing(ctx: click.Context, param: click.Parameter, patterns: tuple[str, ...]) -> tuple[Path, ...]:
+    kind = click.Path(exists=True, allow_dash=True, path_type=Path)
+    return tuple(kind(name, param, ctx) for each in patterns for name in expand_wildcards(each))
+
+
+@click.command()
+@click.argument("paths", nargs=-1, metavar="[PATH]...", type=click.Path(allow_dash=True), callback=_existing)
+@click.option("--id", callback=text_to_send, metavar="ID", help="Id of the file. By default, its name.")
+@click.option(
+    "--name", callback=text_to_send, metavar="NAME", help="Name under which others save the file or folder."
+)
+@click.option(
+    "--prefix", callback=text_to_send, metavar="TEXT", help="Begin each id with TEXT, such as backup/."
+)
+@click.option("--type", metavar="TYPE", help="Media type, such as image/png. Default: guessed from the name.")
+@click.option(
+    "--sign", "key_file", type=click.Path(path_type=Path), help="Sign the file with the key in this file."
+)
+@attribute_options
+@click.option("--ttl", metavar="TIME", help="How long the file lives, such as 10m.")
+@click.option(
+    "--wait",
+    type=_node_count,
+    default="all",
+    show_default=True,
+    is_flag=False,
+    flag_value="ready",
+    metavar="[all|N|ready]",
+    help="Wait until all or N nodes have the file. --wait or --wait ready also waits for encoding.",
+)
+@click.option(
+    "--timeout",
+    "wait_s",
+    type=duration_s,
+    metavar="TIME",
+    help="Longest time for --wait. By default, wait as long as the nodes make progress.",
+)
+@node_options
+@json_option
+def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any) -> None:
+    """Put files of any size, or folders, on every node.
+
+    \b
+    dayfly send holiday.mp4 notes.pdf
+    dayfly send holiday.mp4 --wait
+    dayfly send project --prefix backup/
+    tar c src | dayfly send --name src.tar --ttl 1h
+
+    Without --id, a changed file becomes a new version, and `dayfly get` gives the newest.
+
+    Each file of a folder travels under its path, such as project/src/a.py. Sent again, only the files go that
+    have changed or are past half of their life. What cannot travel is named, and the exit code is 1.
+
+    If an upload breaks off, run the same command again. It continues where it stopped; a pipe needs --name
+    for that. The exit code is 4 if too few nodes get a file, or if a video does not become ready.
+    """
+    _check_usage(paths, options)
+    if until_ready := options["wait"] == "ready":
+        options["wait"] = "all"
+    failures, videos, code = list[str](), list[str](), EXIT_PARTIAL
+    from node.client.upload import BadFile  # slow import
+
+    for number, path in enumerate(paths or [_STDIN]):
+        try:
+            if _is_folder(path):
+                files, left_out = _send_folder(client, path, options, wants_json(as_json))
+                failures += [*left_out, *_shortfalls(files, options["wait"])]
+                code = EXIT_REFUSED if left_out else code
+                videos += [file.id for file in files if until_ready and file.video]
+                continue
+            file = _send_one(client, path, options)
+        except OSError as error:
+            if _is_folder(path):  # from printing
+                raise
+            hint = "" if path.is_file() else "; a pipe needs room for a copy in TMPDIR"
+            failures.append(f"cannot send {_shown(path)}: {error.strerror or error}{hint}")
+            code = EXIT_REFUSED
+            continue
+        except BaseException as error:
+            if len(paths) < 2:
+                raise
+            is_refusal = isinstance(error, NodeRefused) and error.status not in (401, 403)
+            if not (is_refusal or isinstance(error, BadFile)):
+                _tell_stop(failures, path, paths[number + 1 :])
+                raise
+            failures.append(f"{_shown(path)}: {error}")
+            code = EXIT_REFUSED
+            continue
+        _print_sent(file, as_json)
+        failures += filter(None, [_shortfall(file, options["wait"])])
+        videos += [file.id] if until_ready and file.video else []
+    # All videos are sent first, so that several nodes can work on them.
+    failures += filter(None, (wait_for_video(client, id, options["wait_s"], as_json) for id in videos))
+    if failures:
+        end("\n".join(failures), code)
+
+
+def _tell_stop(failures: list[str], path: Path, rest: tuple[Path, ...]) -> None:
+    for sentence in failures:
+        tell(sentence)
+    tell(f"stopped at {_shown(path)}" + f"; not sent: {', '.join(map(_shown, rest))}" * bool(rest))
+
+
+def _check_usage(paths: tuple[Path, ...], options: dict[str, Any]) -> None:
+    if not paths and sys.stdin.isatty():
+        end("name a file or folder to send, for example: dayfly send photo.jpg", EXIT_USAGE)
+    if len(paths) > 1 and (options["id"] or options["name"]):
+        end("--id and --name work only with one file; send the files one by one", EXIT_USAGE)
+    if options["id"] and options["prefix"] is not None:
+        end("give --id or --prefix, not both", EXIT_USAGE)
+    folders = dict[str, Path]()
+    for path in filter(_is_folder, paths):
+        if options["id"] or "series" in options["attributes"]:
+            end(f"{path} is a folder, whose ids are its paths; use --name or --prefix", EXIT_USAGE)
+        name = os.path.basename(os.path.abspath(path))
+        if not (other := folders.setdefault(name, path)).samefile(path):
+            end(f"{other} and {path} would both be {name}/; send one with --name or --prefix", EXIT_USAGE)
+
+
+def _is_folder(path: Path) -> bool:
+    return path != _STDIN and path.is_dir()
+
+
+def _send_folder(
+    client: Client, path: Path, options: dict[str, Any], as_json: bool
+) -> tuple[list[FileView], list[str]]:
+    """Return the files that the node holds, and a sentence if something was left out."""
+    from dayfly.cli.folders.reports import print_sent  # slow imports
+    from dayfly.cli.folders.sending import FolderSender
+
+    with _bars(options["name"] or _shown(path)) as draw:
+        outcome = FolderSender(client, path, options, _resume_dir()).send(draw)
+    print_sent(outcome, as_json)
+    if outcome.stop is not None:
+        raise outcome.stop
+    left_out = [f"{_shown(path)} is not complete on the nodes: {len(outcome.problems):,} left out"]
+    return [file for _, file in outcome.files.values()], left_out * bool(outcome.problems)
+
+
+def _shortfalls(files: list[FileView], wait: Literal["all"] | int) -> list[str]:
+    """Say it for the first file, and count the others."""
+    short = [why for file in files if (why := _shortfall(file, wait))]
+    return short[:1] + [f"{len(short):,} of {len(files):,} files are on too few nodes"] * (len(short) > 1)
+
+
+def _shown(path: Path) -> str:
+    return "standard input" if path == _STDIN else plain(str(path))
+
+
+def _resume_dir() -> Path | None:
+    """None for a user without a home folder. Older versions of platformdirs then return `~/...`."""
+    try:
+        cache = cache_folder()
+    except RuntimeError:
+        return None
+    return cache / "uploads" if cache.is_absolute() else None
+
+
+def _send_one(client: Client, path: Path, options: dict[str, Any]) -> FileView:
+    is_nameless = path == _STDIN or _DESCRIPTOR.fullmatch(str(path)) is not None
+    if not is_nameless:
+        options = options | {"name": options["name"] or path.name}
+    stdin = cast("BufferedReader", sys.stdin.buffer)
+    with nullcontext(stdin) if path == _STDIN else path.open("rb") as source:
+        # Usually the program before the pipe has failed, and an empty file would take the id for a day.
+        if (is_nameless or not path.is_file()) and not source.peek(1):
+            raise NodeRefused(400, "empty-field", f"nothing to send: {_shown(path)} is empty")
+        with _bars(options["name"] or _shown(path)) as on_progress:
+            options = options | {"version": options["id"] is None, "resume_dir": _resume_dir()}
+            if (prefix := options.pop("prefix")) is not None:
+                from node.client.upload import sent_name  # slow import
+
+                options["id"] = prefix + sent_name(options["name"] or new_id(now_ms())).lstrip(".")
+            return client.send(source, on_progress=on_progress, **options)
+
+
+def _print_sent(file: FileView, as_json: bool) -> None:
+    assert file.reach is not None
+    tell_lost(file.reach, "may not get the file")
+    if file.warning:
+        tell(f"warning: {plain(file.warning)}")
+    url = file.nodes[0].http + file_path(file.id)
+    if wants_json(as_json):
+        click.echo(json.dumps({**msgspec.to_builtins(file), "url": url}))
+        return
+    expires = datetime.fromtimestamp(file.expires_at / 1000).strftime("%a %H:%M:%S")
+    reached = f"on {file.reach.ok} of {file.reach.of} nodes"
+    click.echo(f"{plain(file.id)}  sent, {byte_size(file.size)}, {reached}, expires {expires}\n{plain(url)}")
+    if file.video:
+        click.echo(f"watch it at {plain(file.nodes[0].http + play_path(file.id))}")
+
+
+def _shortfall(file: FileView, wait: Literal["all"] | int) -> str:
+    """Say why fewer nodes have the file than `wait` asks for; empty if enough have it."""
+    assert file.reach is not None
+    ok, of = file.reach.ok, file.reach.of
+    if ok >= (of if wait == "all" else wait):
+        return ""
+    if ok == of:
+        return f"--wait asked for {wait} nodes, but only {of} keep files"
+    return f"only {ok} of {of} nodes have {file.id}; {'; '.join(_reasons(file)) or 'the others follow later'}"
+
+
+def _reasons(file: FileView) -> Iterator[str]:
+    if file.nodes_unlisted and len(file.nodes) == 1:
+        yield "this node has no link to any other (see dayfly doctor)"
+    barriers = dict.fromkeys(node.blocked_by for node in file.nodes if node.blocked_by)
+    full = [node.name for node in file.nodes if node.state == "no-room"]
+    for name in barriers:
+        behind = ", ".join(node.name for node in file.nodes if node.blocked_by == name)
+        why = "has no room (see --files-max)" if name in full else "keeps no files (see --files)"
+        yield plain(f"the way to {behind} leads through {name}, which {why}")
+    if others := ", ".join(name for name in full if name not in barriers):
+        yield plain(f"there is no room on {others} (see --files-max)")
+
+
+def _bars(name: str) -> AbstractContextManager[OnFileProgress | None]:
+    if not sys.stderr.isatty():
+        return nullcontext()
+    from dayfly.cli.bars import progress_bars
+
+    return progress_bars(name)
+
+
+@click.command()
+@click.argument("record_id", callback=text_to_send, metavar="ID")
+@click.option("--history", is_flag=True, help="List all values of this name, oldest first.")
+@click.option("--exact", is_flag=True, help="Get the record with this id, even if newer values follow it.")
+@click.option(
+    "-o",
+    "--output",
+    type=click.Path(allow_dash=True, readable=False),
+    help="Save it as this file, or in this folder. - is standard output.",
+)
+@click.option("--force", is_flag=True, help="Replace a file that exists.")
+@node_options
+@click.option("--json", "as_json", is_flag=True, help="Print the whole record as JSON, not only its text.")
+def get(
+    record_id: str, history: bool, exact: bool, output: str | None, force: bool, client: Client, as_json: bool
+) -> None:
+    """Print a text or the newest value, or download a file or folder.
+
+    \b
+    dayfly get alerts/door
+    dayfly get home/temp --history
+    dayfly get holiday.mp4          on a terminal, saves it under its name
+    dayfly get holiday.mp4 -o .     does the same in a script
+    dayfly get src.tar | tar x      a pipe gets exactly the bytes that were sent
+    dayfly get project/ -o copy     saves project/src/a.py as copy/src/a.py
+
+    If a download breaks off, run the same command again. It continues where it stopped.
+    """
+    if as_json and output is not None:
+        end("give --json or --output, not both", EXIT_USAGE)
+    if history:
+        if output is not None or exact:
+            end(f"give --history or {'--exact' if exact else '--output'}, not both", EXIT_USAGE)
+        _print_history(client, record_id, wants_json(as_json))
+        return
+    record = client.get(record_id) if exact else current(client, record_id) or find_pasted(client, record_id)
+    is_folder = record is None and not exact and record_id.endswith("/")
+    if is_folder and _get_folder(client, record_id, output, force, as_json):
+        return
+    if record is None:
+        end(f"there is no record with the id {record_id!r}; {why_missing(client, record_id)}", EXIT_REFUSED)
+    manifest = manifest_in(record)
+    if as_json:
+        shown = msgspec.to_builtins(record)
+        shown.pop("cursor", None)  # only records in a list have one
+        click.echo(json.dumps(shown))
+    elif output != "-" and (output or (manifest and sys.stdout.isatty())):
+        path = destination(output or ".", manifest.name if manifest else record.id)
+        if manifest and manifest.message and sys.stdout.isatty():
+            _show(manifest.message)
+        _save(client, record.id, None if manifest else record.raw, path, force)
+    elif manifest:
+        # No bar: the next program may use the terminal.
+        client.fetch(record.id, sys.stdout.buffer, exact=True)
+        sys.stdout.buffer.flush()
+    elif sys.stdout.isatty():
+        _show(record.raw)
+        if link := record.attributes.get("attach"):
+            _show(f"Attachment: {link}")
+    else:
+        click.echo(record.raw.encode(), nl=False)
+
+
+def _get_folder(client: Client, prefix: str, output: str | None, force: bool, as_json: bool) -> bool:
+    """Return False if no file has this prefix."""
+    from dayfly.cli.folders.getting import get_folder  # slow imports
+    from dayfly.cli.folders.newest import newest_files
+    from dayfly.cli.folders.reports import print_saved
+
+    if not (records := newest_files(client, prefix)):
+        return False
+    if as_json or output == "-":
+        end(f"{prefix} is a folder; save it with -o FOLDER, or use dayfly list --prefix", EXIT_USAGE)
+    root = Path(output) if output else destination(".", prefix.rstrip("/"))
+    try:
+        root.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        end(f"cannot make the folder {root}: {error.strerror}; choose another with -o", EXIT_REFUSED)
+    with _bars(prefix) as draw:
+        saved = get_folder(client, prefix, records, root, force, draw)
+    print_saved(saved, root, len(records), sys.stdout.isatty())
+    if saved.stop is not None:
+        raise saved.stop
+    if saved.problems:
+        end(f"{root} is not complete: {len(saved.problems):,} of {len(records):,} left out", EXIT_REFUSED)
+    return True
+
+
+def _print_history(client: Client, name: str, as_json: bool) -> None:
+    values = [*client.history(name)][::-1]
+    if not values:
+        end(f"there is no value with the name {name!r}; {why_missing(client, name)}", EXIT_REFUSED)
+    if as_json:
+        for value in values:
+            click.echo(shown_json(msgspec.json.encode(value)))
+        return
+    rows = [
+        [datetime.fromtimestamp(value.time_stamp / 1000).strftime("%a %H:%M:%S"), value.id, headline(value)]
+        for value in values
+    ]
+    print_table(["time", "id", "text"], rows, spare=("id",), cut=True, empty="")
+    if any(value.id == name for value in values[:-1]):
+        click.echo("One id is the name, which means the newest. To get it, add --exact.")
+
+
+def _show(text: str) -> None:
+    click.echo("\n".join(plain(line.expandtabs()) for line in text.removesuffix("\n").split("\n")))
+
+
+def _save(client: Client, id: str, text: str | None, path: Path, force: bool) -> None:
+    """Write `text` to `path`, or download the file `id` if `text` is None."""
+    if path.is_dir():
+        end(f"{path} is a folder; choose another name with -o", EXIT_REFUSED)
+    try:
+        if text is None:
+            with _bars(path.name) as on_progress:
+                size = client.fetch(id, path, force=force, on_progress=on_progress, exact=True).size
+        else:
+            with path.open("wb" if force else "xb") as stream:
+                size = stream.write(text.encode())
+    except FileExistsError:
+        end(f"{path} exists; replace it with --force, or use -o NAME", EXIT_REFUSED)
+    except OSError as error:
+        end(f"cannot write {path}: {error.strerror or error}", EXIT_REFUSED)
+    if sys.stdout.isatty():
+        click.echo(f"{plain(str(path))}  saved, {byte_size(size)}{', SHA-256 checked' * (text is None)}")

@@ -1,0 +1,76 @@
+"""Which records an inbox saves, and under which paths. No I/O."""
+
+import re
+from typing import NamedTuple
+
+from dayfly.cli.attributes import manifest_in
+from dayfly.cli.folders.inbox_state import Saved
+from node.client import ReceivedRecord
+from node.client.download import local_name
+from node.inputs.names import NAME_BYTES_MAX, safe_name
+from node.new_id import make_id, new_id
+from validator.series import name_in
+
+_ULID = re.compile(r"0[0-9a-hjkmnp-tv-z]{25}\Z")
+_MESSAGE_ID = re.compile(r"[0-9A-Za-z]{12}")
+_ENDING = re.compile(r"(?<=.)(\.tar)?\.[A-Za-z0-9]{1,16}\Z")
+
+# How far the time in an ntfy message id may be from that of its record. An update names an earlier message.
+_ID_SPREAD_MS = 7 * 86_400_000
+
+
+class Version(NamedTuple):
+    """A file's record. Versions of one name sort from old to new. `wanted` is not checked yet."""
+
+    name: str
+    time_stamp: int
+    digest: str
+    id: str
+    expires_at: int
+    size: int
+    sha256: str
+    wanted: str
+
+
+def version_in(record: ReceivedRecord) -> Version | None:
+    """Return None for a text."""
+    if (manifest := manifest_in(record)) is None:
+        return None
+    wanted = name = name_in(record.id, record.attributes.get("series", ""))
+    folder, slash, last = name.rpartition("/")
+    if last != manifest.name and (head := _before_generated(last, record.time_stamp)) is not None:
+        # The head stays, because a token for `backups/web*` must not write `backups/db.tar`.
+        own = local_name(safe_name(manifest.name))
+        wanted = folder + slash + (own if own.startswith(head) else _fitted(head + own))
+    place = name, record.time_stamp, record.digest, record.id
+    return Version(*place, record.expires_at, manifest.size, manifest.sha256, wanted)
+
+
+def _before_generated(last: str, time_ms: int) -> str | None:
+    """Return what precedes the generated id at the end of `last`, or None if there is no such id."""
+    if found := _ULID.search(last):
+        # The digits of a prefix such as `web02` also look like the start of a ULID, but not of a recent one.
+        is_plausible = "01" <= found[0][:10] <= new_id(time_ms + _ID_SPREAD_MS)[:10]
+        return last[: found.start()] if is_plausible or not found.start() else None
+    earliest, latest = make_id(time_ms - _ID_SPREAD_MS, 0), make_id(time_ms + _ID_SPREAD_MS, 0)
+    return "" if _MESSAGE_ID.fullmatch(last) and earliest <= last <= latest else None
+
+
+def is_later(version: Version, saved: Saved) -> bool:
+    return (version.time_stamp, version.digest) > (saved.time_stamp, saved.digest)
+
+
+def numbered(path: str, number: int) -> str:
+    """`a/b.txt` and 2 give `a/b (2).txt`. The number 1 is not shown."""
+    if number == 1:
+        return path
+    folder, slash, last = path.rpartition("/")
+    return folder + slash + _fitted(last, f" ({number})")
+
+
+def _fitted(last: str, insert: str = "") -> str:
+    """Put `insert` before the ending of a file name, and cut the stem so that the name fits."""
+    ending = found[0] if (found := _ENDING.search(last)) else ""
+    tail = insert + ending
+    stem = last.removesuffix(ending).encode()[: NAME_BYTES_MAX - len(tail)].decode(errors="ignore")
+    return stem + tail

@@ -1,0 +1,287 @@
+"""The threads of an inbox: one follows the stream, the others download, and the main thread prints.
+
+Each start reads the stream from its beginning, so what still waits needs no saved state.
+"""
+
+import heapq
+import os
+import queue
+import sqlite3
+import threading
+import time
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from dayfly.cli.folders.inbox_folder import InboxFolder, Placed
+from dayfly.cli.folders.inbox_place import FolderAwayError, InboxPlace
+from dayfly.cli.folders.inbox_rules import Version, version_in
+from dayfly.cli.folders.inbox_state import InboxState, state_path
+from dayfly.cli.folders.saving import BadPath
+from node.client import Client, NodeRefused, NodeUnreachable
+from node.client.request import RESPONSE_TIMEOUT_S
+from node.client.transfer import FileTransfer
+from node.client.watch import Watch
+from node.terminal import EXIT_REFUSED, end
+from storage import system
+
+# Files that are large, or not yet on the node, have threads of their own, so that they hold up no others.
+Lane = Literal["quick", "coming", "slow", "lost"]
+THREADS: dict[Lane, int] = {"quick": 3, "coming": 3, "slow": 4, "lost": 2}
+QUICK_BYTES_MAX = 16 << 20
+
+# First and longest pause before a file is tried again.
+RETRY_S = (0.1, 15.0)
+
+# A file without a source is reported from this attempt on, after about 3 s.
+PATIENT_TRIES = 6
+
+# After the first answer. By then the stream has named the downloads that can be resumed.
+SWEEP_AFTER_S = 5.0
+
+
+class Link(NamedTuple):
+    """`trouble` is empty if a node answers and the folder is there."""
+
+    trouble: str
+
+
+class _NotYetError(Exception):
+    pass
+
+
+class _GoneError(Exception):
+    pass
+
+
+@dataclass
+class _Job:
+    versions: dict[Version, float] = field(default_factory=dict[Version, float])  # when each has expired
+    ticket: int = 0  # of its valid entry in a lane; 0 while a thread works on it
+    tries: int = 0
+    told: str = ""
+
+
+@contextmanager
+def opened(folder: Path, adopt: bool) -> Generator[tuple[InboxFolder, InboxPlace]]:
+    """Create and lock the folder, and open its state. Ends the command if that fails."""
+    root = Path(os.path.realpath(folder))
+    path = state_path(root)
+    with ExitStack() as stack:
+        try:
+            path.parent.mkdir(0o700, parents=True, exist_ok=True)
+            stack.callback(os.close, system.lock_folder(path.parent))
+            # It has a connection of its own, because the folder's belongs to the threads that download.
+            place = InboxPlace(root, stack.enter_context(closing(InboxState(path))))
+            stack.callback(place.close)
+            if not root.exists() and (adopt or not place.is_on_absent_disk()):  # a new folder is a new inbox
+                if not root.parent.exists():  # such as a disk that is not mounted
+                    end(f"there is no folder {root.parent}; create it first", EXIT_REFUSED)
+                place.create()
+            place.enter(adopt=adopt)
+            inbox = stack.enter_context(closing(InboxFolder(root, InboxState(path), place.check)))
+        except BlockingIOError:
+            end(f"another inbox uses {folder}; stop it, or choose another folder", EXIT_REFUSED)
+        except OSError as error:
+            end(f"cannot use {error.filename or folder}: {error.strerror}", EXIT_REFUSED)
+        except sqlite3.Error as error:
+            advice = "without that file, the inbox would bring back what you have deleted"
+            end(f"cannot use the state in {path}: {error}; {advice}", EXIT_REFUSED)
+        yield inbox, place
+
+
+class InboxRun:
+    """With `patient`, it outwaits a node that refuses, or does not answer at the start."""
+
+    def __init__(
+        self, client: Client, folder: InboxFolder, place: InboxPlace, prefix: str, patient: bool
+    ) -> None:
+        self._place = place
+        self._away = ""  # why the folder cannot be used
+        self._watch: Watch | None = None
+        self._client, self._folder, self._prefix, self._patient = client, folder, prefix, patient
+        self._events = queue.SimpleQueue[Placed | Link | str | Exception]()
+        self._changed = threading.Condition()
+        self._jobs: dict[str, _Job] = {}
+        self._lanes: dict[Lane, list[tuple[float, int, str]]] = {lane: [] for lane in THREADS}
+        self._tickets = 0
+        self._link: Link | None = None
+        self._sweep_at_s = float("inf")
+        self._now_ms = 0  # by the nodes' clocks, which decide what has expired
+        self._prune_in = 1  # files
+
+    def events(self) -> Iterator[Placed | Link | str]:
+        """Run for ever. A `str` is a problem to report. Raises NodeRefused or NodeUnreachable."""
+        self._start(self._follow)
+        for lane, count in THREADS.items():
+            for _ in range(count):
+                self._start(partial(self._work, lane))
+        while True:
+            yield from self._find_folder()
+            with suppress(OSError, sqlite3.Error):  # the next file reports it
+                self._tidy()
+            with suppress(queue.Empty):
+                event = self._events.get(timeout=0.5)  # Windows does not interrupt a wait for Ctrl-C
+                if isinstance(event, Exception):
+                    raise event
+                self._prune_in -= isinstance(event, Placed)
+                if not (self._away and isinstance(event, Link)):
+                    yield event
+
+    def _find_folder(self) -> Iterator[Link]:
+        if self._place.is_here():
+            return
+        try:
+            away = self._place.enter()
+        except BlockingIOError:
+            away = f"waiting: another inbox uses {self._folder.root}"
+        except (OSError, sqlite3.Error) as error:
+            away = f"waiting: cannot use {self._folder.root}: {error}"
+        if not away and self._watch is not None:
+            self._watch.close()  # the next one begins anew, and so names the files that this folder lacks
+        if away != self._away:
+            self._away = away
+            if link := Link(away) if away else self._link:
+                yield link
+
+    def _tidy(self) -> None:
+        if time.monotonic() > self._sweep_at_s:
+            self._sweep_at_s = float("inf")
+            self._folder.discard_all_but(self._jobs)
+        if self._prune_in <= 0:
+            self._prune_in = 100
+            self._prune_in += self._folder.prune(self._now_ms)  # so its cost for each file is constant
+
+    def _start(self, work: Callable[[], None]) -> None:
+        def run() -> None:
+            try:
+                work()
+            except Exception as error:  # the main thread raises it
+                self._events.put(error)
+
+        threading.Thread(target=run, daemon=True).start()
+
+    def _follow(self) -> None:
+        while True:
+            try:
+                self._stream()
+            except (NodeRefused, NodeUnreachable) as error:
+                if not self._patient:
+                    raise
+                self._set_link(str(error))
+            time.sleep(2)
+
+    def _stream(self) -> None:
+        watch = self._watch = self._client.watch(since="all", prefix=self._prefix)
+        watch.report = lambda sentence: self._set_link(sentence if sentence.startswith("no node") else "")
+        while batch := watch.wait_for_batch():
+            self._set_link("")
+            for record in (each.record for each in batch if each.record is not None):
+                self._now_ms = max(self._now_ms, record.time_stamp)
+                if version := version_in(record):
+                    self._add(version)
+
+    def _set_link(self, trouble: str) -> None:
+        if self._link != (link := Link(trouble)):
+            self._link = link
+            self._events.put(link)
+            self._sweep_at_s = float("inf") if trouble else time.monotonic() + SWEEP_AFTER_S
+
+    def _add(self, version: Version) -> None:
+        with self._changed:
+            job = self._jobs.setdefault(version.name, _Job())
+            is_in_work = bool(job.versions) and not job.ticket
+            job.versions.setdefault(
+                version, time.monotonic() + (version.expires_at - version.time_stamp) / 1e3
+            )
+            if not is_in_work:
+                job.tries = 0
+                self._queue(version.name, "quick", 0)
+
+    def _queue(self, name: str, lane: Lane, pause_s: float) -> None:
+        self._jobs[name].ticket = self._tickets = self._tickets + 1
+        heapq.heappush(self._lanes[lane], (time.monotonic() + pause_s, self._tickets, name))
+        self._changed.notify_all()
+
+    def _take(self, lane: Lane) -> tuple[_Job, Version]:
+        waiting = self._lanes[lane]
+        with self._changed:
+            while True:
+                if not waiting or waiting[0][0] > time.monotonic():
+                    self._changed.wait(waiting[0][0] - time.monotonic() if waiting else None)
+                    continue
+                _, ticket, name = heapq.heappop(waiting)
+                if (job := self._jobs.get(name)) and job.ticket == ticket:
+                    job.ticket = 0
+                    return job, max(job.versions)
+
+    def _work(self, lane: Lane) -> None:
+        while True:
+            job, version = self._take(lane)
+            pause_s = 0.0
+            next_lane: Lane | None = "quick"
+            try:
+                next_lane = self._attempt(version, lane, job.tries)
+                is_done = next_lane is None
+            except (_NotYetError, _GoneError, NodeRefused, NodeUnreachable, OSError, sqlite3.Error) as error:
+                job.tries += 1
+                pause_s = min(RETRY_S[0] * 2 ** min(job.tries - 1, 10), RETRY_S[1])
+                is_done = self._failed(job, version, error)
+            with self._changed:
+                if is_done:
+                    del job.versions[version]
+                    job.tries, job.told, pause_s = 0, "", 0.0
+                if job.versions:
+                    self._queue(version.name, next_lane or "quick", pause_s)
+                else:
+                    del self._jobs[version.name]
+
+    def _attempt(self, version: Version, lane: Lane, tries: int) -> Lane | None:
+        """Return None if the version is done with, or else the lane into which it belongs."""
+        if not self._folder.needs(version):
+            return None
+        transfer = FileTransfer(self._client.addresses, RESPONSE_TIMEOUT_S, None)
+        file = transfer.retry(lambda: transfer.availability(version.id))
+        if file.sha256 != version.sha256:
+            raise _GoneError("another file has its id now")
+        is_small, is_here = file.size <= QUICK_BYTES_MAX, file.chunks_here == file.chunks
+        # Other nodes fetch a file only when a client waits for it.
+        is_coming = any(node.state in ("fetching", "waiting") for node in file.nodes[:1])
+        if file.chunks_lost and not is_here:
+            # The count can be too high until a client asks, and asking blocks for half a minute.
+            if is_coming or tries < PATIENT_TRIES:
+                raise _NotYetError("no connected node has all of it")
+            if lane != "lost":
+                return "lost"
+        elif lane == "quick" and not (is_small and is_here):
+            # The node answers a download when it has the bytes. Polling for a backlog would slow it down.
+            return "coming" if is_small else "slow"
+        self._events.put(self._folder.save(self._client, version, file))
+        return None
+
+    def _failed(self, job: _Job, version: Version, error: Exception) -> bool:
+        """Report each cause once. Return whether to give up."""
+        why = getattr(error, "strerror", None) or str(error)
+        if isinstance(error, sqlite3.Error):
+            why = f"cannot write {state_path(self._folder.root)}: {why}"
+        is_final = isinstance(error, BadPath | _GoneError)
+        if isinstance(error, NodeRefused) and error.code == "retracted":
+            why, is_final = "it was retracted", True
+        elif not is_final and time.monotonic() > job.versions[version]:
+            why, is_final = f"it has expired; the last attempt gave: {why}", True
+        if is_final or isinstance(error, OSError | sqlite3.Error):
+            with suppress(OSError, sqlite3.Error):
+                self._folder.discard(version.name)
+        # A lost node is reported once, not for each file.
+        is_quiet = isinstance(error, _NotYetError | NodeUnreachable) and (
+            job.tries < PATIENT_TRIES or self._link != Link("")
+        )
+        if is_final:
+            self._events.put(f"{version.name}: not saved: {why}")
+        elif why != job.told and not is_quiet and not isinstance(error, FolderAwayError):
+            job.told = why
+            self._events.put(f"{version.name}: not saved yet: {why}; trying again")
+        return is_final

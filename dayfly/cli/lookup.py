@@ -1,0 +1,84 @@
+"""Resolve an id that was typed or pasted from a terminal, and so only looks like the real one.
+
+A search walks the whole store, so a script that polls for a plain ASCII id never causes one.
+"""
+
+import sys
+import unicodedata
+from copy import copy
+from itertools import takewhile
+
+from dayfly.cli.attributes import manifest_in
+from dayfly.cli.records import now_ms
+from node.client import Client, NodeRefused, ReceivedRecord
+from node.client.encoding import record_path
+from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
+from node.inputs.names import display_key
+from node.terminal import EXIT_REFUSED, end
+
+_NAMED_MAX = 5
+
+
+def current(client: Client, name: str) -> ReceivedRecord | None:
+    """Return the newest value of `name`, or else the record with this id, such as an older value."""
+    return (plain_record(client, name) or client.newest(name) if name else None) or client.get(name)
+
+
+def plain_record(client: Client, id: str) -> ReceivedRecord | None:
+    """Return the record unless its node knows `id` as a name. One that is catching up answers at once."""
+    record, holder = None, copy(client)
+    try:
+        with client.ask("GET", record_path(id)) as response:
+            record, holder.addresses = response.decode(ReceivedRecord), [response.address]
+        return None if SeriesRequests(holder.ask, now_ms).state_of(id, caught_up=False) else record
+    except NodeRefused as refused:
+        if refused.status not in (400, 404, 410):  # also a node without series
+            raise
+    return record
+
+
+def find_pasted(client: Client, id: str) -> ReceivedRecord | None:
+    """Return the record whose id looks like the unknown `id`. Exit if several do."""
+    for other in sorted({unicodedata.normalize(form, id) for form in ("NFC", "NFD")} - {id}):
+        if record := current(client, other):
+            return record
+    wanted = display_key(id)
+    # `send` gives the file `.env` the id `env`, and `ann/env` if it is signed.
+    folder, slash, name = wanted.rpartition("/")
+    if name.startswith(".") and name.lstrip("."):
+        bare = folder + slash + name.lstrip(".")
+        record = current(client, bare) or find_pasted(client, bare)
+        if record and (manifest := manifest_in(record)) and display_key(manifest.name) == name:
+            return record
+    prefix = "".join(takewhile(lambda char: "!" <= char <= "~", wanted))
+    if prefix == wanted:
+        return None
+    alike = [
+        each for each in client.list(prefix=prefix, search=_search(wanted)) if display_key(each.id) == wanted
+    ]
+    if len(alike) > 1:
+        ids = ", ".join(ascii(each.id) for each in alike[:_NAMED_MAX])
+        end(f"{len(alike)} ids look like {id!r}; give one exactly: {ids}", EXIT_REFUSED)
+    return (current(client, alike[0].id) or alike[0]) if alike else None
+
+
+def why_missing(client: Client, id: str) -> str:
+    if sys.stderr.isatty():
+        if id and not id.endswith("/") and client.files(prefix=f"{id}/", last=1):
+            return f"for the folder of this name, write {id}/"
+        wanted = display_key(id)
+        files = client.files(search=_search(wanted), last=1000)
+        if named := [file.id for file in files if display_key(file.name) == wanted]:
+            return f"a file with this name has the id {' or '.join(named[-_NAMED_MAX:])}"
+    gone = "it may have expired, or was taken back"
+    try:
+        next(client.series(prefix=id), None)
+    except NodeRefused as refused:
+        if refused.code == OLD_NODE:
+            return f"{gone}; if it is the name of a value, {OLD_NODE_REASON}"
+    return gone
+
+
+def _search(shown: str) -> str:
+    """Return a part of a shown name that the real one contains too. A dot may stand for another character."""
+    return max(shown.split("\N{MIDDLE DOT}"), key=len)[:256]

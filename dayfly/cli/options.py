@@ -1,0 +1,113 @@
+"""Options that several commands share."""
+
+import os
+import sys
+from collections.abc import Callable
+from functools import wraps
+from pathlib import Path
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from dayfly.cli.connect.default_node import usual_node
+from dayfly.cli.connect.known import KnownAddress
+from node.client import Client
+from node.client.request import NODE_DEFAULT, node_url
+from node.settings.table import SETTINGS
+from node.settings.values import path
+
+Command = Callable[..., None]
+
+json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON lines, even on a terminal.")
+
+
+def wants_json(asked: bool) -> bool:
+    return asked or not sys.stdout.isatty()
+
+
+def text_to_send(_ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    """Click callback: reject an empty id, and text that is not UTF-8."""
+    if value == "" and param.name == "id":
+        raise click.BadParameter("an id cannot be empty; leave out --id to get a new one")
+    if any("\ud800" <= c <= "\udfff" for c in value or ""):  # from bytes that are not UTF-8
+        raise click.BadParameter("the text is not UTF-8; check the encoding of your terminal")
+    return value
+
+
+def _node_option(name: str, metavar: str, help: str, **more: Any) -> Callable[[Command], Command]:
+    variable = f"DAYFLY_{name.upper()}"
+    return click.option(f"--{name}", envvar=variable, metavar=metavar, help=f"{help}  [{variable}]", **more)
+
+
+def _is_given(name: str) -> bool:
+    """Also if it is empty. Click takes an empty variable for an unset one."""
+    source = click.get_current_context().get_parameter_source(name)
+    return source is not ParameterSource.DEFAULT or f"DAYFLY_{name.upper()}" in os.environ
+
+
+def node_options(command: Command) -> Command:
+    """Add `--node`, `--user`, `--token` and `--ca`; the command receives them as `client`."""
+    several = "URL, host or port of the node. If you give several (URL,URL), the first that answers is used."
+    several += " Default: this machine's node, or that of `dayfly login`."
+
+    @_node_option("node", "URL", several, default=NODE_DEFAULT)
+    @_node_option(
+        "user", "NAME:PASSWORD", "Log in with this password. NAME:file:PATH reads it from a file.", default=""
+    )
+    @_node_option("token", "SECRET", "Log in with this token. file:PATH reads it from a file.", default="")
+    @_node_option(
+        "ca", "FILE", "For https: trust the certificates in this PEM file.", type=click.Path(path_type=Path)
+    )
+    @wraps(command)
+    def with_client(node: str, user: str, token: str, ca: Path | None, **options: Any) -> None:
+        named = click.get_current_context().get_parameter_source("node") is not ParameterSource.DEFAULT
+        given = [each.strip() for each in node.split(",") if each.strip()] or [node]
+        # A command that takes the node's settings, as `doctor` does, is about that node.
+        nodes = given if named else [usual_node(or_demo="flags" not in options)]
+        client = Client(*nodes)
+        only_given = _is_given("user") or _is_given("token")
+        client.addresses = [
+            KnownAddress(node_url(each), user, token, ca, named, only_given) for each in nodes
+        ]
+        command(client=client, **options)
+
+    return with_client
+
+
+def setting_options(*shown: str) -> Callable[[Command], Command]:
+    """Add a flag for each setting, and `--config`. If `shown` is given, `--help` hides the other flags."""
+
+    def add(command: Command) -> Command:
+        @click.option("--no-multicast", is_flag=True, help="Find other nodes only by --join.")
+        @click.option(
+            "--config",
+            "file",
+            type=click.Path(path_type=Path),
+            help="Read the settings from this file instead of dayfly.toml.",
+        )
+        @wraps(command)
+        def with_flags(no_multicast: bool, file: Path | None, **options: Any) -> None:
+            given = {s.key: options.pop(s.key) for s in SETTINGS if s.flag}
+            given = {key: value for key, value in given.items() if value not in (None, ())}
+            flags = {k: [str(v).lower()] if isinstance(v, bool) else v for k, v in given.items()}
+            if no_multicast:
+                flags["multicast"] = ["off"]
+            command(flags=flags, file=file, **options)
+
+        for setting in reversed([s for s in SETTINGS if s.flag]):
+            default = f"; default: {setting.default}" if setting.default else ""
+            name = f"--{setting.name}" if setting.metavar else f"--{setting.name}/--no-{setting.name}"
+            with_flags = click.option(
+                name,
+                setting.key,
+                multiple=bool(setting.metavar),
+                default=None,
+                type=click.Path() if setting.parse is path else None,  # so that Tab completes file names
+                metavar=setting.metavar or None,
+                hidden=bool(shown) and setting.name not in shown,
+                help=f"{setting.help}  [{setting.env}{default}]",
+            )(with_flags)
+        return with_flags
+
+    return add

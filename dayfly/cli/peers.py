@@ -1,0 +1,95 @@
+"""`dayfly peers` and `dayfly forget`."""
+
+import json
+from typing import Any
+from urllib.parse import quote
+
+import click
+import msgspec
+
+from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
+from dayfly.cli.peer_words import ISOLATED, Peer, open_peers, undialable, unknown_peers
+from dayfly.cli.table import print_table, wrapped
+from node.client import Client
+from node.inputs.names import plain
+from node.terminal import EXIT_USAGE, end
+
+
+class _Peers(msgspec.Struct):
+    peers: list[Peer]
+    links: str
+    # Older nodes do not send these.
+    other_clusters: list[str] = []
+    heard_in_vain: dict[str, str] = {}
+    isolated: bool = False
+
+
+class _Forgotten(msgspec.Struct):
+    forgotten: list[Peer]
+
+
+@click.command()
+@node_options
+@json_option
+def peers(client: Client, as_json: bool) -> None:
+    """List the other nodes. If a node cannot be reached, show the reason."""
+    with client.ask("GET", "/v1/peers") as response:
+        found, shown = response.decode(_Peers), response.decode(dict[str, Any])
+    if wants_json(as_json):
+        for peer in shown["peers"]:
+            click.echo(json.dumps(peer))
+        return
+    print_table(
+        ["name", "address", "state", "in sync", "records", "rtt", "clock"],
+        [_row(p) for p in found.peers if not p.departed],
+        spare=("clock", "rtt", "records", "in sync"),
+        empty=ISOLATED if found.isolated else "no peers",
+    )
+    for p in found.peers:
+        if p.departed:
+            click.echo(wrapped(p.departure))
+    if any(p.state == "lost" and p.name for p in found.peers):
+        click.echo("if a node is gone for good: dayfly forget NAME")
+    if found.heard_in_vain:
+        click.echo(wrapped(undialable(found.heard_in_vain)))
+    click.echo(f"links: {plain(found.links)}")
+    for sentence in filter(None, [*open_peers(found.peers), unknown_peers(found.peers)]):
+        click.echo(wrapped(sentence))
+    if found.other_clusters:
+        others = ", ".join(found.other_clusters)
+        click.echo(wrapped(f"other clusters here: {others} (another --key-file or --cluster)"))
+
+
+def _row(p: Peer) -> list[str]:
+    return [
+        p.name or "-",
+        f"through {p.via}" if p.via else p.address,
+        "up" if p.via else p.state,
+        {True: "yes", False: "no", None: "-"}[p.in_sync],
+        "-" if p.records is None else str(p.records),
+        "-" if p.rtt_ms is None else f"{p.rtt_ms:.0f} ms",
+        "-" if p.offset_ms is None else f"{p.offset_ms:+d} ms",
+    ]
+
+
+@click.command()
+@click.argument("name", callback=text_to_send)
+@node_options
+@json_option
+def forget(name: str, client: Client, as_json: bool) -> None:
+    """Forget a stopped or lost node, on all nodes.
+
+    \b
+    dayfly forget desk
+
+    NAME is a name, an address or an id from `dayfly peers`. If the node returns, it is a member again.
+    """
+    if not name:
+        end("NAME is empty; `dayfly peers` lists the names", EXIT_USAGE)
+    with client.ask("DELETE", f"/v1/peers/{quote(name, safe='')}") as response:
+        found, shown = response.decode(_Forgotten), response.decode(dict[str, Any])
+    if wants_json(as_json):
+        click.echo(json.dumps(shown))
+        return
+    for peer in found.forgotten:
+        click.echo(wrapped(f"{peer.name or peer.address} is forgotten"))

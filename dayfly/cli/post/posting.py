@@ -1,0 +1,287 @@
+"""`dayfly post` and `dayfly set`."""
+
+import json
+import os
+import re
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from io import BufferedReader
+from itertools import pairwise
+from pathlib import Path
+from typing import IO, Any, NoReturn, cast
+
+import click
+
+from dayfly.cli.attributes import attribute_options
+from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
+from dayfly.cli.peer_words import tell_lost
+from dayfly.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query
+from dayfly.cli.records import now_ms
+from dayfly.cli.series.plans import delay_option, print_plan
+from node.client import Client, NodeRefused, NodeUnreachable, Receipt
+from node.client.ids import LearnedPrefix, default_prefix
+from node.client.request import NodeResponse
+from node.client.series import SeriesRequests
+from node.inputs.names import plain
+from node.inputs.text import NotText, decode, sniff
+from node.new_id import new_id, new_ids
+from node.system import END_OF_INPUT
+from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell
+from validator import RAW_BYTES_MAX
+
+
+def _due_time(_ctx: click.Context, _param: click.Parameter, value: str | None) -> datetime | None:
+    """Click callback. The command resolves the time, because the node may be in another zone."""
+    if value is None:
+        return None
+    from node.inputs.times import future_ms
+
+    try:
+        due_ms = future_ms(value, now_ms())
+        return datetime.fromtimestamp(due_ms / 1000, UTC)
+    except (ValueError, OverflowError, OSError) as error:
+        raise click.BadParameter(str(error)) from None
+
+
+@click.command()
+@click.argument("words", nargs=-1, metavar="[TEXT]...")
+@click.option(
+    "--id", callback=text_to_send, metavar="ID", help="Id of the record. By default, Dayfly creates a new id."
+)
+@click.option(
+    "--prefix", callback=text_to_send, default="", metavar="TEXT", help="Begin each id with this text."
+)
+@click.option(
+    "--lines",
+    is_flag=True,
+    help='Post each line as a record. With --json, a line is {"raw": ..., "id": ...}.',
+)
+@click.option(
+    "--file",
+    type=click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path),
+    help="Post the content of this file. - is standard input.",
+)
+@click.option(
+    "--sign", "key_file", type=click.Path(path_type=Path), help="Sign the record with the key in this file."
+)
+@attribute_options
+@click.option("--ttl", callback=text_to_send, metavar="TIME", help="How long the record lives, such as 10m.")
+@click.option("--in", "delay", callback=delay_option, metavar="TIME", help="Post it later, such as in 3d.")
+@click.option(
+    "--at",
+    callback=_due_time,
+    metavar="WHEN",
+    help="Post it at a time in your zone, such as 'friday 10am'.",
+)
+@wait_option
+@timeout_option
+@node_options
+@json_option
+def post(
+    words: tuple[str, ...],
+    id: str | None,
+    prefix: str,
+    lines: bool,
+    file: Path | None,
+    key_file: Path | None,
+    attributes: dict[str, str],
+    ttl: str | None,
+    delay: str | None,
+    at: datetime | None,
+    wait: str | None,
+    timeout: str | None,
+    client: Client,
+    as_json: bool,
+) -> None:
+    """Post a text, a file or standard input as one record.
+
+    \b
+    dayfly post hello
+    dayfly post --prefix alerts/ --title Door --priority high "the door is open"
+    date | dayfly post --ttl 10m
+    dayfly post --in 3d --prefix home/ "put out the bins"
+    journalctl -f -o cat | dayfly post --lines --prefix logs/
+
+    With --in or --at, --id is a name: posting it again replaces the message, and `dayfly retract` cancels it.
+
+    With --wait, the exit code is 4 if too few nodes have the record before the time is over.
+    """
+    if words and file is not None:
+        end("give a text or --file, not both", EXIT_USAGE)
+    query = waiting_query(wait, timeout)
+    if is_later := delay is not None or at is not None:
+        _check_later(delay, at, {"--lines": lines, "--wait": wait, "--sign": key_file})
+    if lines:
+        if words not in ((), ("-",)) or id is not None or wait is not None:
+            end("--lines reads standard input or --file; leave out the text, --id and --wait", EXIT_USAGE)
+        _post_lines(client, file, {"id": prefix, "attributes": attributes, "ttl": ttl}, key_file, as_json)
+    if prefix:
+        id = prefix + (id or new_id(now_ms()))
+    raw = _text(words, file)
+    if is_later:
+        print_plan(client.schedule(raw, delay=delay, at=at, name=id, attributes=attributes, ttl=ttl), as_json)
+        return
+    record: dict[str, Any] = {"id": id, "raw": raw, "attributes": attributes or None, "ttl": ttl}
+    if key_file is not None:
+        signing(key_file, client)(record)
+
+    def ask(id: str | None) -> NodeResponse:
+        with client.ask_post(query=query, **(record | {"id": id})) as response:
+            response.read()
+        return response
+
+    if record["id"] is None and len(client.addresses) > 1:  # only with an id can every failure go on
+        response = LearnedPrefix().use(client.ask, new_id(now_ms()), ask)
+    else:
+        response = ask(record["id"])
+    _print_receipt(response, None, wait, as_json)
+
+
+def _check_later(delay: str | None, at: datetime | None, others: dict[str, object]) -> None:
+    if delay is not None and at is not None:
+        end("give --in or --at, not both", EXIT_USAGE)
+    for option in filter(others.get, others):
+        end(f"a message for later does not work with {option}; leave that out", EXIT_USAGE)
+
+
+class _TakesNegativeNumbers(click.Command):
+    """`-3.5` is a value. Click's `ignore_unknown_options` would also store a mistyped option."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        valued = {opt for p in self.params if isinstance(p, click.Option) and not p.is_flag for opt in p.opts}
+        # No argument can hold a NUL, so it hides the dash while click parses.
+        marked = [
+            each if before in valued else re.sub(r"^(?=-\.?[0-9])", "\0", each)
+            for before, each in pairwise(["", *args])
+        ]
+        rest = super().parse_args(ctx, marked)
+        if not ctx.resilient_parsing:
+            ctx.params["name"] = ctx.params["name"].removeprefix("\0")
+            ctx.params["words"] = tuple(word.removeprefix("\0") for word in ctx.params["words"])
+        return rest
+
+
+@click.command("set", cls=_TakesNegativeNumbers)
+@click.argument("name", callback=text_to_send)
+@click.argument("words", nargs=-1, metavar="[VALUE]...")
+@click.option(
+    "--sign", "key_file", type=click.Path(path_type=Path), help="Sign the value with the key in this file."
+)
+@attribute_options
+@click.option("--ttl", callback=text_to_send, metavar="TIME", help="How long the value lives, such as 10m.")
+@wait_option
+@timeout_option
+@node_options
+@json_option
+def set_value(
+    name: str,
+    words: tuple[str, ...],
+    key_file: Path | None,
+    attributes: dict[str, str],
+    ttl: str | None,
+    wait: str | None,
+    timeout: str | None,
+    client: Client,
+    as_json: bool,
+) -> None:
+    """Give a name a new value. `dayfly get` prints the newest.
+
+    \b
+    dayfly set home/temp 21.5
+    date | dayfly set clock/now
+
+    Earlier values stay until they expire. A message or alarm that waits under this name is cancelled.
+    """
+    query = waiting_query(wait, timeout)
+    with SeriesRequests(client.ask, now_ms).ask_set(
+        name, _text(words, None), attributes, ttl, key_file, query
+    ) as response:
+        response.read()
+    _print_receipt(response, name, wait, as_json)
+
+
+def _print_receipt(response: NodeResponse, name: str | None, wait: str | None, as_json: bool) -> None:
+    receipt, shown = response.decode(Receipt), response.decode(dict[str, Any])
+    if wants_json(as_json):
+        click.echo(json.dumps(shown))
+    else:
+        what = "set" if name else "was already there" if receipt.result == "exists" else "posted"
+        expires = datetime.fromtimestamp(receipt.expires_at / 1000).strftime("%a %H:%M:%S")
+        click.echo(
+            f"{plain(name or receipt.id)}  {what}, {receipt.size} bytes, expires {expires}"
+            + reached(receipt.reach)
+        )
+    tell_lost(receipt.reach, "may lack the record")
+    if receipt.reach is not None and response.status == 202:
+        end_partial(receipt.reach, wait, "have the record")
+
+
+def _post_lines(
+    client: Client, file: Path | None, common: dict[str, Any], key_file: Path | None, is_json: bool
+) -> NoReturn:
+    """`common` has the attributes, TTL and id prefix of all records."""
+    from dayfly.bridges.lines import post_lines
+
+    ids, sign = new_ids(now_ms), key_file and signing(key_file)
+    made_prefix = ""
+    if not common["id"]:
+        with suppress(NodeRefused, NodeUnreachable):  # the posts wait for the node, or report it
+            made_prefix = default_prefix(client.ask)
+
+    def complete(own: dict[str, Any]) -> dict[str, Any]:
+        record = common | own | {"id": common["id"] + (own.get("id") or made_prefix + next(ids))}
+        record["attributes"] = common["attributes"] | own.get("attributes", {})
+        if sign:
+            sign(record)
+        return {name: value for name, value in record.items() if value not in (None, {})}
+
+    with click.open_file(file or "-", "rb") as source:
+        read: Callable[[int], bytes] = partial(os.read, source.fileno())
+        if source.isatty():
+            tell(f"each line that you type is posted; {END_OF_INPUT} ends")
+            read = cast("BufferedReader", source).read1  # the descriptor of a Windows console is not UTF-8
+        posted, refused = post_lines(client, read, complete, tell, is_json)
+    if sys.stdout.isatty():
+        click.echo(f"{posted} of {posted + refused} lines posted")
+    sys.exit(EXIT_REFUSED if refused else 0)
+
+
+def _text(words: tuple[str, ...], file: Path | None) -> str:
+    if words and words != ("-",):
+        name, data = "the text", " ".join(words).encode("utf-8", "surrogateescape")
+    else:
+        name = "standard input" if file in (None, Path("-")) else str(file)
+        try:
+            with click.open_file(file or "-", "rb") as source:
+                data = _read(source, name)
+        except OSError as error:
+            end(f"cannot read {name}: {error.strerror}", EXIT_USAGE)
+    try:
+        text = decode(data)
+    except NotText as error:
+        advice = "; to share a file, use dayfly send" * error.binary
+        end(f"refused (bad-request): {name} {error}{advice}", EXIT_REFUSED)
+    if len(text.encode()) > RAW_BYTES_MAX:
+        _end_too_long(name)
+    return text
+
+
+def _read(source: IO[bytes], name: str) -> bytes:
+    if source.isatty():
+        click.echo("Type the text. To post it, press Ctrl-D on an empty line. Ctrl-C cancels.", err=True)
+    most = RAW_BYTES_MAX + 3  # with a byte-order mark
+    data = source.read(most + 1)
+    if len(data) > most and sniff(data)[0].startswith(("utf-16", "utf-32")):
+        most = 4 * (RAW_BYTES_MAX + 1)
+        data += source.read(most + 1 - len(data))
+    if len(data) > most:
+        _end_too_long(name)
+    return data
+
+
+def _end_too_long(name: str) -> NoReturn:
+    limit = f"{RAW_BYTES_MAX} bytes (1 MiB), the limit of a text"
+    end(f"refused (too-large): {name} has more than {limit}; use dayfly send, or --lines", EXIT_REFUSED)

@@ -1,0 +1,208 @@
+"""`dayfly retract`."""
+
+import json
+import sys
+from collections import Counter
+from datetime import datetime
+from pathlib import Path
+from typing import Any, cast
+
+import click
+import msgspec
+
+from dayfly.cli.lookup import plain_record
+from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
+from dayfly.cli.peer_words import tell_lost
+from dayfly.cli.post.below import asking_first, retract_below, waiting_below
+from dayfly.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query
+from dayfly.cli.records import now_ms
+from node.client import Client, NodeRefused, NodeUnreachable, Reach, Receipt, ReceivedRecord
+from node.client.encoding import record_path
+from node.client.request import NodeResponse
+from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
+from node.inputs.names import plain
+from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, end, tell
+from validator.series import name_in
+
+
+@click.command()
+@click.argument("id", callback=text_to_send)
+@click.option("--exact", is_flag=True, help="Only the record with this id, not a series or a folder.")
+@click.option(
+    "--sign", "key_file", type=click.Path(path_type=Path), help="Sign the request with the key in this file."
+)
+@wait_option
+@timeout_option
+@node_options
+@json_option
+def retract(
+    id: str,
+    exact: bool,
+    key_file: Path | None,
+    wait: str | None,
+    timeout: str | None,
+    client: Client,
+    as_json: bool,
+) -> None:
+    """Take back a text, a file, a series or a folder on all nodes.
+
+    \b
+    dayfly retract alerts/door
+    dayfly retract --wait all alerts/door
+    dayfly retract project/
+
+    A name loses all its values or versions, and its plan. With a slash at the end, every file, text and value
+    below it is retracted; names with an alarm or a message for later stay, and the exit code is then 1.
+
+    Whoever has read the text still has it. The id cannot be used again until the time that the command
+    prints. The name of a series can get a new value at once.
+
+    With --wait, the exit code is 4 if too few nodes have deleted the text before the time is over.
+    """
+    query = waiting_query(wait, timeout)
+    if key_file is not None:
+        signing(key_file)  # a bad key is named before any node is asked
+    if not exact and _retract_many(client, id, key_file, query, as_json):
+        return
+    response = _ask_retract(client, id, key_file, query)
+    # After a failover, look again: the node that answered may know a series that the first one lacks.
+    is_unsure = not (exact or response.decode(Receipt).held) and response.address != client.addresses[0]
+    if not (
+        is_unsure and _retract_many(asking_first(client, response.address), id, key_file, query, as_json)
+    ):
+        _print_retracted(response, query, as_json)
+
+
+def _retract_many(
+    client: Client, id: str, key_file: Path | None, query: dict[str, str | None], as_json: bool
+) -> bool:
+    """Retract a series or a folder. Return False if `id` is neither."""
+    is_record = bool(id and plain_record(client, id))
+    is_series = not is_record and _is_series(client, id)
+    if is_record or is_series:
+        if id.endswith("/") and any(not _is_of(id, record) for record in client.list(prefix=id)):
+            tell(f"{id!r} is itself an id or a name, so what is below it remains; for that, run this again")
+    elif id.endswith("/") and _retract_folder(client, id, key_file, query, as_json):
+        return True
+    elif id and client.files(prefix=f"{id}/", last=1):
+        advice = f"{id!r} is a folder, whose files remain; to retract them, write {id}/"
+        if not _is_retracted(client, id):  # a script may repeat its retraction
+            end(advice, EXIT_REFUSED)
+        tell(advice)
+    if is_series is None:
+        tell(f"if {id!r} is a name, its values and its plan remain: {OLD_NODE_REASON}")
+    if not is_series:
+        return False
+    if key_file is None:
+        _retract_series(client, id, query, as_json)
+    else:  # a signature covers one id
+        for value in [*client.history(id)][::-1]:
+            _print_retracted(_ask_retract(client, value.id, key_file, query), query, as_json)
+        if (state := SeriesRequests(client.ask, now_ms).state_of(id)) and (state.plan or state.late_since):
+            _retract_series(client, id, query, as_json)  # nodes that take plans can sign
+    return True
+
+
+def _retract_folder(
+    client: Client, prefix: str, key_file: Path | None, query: dict[str, str | None], as_json: bool
+) -> bool:
+    """Return False if nothing is below `prefix`.
+
+    Names with a plan stay: an alarm that is cancelled by mistake goes unnoticed until it fails to ring.
+    """
+    waiting, counts = waiting_below(client, prefix), Counter[str]()
+    reach, is_partial = cast("Reach | None", None), False
+
+    def ask(client: Client, id: str) -> NodeResponse:
+        return _ask_retract(client, id, key_file, {} if is_partial else query)  # one timeout is enough
+
+    try:
+        for name, response in retract_below(client, prefix, {*waiting}, ask):
+            counts[name] += 1
+            reach = response.decode(Receipt).reach or reach
+            is_partial |= response.status == 202
+            if wants_json(as_json):
+                click.echo(json.dumps(response.decode(dict[str, Any])))
+    except (NodeRefused, NodeUnreachable):
+        if counts:
+            tell(f"stopped after {counts.total():,} records; the same command retracts the rest")
+        raise
+    finally:
+        if not wants_json(as_json):
+            for name, count in sorted(counts.items()):
+                click.echo(f"{plain(name)}  taken back" + f", {count:,} versions" * (count > 1))
+    if reach is not None and not wants_json(as_json):
+        click.echo(f"{plain(prefix)}  taken back{reached(reach)}")
+    for name in waiting:
+        tell(f"{name} stays, because it has an alarm or a message for later; retract it by its name")
+    tell_lost(reach, "may still serve the folder")
+    if reach is not None and is_partial:
+        end_partial(reach, query["wait"], "have deleted the folder")
+    if waiting:
+        sys.exit(EXIT_REFUSED)
+    return bool(counts)
+
+
+def _is_of(name: str, record: ReceivedRecord) -> bool:
+    return name_in(record.id, record.attributes.get("series", "")) == name
+
+
+def _is_retracted(client: Client, id: str) -> bool:
+    try:
+        with client.ask("GET", record_path(id)):
+            return False
+    except NodeRefused as refused:
+        return refused.code == "retracted"
+
+
+def _is_series(client: Client, name: str) -> bool | None:
+    """None if the node is too old to know."""
+    try:
+        return SeriesRequests(client.ask, now_ms).state_of(name) is not None
+    except NodeRefused as refused:
+        if refused.code == OLD_NODE:
+            return None
+        if refused.code == "bad-request":  # the id is invalid, and the retraction will say why
+            return False
+        raise
+
+
+def _retract_series(client: Client, name: str, query: dict[str, str | None], as_json: bool) -> None:
+    with SeriesRequests(client.ask, now_ms).ask_retract(name, query) as response:
+        shown = response.decode(dict[str, Any])
+    reach: Reach | None = msgspec.convert(shown.get("reach"), Reach | None)
+    if wants_json(as_json):
+        click.echo(json.dumps(shown))
+    else:
+        click.echo(f"{plain(name)}  taken back, with all values and any plan{reached(reach)}")
+    tell_lost(reach, "may still serve the values")
+    if reach is not None and response.status == 202:
+        end_partial(reach, query["wait"], "have deleted the values")
+    if reach is None and query["wait"] is not None:
+        end("the node has taken the series back, but did not confirm that others have", EXIT_PARTIAL)
+
+
+def _ask_retract(
+    client: Client, id: str, key_file: Path | None, query: dict[str, str | None]
+) -> NodeResponse:
+    request: dict[str, Any] = {"id": id, "raw": "", "attributes": {}, "ttl": None}
+    if key_file is not None:
+        signing(key_file)(request)
+    with client.ask_retract(id, query, signature=request.get("signature")) as response:
+        response.read()
+    return response
+
+
+def _print_retracted(response: NodeResponse, query: dict[str, str | None], as_json: bool) -> None:
+    receipt, shown = response.decode(Receipt), response.decode(dict[str, Any])
+    if wants_json(as_json):
+        click.echo(json.dumps(shown))
+    else:
+        free = datetime.fromtimestamp(receipt.expires_at / 1000).strftime("%a %H:%M:%S")
+        click.echo(f"{plain(receipt.id)}  taken back{reached(receipt.reach)}; the id is free again {free}")
+        if not receipt.held:
+            click.echo("This node did not know the id. Check it for a typing error.")
+        click.echo("Whoever has read the text still has it. If it was a password, change it.")
+    tell_lost(receipt.reach, "may still serve the text")
+    if receipt.reach is not None and response.status == 202:
+        end_partial(receipt.reach, query["wait"], "have deleted the text")

@@ -1,0 +1,165 @@
+"""`dayfly list`."""
+
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime
+from itertools import islice
+from typing import Any, Literal
+
+import click
+import msgspec
+
+from dayfly.cli.attributes import headline, manifest_in
+from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
+from dayfly.cli.series.folding import READ_RECORDS_MAX, fold
+from dayfly.cli.series.plans import print_waiting
+from dayfly.cli.table import byte_size, print_table, time_span
+from node.client import Client, FileView, NodeRefused, ReceivedRecord
+from node.terminal import EXIT_USAGE, end, shown_json
+
+
+@click.command("list")
+@click.option(
+    "--since",
+    callback=text_to_send,
+    metavar="WHEN",
+    help="List only records after this: a time span (10m: last ten minutes), a Unix time or a cursor.",
+)
+@click.option(
+    "--prefix", callback=text_to_send, metavar="TEXT", help="List only records whose id begins with TEXT."
+)
+@click.option(
+    "--search",
+    callback=text_to_send,
+    metavar="TEXT",
+    help="List only records with TEXT in their id or text. Upper and lower case are the same.",
+)
+@click.option("--last", type=click.IntRange(1), metavar="N", help="List only the newest N records.")
+@click.option("--limit", "first", type=click.IntRange(1), hidden=True, help="List only the oldest N records.")
+@click.option("--files", is_flag=True, help="List only files, and how much of each the node holds.")
+@click.option("--waiting", is_flag=True, help="List messages for later, and expected or late reports.")
+@node_options
+@json_option
+def list_records(
+    since: str | None,
+    prefix: str | None,
+    search: str | None,
+    last: int | None,
+    first: int | None,
+    files: bool,
+    waiting: bool,
+    client: Client,
+    as_json: bool,
+) -> None:
+    """List the records that have not expired, oldest first.
+
+    \b
+    dayfly list
+    dayfly list --since 10m --prefix alerts/
+    dayfly list --search door --last 20
+    dayfly list --files
+    dayfly list --waiting
+
+    On a terminal, the command lists the newest records that fit, unless you give --last. A series is one row
+    with its newest value, except in a search.
+    """
+    if waiting:
+        if since or search or last or first or files:
+            end("--waiting works only with --prefix; leave out the other filters", EXIT_USAGE)
+        _list_waiting(client, prefix or "", wants_json(as_json))
+        return
+    if first and last:
+        end("give --limit for the oldest records or --last for the newest, not both", EXIT_USAGE)
+    as_json = wants_json(as_json)
+    # The other lines are the header, the hint below the table, and the next prompt.
+    fitting = None if as_json or last or first else max(shutil.get_terminal_size().lines - 3, 1)
+    if not (as_json or files or search or first):
+        _list_folded(client, since, prefix, last or fitting or 1, None if last else READ_RECORDS_MAX)
+        return
+    # One more than fits, to learn whether there are older ones.
+    limit = fitting + 1 if fitting else last
+    kind = FileView if files else ReceivedRecord
+    what: Literal["records", "files"] = "files" if files else "records"
+    with client.ask_list(
+        what, since=since, prefix=prefix, search=search, first=first, last=limit
+    ) as response:
+        items: Iterator[tuple[bytes, Any]] = response.items(kind)
+        found = reversed([*items]) if limit else items
+        if as_json:
+            for line, _ in found:
+                click.echo(shown_json(line))
+            return
+        listed = [item for _, item in found]
+    shown = listed[-fitting:] if fitting else listed
+    if files:
+        _print_files(shown)
+    else:
+        _print_records([(record.id, record) for record in shown])
+    if fitting and len(listed) > fitting:
+        click.echo(f"There are older {what}. To see them, use --last N or --search TEXT.")
+
+
+def _list_waiting(client: Client, prefix: str, as_json: bool) -> None:
+    rows = client.series(prefix=prefix, waiting=True)
+    if not as_json:
+        print_waiting([*rows], now_ms())
+        return
+    for row in rows:
+        click.echo(shown_json(msgspec.json.encode(row)))
+
+
+def _list_folded(
+    client: Client, since: str | None, prefix: str | None, rows_max: int, read_max: int | None
+) -> None:
+    # Most listings have no series, and need only the first request.
+    limit = rows_max + 1
+    while True:
+        with client.ask_list("records", since=since, prefix=prefix, last=limit) as response:
+            records = [record for _, record in response.items(ReceivedRecord)]
+        rows, more = fold(records, rows_max)
+        if more or len(records) < limit or limit == read_max:
+            break
+        limit = limit * 16 if read_max is None else min(limit * 16, read_max)
+    more |= len(records) == limit
+    if prefix and not since and not prefix.endswith("/"):
+        # The id of a value of `home/temp` need not begin with `home/t`.
+        with suppress(NodeRefused):  # a node of an earlier release
+            named = islice(client.series(prefix=prefix), max(rows_max - len(rows), 0))
+            rows |= {row.name: row.newest for row in named if row.newest}
+        rows = dict(sorted(rows.items(), key=lambda row: row[1].time_stamp))
+    _print_records([*rows.items()])
+    if more and read_max:
+        click.echo("There are older records. To see them, use --last N or --search TEXT.")
+
+
+def _print_records(listed: Sequence[tuple[str, ReceivedRecord]]) -> None:
+    print_table(
+        ["id", "age", "left", "bytes", "text"],
+        [[name, *_age_and_left(r), str((manifest_in(r) or r).size), headline(r)] for name, r in listed],
+        spare=("bytes", "left", "age"),
+        cut=True,
+        empty="no records",
+    )
+
+
+def _print_files(listed: Sequence[FileView]) -> None:
+    print_table(
+        ["id", "age", "left", "size", "here", "name"],
+        [
+            [f.id, *_age_and_left(f), byte_size(f.size), f"{f.chunks_here * 100 // f.chunks}%", f.name]
+            for f in listed
+        ],
+        spare=("age", "left", "here"),
+        cut=True,
+        empty="no files",
+    )
+
+
+def _age_and_left(item: ReceivedRecord | FileView) -> tuple[str, str]:
+    at_ms = now_ms()
+    return time_span(at_ms - item.time_stamp), time_span(item.expires_at - at_ms)
+
+
+def now_ms() -> int:
+    return int(datetime.now().timestamp() * 1000)

@@ -1,0 +1,160 @@
+"""What signals and the administrator's routes do to a running node, and its file for local commands."""
+
+import os
+import re
+import secrets
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import structlog
+import trio
+
+from api.routes.admin import ReloadError
+from cluster.address import format_address
+from dayfly.cli.connect.local import VERSION, LocalNode, proof, registered
+from dayfly.cli.health import WILDCARDS
+from dayfly.cli.running.members import Members
+from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
+from node.node import Node
+from node.settings.config import Config, is_stream
+from node.settings.folders import ForeignHome
+from node.settings.sources import SettingText, read_setting
+from node.settings.tokens_file import read_tokens_file
+
+_log = structlog.get_logger("dayfly.node")
+
+# A node notices this late that its file is gone.
+FILE_CHECK_S = 2.0
+
+
+class Control:
+    """Implements `api.routes.admin.Process`. If not `listed`, nobody learns the token.
+
+    Raises KeyFileError if `--tokens-file` cannot be used.
+
+    Attributes:
+        config: the node's, with the secrets as last read.
+        on_secrets: each is called with `config` when a secret has been read again.
+    """
+
+    def __init__(self, node: Node, stopping: trio.Event, *, listed: bool) -> None:
+        self.token = secrets.token_hex(32)
+        self._node, self._stopping, self._listed = node, stopping, listed
+        self._file = ExitStack()
+        self._entry: LocalNode | None = None
+        self.config = node.config
+        self.on_secrets: list[Callable[[Config], None]] = []
+        if node.config.tokens_file is not None:
+            node.tokens.set_local(read_tokens_file(node.config.tokens_file))
+        self._members = Members(node)
+
+    def prove(self, challenge: str, host: str, port: int) -> str:
+        return proof(self.token, challenge, host, port)
+
+    def reload(self) -> str:
+        """Log the result, and return what is in use now. Raises ReloadError.
+
+        Each file counts alone: a broken one must not keep a withdrawn secret of another alive.
+        """
+        config, done, failed = self.config, list[str](), list[str]()
+        steps: dict[str, Callable[[], str]] = {}
+        if config.key_file is not None:
+            steps["the cluster keys"] = self._reload_keys
+        if config.tokens_file is not None:
+            steps["the tokens of --tokens-file"] = partial(self._reload_tokens, config.tokens_file)
+        for key, text in config.secret_files:
+            flag = f"--{key.replace('_', '-')}"
+            steps[f"the secrets of {flag}"] = partial(self._reload_secret, key, flag, text)
+        if not steps:
+            nothing = "nothing to reload: the node has no --key-file, --tokens-file or file: secret"
+            _log.info(nothing)
+            raise ReloadError(f"{nothing}; other settings need a restart")
+        for what, step in steps.items():
+            try:
+                done.append(step())
+            except (ValueError, OSError) as error:
+                _log.error(event := f"cannot reload {what}; the old ones stay in use", reason=str(error))
+                failed.append(f"{event}: {error}")
+        if failed:
+            raise ReloadError("; ".join(failed + done))
+        return "; ".join(done)
+
+    def _reload_keys(self) -> str:
+        self._node.rekey()
+        links = self._node.cluster.status().links
+        _log.info("keys reloaded", links=str(links), accepted=links.accepted)
+        return f"keys reloaded; uses {links.key}, accepts {', '.join(links.accepted)}"
+
+    def _reload_tokens(self, path: Path) -> str:
+        self._node.tokens.set_local(entries := read_tokens_file(path))
+        _log.info("tokens reloaded", entries=len(entries))
+        return f"--tokens-file reloaded, {len(entries)} in use"
+
+    def _reload_secret(self, key: str, flag: str, text: str) -> str:
+        if is_stream(text):  # it would block the event loop
+            raise ValueError("the file has become a pipe or a device")
+        value = read_setting({key: [SettingText(text, flag)]}, key)
+        result = "is unchanged" if value == getattr(self.config, key) else "has changed"
+        self.config = replace(self.config, **{key: value})
+        for listener in self.on_secrets:
+            listener(self.config)
+        _log.info("secret reloaded", setting=flag, result=result)
+        return f"{flag} {result}"
+
+    def invite(self, asked: InviteRequest) -> InviteView:
+        return self._members.invite(asked)
+
+    async def rekey(self, asked: RekeyRequest) -> RekeyView:
+        return await self._members.rekey(asked)
+
+    def stop(self) -> None:
+        if not self._stopping.is_set():
+            _log.info("stopping", reason="the administrator asked for it")
+        self._stopping.set()
+
+    def register(self) -> None:
+        """Write the node's file, once the HTTP port is bound. The node runs without it, too."""
+        if not self._listed:
+            return
+        node, bound = self._node, urlsplit(self._node.http_urls[0])
+        host = bound.hostname or ""
+        url = f"{bound.scheme}://{format_address(WILDCARDS.get(host, host), bound.port or 0)}"
+        try:
+            certificate = _first_certificate(node.config.http_cert) if node.config.http_cert else ""
+            id = secrets.token_hex(8)
+            c = node.config
+            guarded = bool(c.private or certificate or c.auth_password or c.write_token or c.read_token)
+            entry = LocalNode(
+                VERSION, id, node.name, os.getpid(), url, self.token, certificate, guarded, c.private
+            )
+            self._file.enter_context(registered(entry))
+            self._entry = entry
+        except ForeignHome as error:
+            _log.warning("local commands will not find this node", reason=str(error))
+        except (OSError, RuntimeError) as error:
+            _log.info("`dayfly reload` will not find this node; use SIGHUP", reason=str(error))
+
+    async def keep_registered(self) -> None:
+        """Write the node's file again whenever it is gone. Without it, nobody is the administrator."""
+        while self._entry is not None:
+            await trio.sleep(FILE_CHECK_S)
+            with suppress(OSError, RuntimeError):  # the next round tries again
+                # In a thread, because a home on a network drive can hang.
+                if not await trio.to_thread.run_sync(self._entry.path.exists, abandon_on_cancel=True):
+                    self._file.close()
+                    self._file.enter_context(registered(self._entry))
+                    _log.info("the node's file was gone, and is written again", path=str(self._entry.path))
+
+    def close(self) -> None:
+        self._file.close()
+
+
+def _first_certificate(path: Path) -> str:
+    found = re.search(rb"BEGIN [A-Z0-9 ]*CERTIFICATE-----([^-]+)", path.read_bytes())
+    if found is None:
+        raise OSError(f"{path} has no certificate")
+    return "".join(found[1].decode(errors="ignore").split())

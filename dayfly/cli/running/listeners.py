@@ -1,0 +1,209 @@
+"""Start the servers for a node's clients: HTTP, and Redis if it is configured."""
+
+import ssl
+from dataclasses import replace
+from functools import partial
+from hashlib import sha256
+from pathlib import Path
+
+import structlog
+import trio
+
+from api import (
+    Access,
+    Credentials,
+    FeedLimits,
+    Feeds,
+    HttpLimits,
+    ServerStatistics,
+    create_app,
+    fast_routes,
+    fast_topics,
+    fit_to_files,
+    serve,
+    server_context,
+)
+from api.http.state import ServerState
+from api.statistics import UpstreamStatistics
+from cluster.address import format_address
+from cluster.system import error_text
+from dayfly.cli.running.control import Control
+from node.data.saved_unencrypted import keep_unencrypted, read_unencrypted
+from node.inputs.duration import DAY_S
+from node.node import Node
+from node.settings.certificates import CERTIFICATE_FILE, EXPIRY_WARNING_DAYS
+from node.settings.config import Config
+
+_log = structlog.get_logger("dayfly.node")
+
+
+class StartError(Exception):
+    """The node cannot start. The message says what to change."""
+
+
+async def start_listeners(
+    nursery: trio.Nursery, node: Node, started: trio.Event, stopping: trio.Event, control: Control
+) -> trio.Event:
+    """Bind the ports. HTTP is served from `started` until `stopping`; the returned event marks its end.
+
+    Raises StartError if a port or the certificate cannot be used.
+    """
+    config, http_stopped = node.config, trio.Event()
+    limits = fit_to_files(_limits(config))
+    feeds, statistics = Feeds(node, FeedLimits.within(limits)), ServerStatistics()
+    nursery.start_soon(feeds.run)
+    access = _access(control.config, statistics, control.token)
+    control.on_secrets.append(partial(_use_secrets, access))
+    _note_unencrypted(nursery, config, access, http_stopped)
+
+    async def shutdown() -> None:
+        await stopping.wait()
+        feeds.close()
+
+    bind = format_address(*config.http)
+    app = create_app(feeds, limits, statistics, access, control)
+    server = partial(
+        serve,
+        app,
+        bind,
+        limits,
+        shutdown=shutdown,
+        begin=started,
+        access=access,
+        tls=_tls(config),
+        also_plain=config.http_plain,
+        statistics=statistics,
+        fast_routes=fast_routes(node),
+        fast_topics=fast_topics(app),
+    )
+
+    async def run_http(task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED) -> None:
+        try:
+            await server(task_status=task_status)
+        finally:
+            http_stopped.set()
+
+    try:
+        # Bound before the node starts, because it advertises its HTTP address to peers.
+        node.serving(await nursery.start(run_http))
+    except OSError as error:
+        why = error_text(error)
+        raise StartError(
+            f"cannot listen for clients on {bind}: {why}; choose another port with --http"
+        ) from None
+    control.register()
+    if config.http_cert is not None and config.http_cert.name == CERTIFICATE_FILE:
+        nursery.start_soon(_watch_expiry, node, config.http_cert.read_bytes(), stopping)
+    statistics.upstream = _start_upstream(nursery, node, access, http_stopped, control)
+    if config.redis is not None:
+        state = ServerState(limits, statistics, access, also_plain=config.http_plain)
+        await nursery.start(_run_redis, feeds, state, config.redis, stopping)
+    return http_stopped
+
+
+def _limits(config: Config) -> HttpLimits:
+    return HttpLimits(
+        config.connections_max,
+        requests_max=config.requests_max,
+        downloads_max=config.downloads_max,
+        attachment_bytes_max=config.attachment_max,
+    )
+
+
+def _start_upstream(
+    nursery: trio.Nursery, node: Node, access: Access, stopped: trio.Event, control: Control
+) -> UpstreamStatistics | None:
+    if not node.config.ntfy_upstream:
+        return None
+    from api.ntfy.upstream import Upstream  # most nodes do not need it
+
+    upstream = Upstream(node, lambda path: path in access.ntfy_paths)
+    control.on_secrets.append(lambda config: upstream.use_token(config.ntfy_upstream_token))
+    nursery.start_soon(upstream.run, stopped)
+    return upstream.statistics
+
+
+async def _run_redis(
+    feeds: Feeds,
+    state: ServerState,
+    address: tuple[str, int],
+    stopping: trio.Event,
+    task_status: trio.TaskStatus[None],
+) -> None:
+    """Serve until `stopping`. Raises StartError if the port cannot be bound."""
+    from api.redis.server import serve_redis  # most nodes do not need it
+
+    bind = format_address(*address)
+    async with trio.open_nursery() as nursery:
+        try:
+            port = await nursery.start(serve_redis, feeds, state, bind, _tls(feeds.node.config))
+        except OSError as error:
+            why = error_text(error)
+            raise StartError(f"cannot listen on {bind}: {why}; choose another address with --redis") from None
+        _log.info("clients of Redis can connect", address=format_address(address[0], port))
+        task_status.started()
+        await stopping.wait()
+        nursery.cancel_scope.cancel()
+
+
+def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> Access:
+    admin = sha256(admin_token.encode()).digest()
+    credentials = Credentials(
+        config.auth_user, config.auth_password, config.write_token, config.read_token, admin, config.private
+    )
+    # With ed25519 only the publisher can retract, so the client's address does not matter.
+    open_retract = config.open_retract or config.validator == "ed25519"
+    return Access(
+        config.http_host,
+        credentials,
+        config.post_rate,
+        statistics,
+        open_retract=open_retract,
+        origins_allowed=config.http_origin,
+        trusted_proxies=config.trusted_proxy,
+    )
+
+
+def _note_unencrypted(nursery: trio.Nursery, config: Config, access: Access, stopped: trio.Event) -> None:
+    noted = access.unencrypted
+    noted.refuses = config.refuse_plain_tokens
+
+    async def keep(data_dir: Path) -> None:
+        async with trio.open_nursery() as saving:
+            saving.start_soon(keep_unencrypted, data_dir, noted.keys, noted.changed)
+            await stopped.wait()
+            saving.cancel_scope.cancel()
+
+    if config.data_dir is not None:
+        noted.keys |= read_unencrypted(config.data_dir)
+        nursery.start_soon(keep, config.data_dir)
+
+
+async def _watch_expiry(node: Node, certificate: bytes, stopping: trio.Event) -> None:
+    from node.settings.self_signed import days_left  # most nodes do not need it
+
+    while not stopping.is_set() and (days := days_left(certificate, node.wall_ms())) is not None:
+        if days < EXPIRY_WARNING_DAYS:
+            state = "has expired" if days < 0 else f"expires in {days} days"
+            _log.warning(f"the certificate {state}; renew it with `dayfly init --certificate`")
+        with trio.move_on_after(DAY_S):
+            await stopping.wait()
+
+
+def _use_secrets(access: Access, config: Config) -> None:
+    access.credentials = replace(
+        access.credentials,
+        password=config.auth_password,
+        write_token=config.write_token,
+        read_token=config.read_token,
+    )
+    access.ties.check()
+
+
+def _tls(config: Config) -> ssl.SSLContext | None:
+    if config.http_cert is None:
+        return None
+    try:
+        return server_context(config.http_cert, config.http_key)
+    except ValueError as error:
+        raise StartError(str(error)) from None

@@ -1,0 +1,184 @@
+"""Run the command of `dayfly expect`: pass its output and signals through, and keep the end of the output."""
+
+import errno
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
+from typing import IO, NamedTuple
+
+from dayfly.bridges.scripts import as_script
+from node.inputs.names import plain
+from node.inputs.text import NotText, decode
+from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS, in_foreground
+from node.terminal import EXIT_REFUSED
+
+# With its first line, the failure fits into one notification of 4 KiB.
+TAIL_BYTES_MAX = 2_048
+
+# A background process of the command can hold the pipes open for ever. It gets this long, and this much
+# output, which is more than both pipes can hold.
+LINGER_S = 2.0
+_LINGER_BYTES = 4 << 20
+_POLL_S = 0.05
+
+# As in a POSIX shell.
+EXIT_CANNOT_RUN, EXIT_NOT_FOUND, EXIT_SIGNAL_BASE = 126, 127, 128
+
+_KEYBOARD_SIGNALS = (signal.SIGINT, *QUIT_SIGNALS)
+_CUT = "…"
+_ANSI = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+
+
+class Outcome(NamedTuple):
+    code: int
+    reason: str = ""  # empty on success
+    tail: str = ""
+    is_own: bool = False  # the reason is not the command's, so nothing has printed it
+
+
+def run(command: Sequence[str]) -> Outcome:
+    # By its path, because Windows finds only .exe files by their name, and no .cmd.
+    words = [shutil.which(command[0]) or command[0], *command[1:]]
+    tail = _Tail()
+    with _forwarding_signals() as (children, early):
+        try:
+            try:
+                child = _start(words)
+            except OSError as error:
+                child = _start(as_script(words, error))
+        except OSError as error:
+            code = EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
+            return Outcome(code, f"cannot run {command[0]!r}: {error.strerror or error}", is_own=True)
+        children.append(child)
+        for number in early:
+            child.send_signal(number)
+        assert child.stdout is not None
+        assert child.stderr is not None
+        pumps = [_Pump(child.stdout, sys.stdout, tail), _Pump(child.stderr, sys.stderr, tail)]
+        code = child.wait()
+    _drain(pumps)
+    # Writing to the file itself, the command would have noticed a full disk.
+    if lost := next(filter(None, (pump.error for pump in pumps)), ""):
+        code = code if 0 < code < EXIT_SIGNAL_BASE else EXIT_REFUSED
+        return Outcome(code, f"cannot write the output: {lost}", tail.text(), is_own=True)
+    if code < 0:
+        return Outcome(EXIT_SIGNAL_BASE - code, f"signal {-code} ({signal.strsignal(-code)})", tail.text())
+    # Windows has unsigned exit codes, but `sys.exit` takes a signed one.
+    return Outcome(code - (code >> 31 << 32), f"exit code {code}" if code else "", tail.text())
+
+
+def _start(words: Sequence[str]) -> "subprocess.Popen[bytes]":
+    # It stays in our process group and keeps inherited descriptors, as if the shell had started it.
+    return subprocess.Popen(  # noqa: S603 - the user's own command
+        words, bufsize=0, stdout=subprocess.PIPE, stderr=subprocess.PIPE, close_fds=False
+    )
+
+
+@contextmanager
+def _forwarding_signals() -> Generator[tuple[list["subprocess.Popen[bytes]"], list[int]]]:
+    """Yield a list to put the child into, and the signals that came before it."""
+    children: list[subprocess.Popen[bytes]] = []
+    early: list[int] = []
+
+    def forward(number: int, _frame: object) -> None:
+        if not children:
+            early.append(signal.SIGTERM)  # the only one that Windows can send
+        elif number not in _KEYBOARD_SIGNALS or not any(map(in_foreground, range(3))):
+            children[0].send_signal(number)  # a terminal sends its own to the whole group
+
+    numbers = (*STOP_SIGNALS, *HANGUP_SIGNALS, *QUIT_SIGNALS)
+    # What `nohup` ignores stays ignored, also in the child.
+    before = {n: signal.signal(n, forward) for n in numbers if signal.getsignal(n) is not signal.SIG_IGN}
+    try:
+        yield children, early
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+class _Tail:
+    """The streams are kept apart: their order is lost in two pipes, so output can overtake the last error."""
+
+    def __init__(self) -> None:
+        self._ends = {False: b"", True: b""}
+
+    def add(self, data: bytes, is_error: bool) -> None:
+        self._ends[is_error] = (self._ends[is_error] + data)[-TAIL_BYTES_MAX - 1 :]
+
+    def text(self) -> str:
+        """Standard output, then standard error. Each gets half of the room, and what the other leaves."""
+        out, error = map(_readable, self._ends.values())
+        room = TAIL_BYTES_MAX - 1
+        error = _last(error, max(room // 2, room - len(out.encode())))
+        return f"{_last(out, room - len(error.encode()))}\n{error}".strip()
+
+
+def _readable(data: bytes) -> str:
+    if is_cut := len(data) > TAIL_BYTES_MAX:
+        data = data[1:].lstrip(bytes(range(0x80, 0xC0)))  # the rest of a UTF-8 sequence
+    try:
+        text = decode(data)
+    except NotText:
+        text = data.decode(errors="replace")
+    # A progress bar redraws its line after a carriage return.
+    lines = [line.rstrip("\r").rpartition("\r")[2] for line in _ANSI.sub("", text).split("\n")]
+    return _CUT * is_cut + "\n".join(plain(line.expandtabs()) for line in lines).strip()
+
+
+def _last(text: str, bytes_max: int) -> str:
+    if len(data := text.encode()) <= bytes_max:
+        return text
+    return _CUT + data[len(_CUT.encode()) - bytes_max :].decode(errors="ignore")
+
+
+class _Pump(threading.Thread):
+    """Copies one pipe. A thread, because Windows cannot poll pipes."""
+
+    def __init__(self, source: IO[bytes], target: IO[str], tail: _Tail) -> None:
+        super().__init__(daemon=True)
+        self._source, self._descriptor, self._tail = source, target.fileno(), tail
+        self._is_error = target is sys.stderr
+        self.copied = 0
+        self.is_writing = False
+        self.error = ""
+        self.start()
+
+    def run(self) -> None:
+        # After an error, closing the pipe tells the command, as a reader that goes away does.
+        with self._source:
+            while data := self._source.read(65536):
+                self.is_writing = True
+                self._tail.add(data, self._is_error)
+                try:
+                    self._write(data)
+                except OSError as error:
+                    if error.errno not in (errno.EPIPE, errno.EINVAL):  # the second is Windows' EPIPE
+                        self.error = error.strerror or str(error)
+                    return
+                self.copied += len(data)
+                self.is_writing = False
+
+    def _write(self, data: bytes) -> None:
+        while data:
+            try:
+                data = data[os.write(self._descriptor, data) :]
+            except BlockingIOError:  # the parent has made the descriptor non-blocking
+                time.sleep(_POLL_S / 10)
+
+
+def _drain(pumps: Sequence[_Pump]) -> None:
+    """Wait for the rest of the output. The time that a slow reader takes does not count."""
+    left_s, most = LINGER_S, sum(pump.copied for pump in pumps) + _LINGER_BYTES
+    while running := [pump for pump in pumps if pump.is_alive()]:
+        if not any(pump.is_writing for pump in running):
+            left_s -= _POLL_S
+        if left_s <= 0 or sum(pump.copied for pump in pumps) > most:
+            return
+        running[0].join(_POLL_S)

@@ -1,0 +1,221 @@
+"""`dayfly service`."""
+
+import os
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
+
+import click
+
+from node.inputs.names import plain
+from node.settings.folders import config_folder, data_folder, for_writing
+from node.settings.sources import FILE_NAME, usual_file
+from node.settings.table import SETTINGS
+from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end
+
+EXIT_NOT_INSTALLED = 4  # as from `systemctl status`
+
+
+@contextmanager
+def _reported() -> Generator[None]:
+    from dayfly.cli.service.texts import ServiceError
+
+    try:
+        yield
+    except ServiceError as error:
+        end(str(error), EXIT_REFUSED)
+    except OSError as error:
+        end(f"{error.filename}: {error.strerror}" if error.filename else str(error), EXIT_REFUSED)
+
+
+def _say(*lines: str) -> None:
+    click.echo("\n".join(map(plain, lines)))
+
+
+@click.group()
+def service() -> None:
+    """Run a node or an inbox in the background, from each login on.
+
+    It is a systemd user unit on Linux, a LaunchAgent on macOS, and a Run key on Windows. It needs no root.
+    """
+
+
+class _Install(click.Command):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            for setting in SETTINGS:
+                if error.option_name in (f"--{setting.name}", f"--no-{setting.name}"):
+                    file = usual_file() or config_folder() / FILE_NAME
+                    advice = f"A service takes its settings from a file. Set {setting.key} in {file}"
+                    raise click.UsageError(advice, ctx) from None
+            raise
+
+
+@service.command(cls=_Install)
+@click.option(
+    "--config",
+    "file",
+    type=click.Path(path_type=Path),
+    help="Read the settings from this file instead of dayfly.toml.",
+)
+@click.option(
+    "--inbox",
+    "folder",
+    metavar="DIR",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Install `dayfly inbox DIR` instead of a node. You can have both.",
+)
+@click.option("--prefix", default="", metavar="TEXT", help="For --inbox: only ids that begin with this.")
+@click.option("--node", "url", default="", metavar="URL", help="For --inbox: the node to ask.")
+@click.option("--token", metavar="file:PATH", help="For --inbox: the file with its token.")
+@click.option(
+    "--ca", metavar="FILE", type=click.Path(path_type=Path), help="For --inbox: certificates to trust."
+)
+@click.option("--print", "only_print", is_flag=True, help="Print what would be written, and change nothing.")
+def install(
+    file: Path | None,
+    folder: Path | None,
+    prefix: str,
+    url: str,
+    token: str | None,
+    ca: Path | None,
+    only_print: bool,
+) -> None:
+    """Start a node, or an inbox, now and at each login.
+
+    The node uses the dayfly.toml that `dayfly up` would find here, and keeps its records on disk. Run the
+    command again to apply new settings. The exit code is 0 only if the node answers.
+    """
+    from dayfly.cli.service import inbox_service, node_service
+
+    if folder and file:
+        raise click.UsageError("--config is for a node; install the node and the inbox one after the other")
+    if not folder and (prefix or url or token or ca):
+        raise click.UsageError("--prefix, --node, --token and --ca need --inbox DIR")
+    if token == "":  # without the option, the inbox would get the administrator's token
+        raise click.UsageError("--token is empty; write --token file:PATH, or leave it out")
+    if not only_print:
+        for_writing(config_folder())
+    file = file or usual_file()
+    file = file and file.absolute()
+    with _reported():
+        if folder:
+            manager = inbox_service.inbox_manager(
+                *inbox_service.inbox_arguments(folder, prefix, url, token or "", ca)
+            )
+        else:
+            manager = node_service.node_manager(file)
+        text = manager.text()
+    if only_print:
+        click.echo(plain(f"Would write {manager.place}"), err=True)
+        click.echo(text, nl=False)
+        return
+    if folder:
+        with _reported():
+            saving = f"The inbox saves files in {inbox_service.install(manager).folder}, from each login on."
+        _say(saving, f"Log:      {manager.log}", f"Service:  {manager.place}", manager.advice())
+        return
+    with _reported():
+        config = node_service.checked_config(file)
+        node = node_service.install(manager, config)
+        data_dir = config.data_dir and config.data_dir.absolute()
+    _say(
+        f"{node.name} runs at {node.url}, and starts at each login.",
+        f"Settings: {file or f'the defaults; to change them, create {config_folder() / FILE_NAME}'}",
+        f"Data:     {data_dir}",
+        f"Log:      {manager.log}",
+        f"Service:  {manager.place}",
+        manager.advice(),
+    )
+
+
+@service.command()
+@click.option("--inbox", is_flag=True, help="Remove the inbox instead of the node. Its files stay.")
+def remove(inbox: bool) -> None:
+    """Stop the node, and no longer start it. Its data and settings stay."""
+    from dayfly.cli.service.inbox_service import inbox_manager
+    from dayfly.cli.service.node_service import node_manager
+
+    with _reported():
+        manager = inbox_manager() if inbox else node_manager()
+        if found := manager.is_installed() or manager.is_present():
+            manager.stop()
+            manager.unregister()
+        if inbox:
+            _say("The inbox is removed. Its files stay." if found else "No inbox is installed.")
+        elif inbox_manager().is_installed():
+            done = "The node is removed. Its data and settings stay." if found else "No node is installed."
+            _say(done, "The inbox stays. To remove it: dayfly service remove --inbox")
+        else:
+            _say(
+                "The service is removed. Its data and settings stay." if found else "No service is installed."
+            )
+
+
+@service.command()
+@click.option("--inbox", is_flag=True, help="Tell about the inbox instead of the node.")
+def status(inbox: bool) -> None:
+    """Tell whether the service is installed and its node answers.
+
+    The exit code is 0 if the node answers, 3 if it does not, and 4 if no service is installed.
+    """
+    from dayfly.cli.service.inbox_service import inbox_manager
+    from dayfly.cli.service.node_service import answering_node, node_manager
+
+    with _reported():
+        if inbox:
+            _inbox_status()
+            return
+        manager = node_manager()
+        if not manager.is_installed() and inbox_manager().is_installed():
+            end("only an inbox is installed; type: dayfly service status --inbox", EXIT_NOT_INSTALLED)
+        if not manager.is_installed():
+            end("no service is installed; type: dayfly service install", EXIT_NOT_INSTALLED)
+        if (node := answering_node()) is None:
+            state = "runs, but its node does not answer" if manager.is_present() else "does not run"
+            advice = f"Log: {manager.log}\nTo start it again: dayfly service install"
+            end(f"the service is installed and {state}\n{advice}", EXIT_UNREACHABLE)
+    _say(
+        f"{node.name} runs at {node.url} (pid {node.pid}).",
+        f"Log:      {manager.log}",
+        f"Service:  {manager.place}",
+    )
+
+
+def _inbox_status() -> None:
+    from dayfly.cli.service.inbox_service import current_status, inbox_manager
+
+    manager = inbox_manager()
+    if not manager.is_installed():
+        end("no inbox is installed; type: dayfly service install --inbox DIR", EXIT_NOT_INSTALLED)
+    if (now := current_status()) is None or now.trouble:
+        state = "runs, but has no node" if manager.is_present() else "does not run"
+        why = f": {now.trouble}" if now else ""
+        end(f"the inbox is installed and {state}{why}\nLog: {manager.log}", EXIT_UNREACHABLE)
+    _say(
+        f"The inbox saves files in {now.folder} (pid {now.pid}).",
+        f"Log:      {manager.log}",
+        f"Service:  {manager.place}",
+    )
+
+
+@service.command(hidden=True, context_settings={"allow_interspersed_args": False})
+@click.option("--log", is_flag=True)
+@click.argument("name")
+@click.argument("arguments", nargs=-1, required=True, type=click.UNPROCESSED)
+@click.pass_context
+def run(ctx: click.Context, log: bool, name: str, arguments: tuple[str, ...]) -> None:
+    """Run a command as the service NAME. Installed services call this, so it must stay compatible."""
+    from dayfly.cli.service.managers import log_file
+    from dayfly.cli.service.presence import present
+    from node.logs import redirect_to_file
+
+    with _reported():
+        if log:
+            redirect_to_file(log_file(name))
+        ctx.with_resource(present(name))
+        data_folder().mkdir(0o700, parents=True, exist_ok=True)
+        os.chdir(data_folder())  # each system starts in another folder, which could have a dayfly.toml
+    ctx.find_root().command.main(list(arguments), prog_name="dayfly")

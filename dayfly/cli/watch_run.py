@@ -1,0 +1,160 @@
+"""The loop of `dayfly watch` and `dayfly bridge`.
+
+A record counts as done only after it was printed or its sink has finished with it, and only then enters the
+state file. So delivery across restarts is at least once.
+"""
+
+import signal
+import sys
+from collections.abc import Callable
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+
+import click
+import msgspec
+import trio
+
+from dayfly.bridges.sink import BridgeError, Sink, SinkRunner
+from dayfly.cli.attributes import headline
+from eventbus.wakeup import Wakeup
+from node.client import Client, ReceivedRecord
+from node.client.progress import Delivery, Progress
+from node.client.state_file import StateFile
+from node.client.trio_client import TrioWatch
+from node.inputs.names import plain
+from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
+from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, shown_json, tell
+
+# Shortest interval between saves; one takes about 10 ms.
+STATE_EVERY_S = 0.25
+
+_SIGNALS = (*STOP_SIGNALS, *HANGUP_SIGNALS, *QUIT_SIGNALS)
+
+
+def run_watch(
+    client: Client,
+    since: str,
+    prefix: str,
+    state: Path | None,
+    sink: Sink | None,
+    *,
+    as_json: bool = False,
+    beside: Callable[[], None] | None = None,
+) -> None:
+    """Pass new records to `sink`, or print them if it is None, until a signal arrives.
+
+    `beside` runs in a thread meanwhile, and its error ends the watch. Raises NodeRefused or NodeUnreachable.
+    """
+    file = None if state is None else StateFile(state)
+    try:
+        resume = None if file is None else file.read()
+    except (OSError, ValueError) as error:
+        why = getattr(error, "strerror", None) or error
+        end(f"--state: cannot continue from {state} ({why}); delete the file to start again", EXIT_REFUSED)
+    watch = client.watch(since=since, prefix=prefix, resume=resume)
+    watch.report = tell
+    run = _WatchRun(TrioWatch(watch), Progress(resume), file, as_json)
+    try:
+        trio.run(run.follow, sink, beside)
+    except BaseExceptionGroup as group:
+        if isinstance(first := first_error(group), BridgeError):
+            end(str(first), EXIT_REFUSED)
+        raise first from None
+    if run.stopped_by == signal.SIGINT:
+        sys.exit(EXIT_INTERRUPTED)
+
+
+class _WatchRun:
+    def __init__(self, watch: TrioWatch, progress: Progress, state: StateFile | None, as_json: bool) -> None:
+        self._watch = watch
+        self._progress = progress
+        self._state = state
+        self._as_json = as_json
+        self._changed = Wakeup()  # the state file is stale
+        self._save_error = ""
+        self.stopped_by: int | None = None
+
+    async def follow(self, sink: Sink | None, beside: Callable[[], None] | None) -> None:
+        await self._save()
+        if self._save_error:
+            sys.exit(EXIT_REFUSED)
+        runner = None if sink is None else SinkRunner(sink, self._done, _report_failure)
+        try:
+            with self._watch:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._keep_state)
+                    if beside is not None:
+                        nursery.start_soon(partial(trio.to_thread.run_sync, beside, abandon_on_cancel=True))
+                    await nursery.start(self._follow_signals, nursery, runner)
+                    await (self._print() if runner is None else runner.run(self._wait_for_batch))
+                    nursery.cancel_scope.cancel()
+        finally:
+            with trio.CancelScope(shield=True):
+                await self._save()
+
+    async def _wait_for_batch(self) -> list[Delivery]:
+        batch = await self._watch.wait_for_batch()
+        for delivery in batch:
+            self._progress.begin(delivery)
+        self._changed.notify()
+        return batch
+
+    async def _print(self) -> None:
+        while batch := await self._wait_for_batch():
+            text = "".join(self._line(each.record) for each in batch if each.record is not None)
+            if text:
+                # In a thread, so that a signal still ends the watch while stdout blocks.
+                await trio.to_thread.run_sync(partial(click.echo, text, nl=False), abandon_on_cancel=True)
+            for delivery in batch:
+                self._done(delivery)
+
+    def _line(self, record: ReceivedRecord) -> str:
+        if self._as_json:
+            return shown_json(msgspec.json.encode(record)).decode() + "\n"
+        at = datetime.fromtimestamp(record.time_stamp / 1000).strftime("%H:%M:%S")
+        return f"{at}  {plain(record.id)}  {plain(headline(record))}\n"
+
+    def _done(self, delivery: Delivery) -> None:
+        if not delivery.done:
+            self._progress.done(delivery)
+        self._changed.notify()
+
+    async def _follow_signals(
+        self,
+        nursery: trio.Nursery,
+        runner: SinkRunner | None,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        with trio.open_signal_receiver(*_SIGNALS) as signals:
+            task_status.started()
+            async for number in signals:
+                again, self.stopped_by = self.stopped_by is not None, number
+                # The first signal gives running commands a grace period; the second does not.
+                if runner is None or again:
+                    nursery.cancel_scope.cancel()
+                else:
+                    runner.stop()
+
+    async def _keep_state(self) -> None:
+        while self._state is not None:
+            await self._changed.take()
+            await self._save()
+            await trio.sleep(STATE_EVERY_S)
+
+    async def _save(self) -> None:
+        """A failure is reported once for each cause, and is not fatal."""
+        if self._state is None:
+            return
+        try:
+            await trio.to_thread.run_sync(self._state.write, self._progress.state())
+            self._save_error = ""
+        except OSError as error:
+            before, self._save_error = self._save_error, error.strerror or str(error)
+            if self._save_error != before:
+                tell(f"cannot write {self._state.path}: {self._save_error}")
+
+
+def _report_failure(record: ReceivedRecord, reason: str, skipped: bool) -> None:
+    what = "the record is skipped" if skipped else "trying again"
+    tell(f"{record.id}: {reason}; {what}")

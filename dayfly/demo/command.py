@@ -1,0 +1,113 @@
+"""The `dayfly demo` command. Imports are deferred, because `dayfly --help` loads this module."""
+
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+import click
+
+from dayfly.demo.story import NAMES, Plan
+from node.settings.config import load
+from node.settings.key_files import KeyFileError
+from node.settings.sources import ConfigError, file_beside_setup, gather
+from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
+
+
+@click.command()
+@click.option(
+    "-n",
+    "count",
+    type=click.IntRange(1, len(NAMES)),
+    default=3,
+    show_default=True,
+    metavar="N",
+    help="Number of nodes.",
+)
+@click.option(
+    "--http-port",
+    type=click.IntRange(1, 65_535),
+    default=8080,
+    show_default=True,
+    metavar="PORT",
+    help="Port of the first node. The others use the next free ports.",
+)
+@click.option("--ttl", metavar="DURATION", help="How long a record lives, for example 60s.  [default: 24h]")
+@click.option("--cluster", metavar="NAME", help="Name of the cluster.  [default: demo-PORT]")
+@click.option("--sync-interval", metavar="DURATION", help="Time between two checks for missing records.")
+@click.option(
+    "--multicast", metavar="GROUP:PORT", help="Multicast group with which nodes find each other, or off."
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(),
+    metavar="PATH",
+    help="Save the records in this folder. They survive the end of the demo.",
+)
+@click.option(
+    "--key-file",
+    type=click.Path(),
+    metavar="FILE",
+    help="Encrypt the links between nodes with the key in this file.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print events as JSON lines, even on a terminal.")
+@click.option("--plain", is_flag=True, help="Print events as text lines, even on a terminal.")
+def demo(
+    count: int,
+    http_port: int,
+    ttl: str | None,
+    cluster: str | None,
+    sync_interval: str | None,
+    multicast: str | None,
+    data_dir: str | None,
+    key_file: str | None,
+    as_json: bool,
+    plain: bool,
+) -> None:
+    """Start a few nodes on this machine and watch them.
+
+    \b
+    dayfly demo                  three nodes; kill one, start it again, and see what happens
+    dayfly demo -n 5 --ttl 60s   five nodes whose records expire after a minute
+
+    Other machines cannot reach these nodes. Ctrl-C stops all of them.
+    """
+    from dayfly.demo.nodes import choose_ports, dayfly_command, plan_nodes
+    from dayfly.demo.run import run_demo
+
+    try:
+        http_ports, peer_ports, taken = choose_ports(http_port, count)
+    except ValueError as error:
+        end(f"--http-port {http_port}: {error}", EXIT_USAGE)
+    given = {
+        "ttl": ttl,
+        "sync_interval": sync_interval,
+        "multicast": multicast,
+        "cluster": f"demo-{http_ports[0]}" if cluster is None else cluster,
+        "data_dir": data_dir,
+        "key_file": key_file,
+    }
+    file = file_beside_setup()
+    gathered = gather({key: [text] for key, text in given.items() if text is not None}, os.environ, file)
+    config = load(gathered)
+    try:
+        keys = config.read_cluster_keys()
+    except KeyFileError as error:
+        end(str(error), EXIT_USAGE)
+    for name, value in (("read-token", config.read_token), ("http-cert", config.http_cert)):
+        if value is not None:
+            raise ConfigError(
+                f"the demo works only without a token and without HTTPS; remove the setting {name}"
+            )
+    shared = {key: text for key in given if key != "data_dir" and (text := gathered[key][-1].text)}
+    shared |= {"config": str(file)} if file else {}
+    logs = Path(tempfile.mkdtemp(prefix="dayfly-demo-"))
+    links = f"encrypted, key {keys[0].fingerprint}" if keys else "open"
+    plan = Plan(
+        count, shared["ttl"], shared["cluster"], dayfly_command(short=True), logs, links, tuple(taken)
+    )
+    nodes = plan_nodes(http_ports, peer_ports, shared, logs, config.data_dir)
+    failed = run_demo(nodes, plan, plain=plain, as_json=as_json)
+    if failed is not None:
+        end(f"{failed.name} did not start. The end of {failed.log}:\n{failed.log_tail()}", EXIT_REFUSED)
+    shutil.rmtree(logs, ignore_errors=True)

@@ -1,0 +1,127 @@
+"""Show what happens in `dayfly demo`: as a live table on a terminal, otherwise as lines."""
+
+import json
+import sys
+from collections import deque
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
+
+from rich.console import Console, Group, RenderableType
+from rich.live import Live
+from rich.table import Table
+from rich.text import Text
+
+from dayfly.demo.story import Event, NodeSnapshot, Plan, State
+from node.inputs.names import plain
+from node.system import in_foreground, moves_cursor, single_keys
+
+# With three nodes, the whole display then fits into 24 lines.
+EVENTS_MAX = 4
+
+# Narrower terminals get no pid column.
+PIDS_COLUMNS = 64
+
+_COLOURS = ("yellow", "green", "magenta", "cyan", "blue", "red")
+_STATE_STYLES = {
+    State.UP: "green",
+    State.BY_HAND: "green",
+    State.DEAD: "red",
+    State.STOPPED: "dim",
+    State.SILENT: "red",
+    State.STARTING: "yellow",
+    State.CATCHING_UP: "yellow",
+}
+
+
+class TextLines:
+    """Prints events as `node | text` or as JSON lines."""
+
+    def __init__(self, *, as_json: bool, width: int) -> None:
+        self._as_json = as_json
+        self._width = width
+
+    def show(self, nodes: Sequence[NodeSnapshot], events: Sequence[Event]) -> None:
+        """Raises OSError if the output is closed."""
+        for event in events:
+            if self._as_json:
+                print(json.dumps({"node": event.node, "event": event.event, **event.fields}))
+            else:
+                for line in event.text.splitlines():
+                    print(f"{event.node:{self._width}} | {plain(line)}")
+        sys.stdout.flush()
+
+
+class LiveTable:
+    def __init__(self, plan: Plan, live: Live, *, keys: bool) -> None:
+        self.selected = 1 if plan.count > 1 else 0
+        self.keys = keys
+        self._plan = plan
+        self._live = live
+        self._events: deque[Event] = deque(maxlen=EVENTS_MAX)
+
+    def show(self, nodes: Sequence[NodeSnapshot], events: Sequence[Event]) -> None:
+        self._events.extend(e for e in events if e.event not in ("start", "status", "hint", "ready"))
+        self._live.update(self._picture(nodes), refresh=True)
+
+    def _picture(self, nodes: Sequence[NodeSnapshot]) -> RenderableType:
+        rows = [("page", f"{nodes[0].url}/")]
+        rows += [("" if i else "try", t) for i, t in enumerate(self._plan.tries(nodes))]
+        rows += [("logs", str(self._plan.logs)), ("links", self._plan.links)]
+        if self.keys:
+            digits = "1" if self._plan.count == 1 else f"1-{min(self._plan.count, 9)}"
+            rows.append(("keys", f"{digits} select a node, k kill it, r start dead nodes again, q quit"))
+        details = Table.grid(padding=(0, 1))
+        details.add_column(width=5, style="dim")
+        details.add_column(overflow="fold")
+        for row in rows:
+            details.add_row(*map(Text, row))
+        pids = self._live.console.width >= PIDS_COLUMNS
+        return Group(
+            Text(f"{self._plan.headline}   Ctrl-C stops all", style="bold"),
+            "",
+            node_table(nodes, self.selected if self.keys else None, pids=pids),
+            "",
+            details,
+            # Leave out the long command that starts a node again, because the key r does the same.
+            *(Text.assemble((f"{e.node} ", "bold"), e.text.partition("; to start")[0]) for e in self._events),
+        )
+
+
+@contextmanager
+def live_table(plan: Plan, console: Console, *, keys: bool) -> Generator[LiveTable]:
+    live = Live(console=console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
+    with single_keys(sys.stdin.fileno()) if keys else nullcontext():
+        live.start()
+        try:
+            yield LiveTable(plan, live, keys=keys)
+        finally:
+            with suppress(OSError):  # the terminal may be gone
+                live.stop()
+
+
+def node_table(nodes: Sequence[NodeSnapshot], selected: int | None, *, pids: bool) -> Table:
+    """`selected` is the index of the marked row."""
+    table = Table(box=None, header_style="bold", padding=(0, 2, 0, 0), pad_edge=False)
+    for name in ("node", "port", *["pid"] * pids, "state", "peers", "records", "in sync"):
+        right = name in ("port", "pid", "peers", "records")
+        table.add_column(name, no_wrap=True, justify="right" if right else "left")
+    for i, node in enumerate(nodes):
+        mark = "" if selected is None else "> " if i == selected else "  "
+        table.add_row(
+            Text(mark + node.name, style=_COLOURS[i % len(_COLOURS)]),
+            str(node.http_port),
+            *["-" if node.pid is None else str(node.pid)] * pids,
+            Text(node.state.value, style=_STATE_STYLES[node.state]),
+            "-" if node.peers is None else f"{node.reached}/{node.others(len(nodes))}",
+            "-" if node.records is None else str(node.records),
+            {True: "yes", False: "no", None: "-"}[node.in_sync],
+        )
+    return table
+
+
+def on_terminal() -> bool:
+    return sys.stdout.isatty() and moves_cursor() and in_foreground(sys.stdout.fileno())
+
+
+def has_keys() -> bool:
+    return sys.stdin.isatty() and in_foreground(sys.stdin.fileno())

@@ -1,0 +1,352 @@
+"""The MQTT bridge, with a real mosquitto: at least once, no circles, and no longer lives."""
+
+import getpass
+import math
+import signal
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack
+from pathlib import Path
+
+import pytest
+import trio
+
+from dayfly.bridges.mqtt import Broker, MqttBridge
+from dayfly.bridges.mqtt_rules import MqttRules, properties_of, topic_of
+from dayfly.bridges.sink import Failure
+from node.client import Client, ReceivedRecord
+from tests.api.nodes import lone_node
+from tests.certificates import make_certificate
+from tests.dayfly.commands import COMMAND, dayfly
+from tests.foreign import need
+from tests.hosts.nodes import seconds
+from tests.processes import NodeProcess, free_port, wait_until
+from tests.programs import Program, running
+from validator.series import member
+
+
+def broker(folder: Path, port: int, *more: str) -> AbstractContextManager[Program]:
+    need("mosquitto_pub", "mosquitto_sub")
+    lines = [f"user {getpass.getuser()}", f"listener {port} 127.0.0.1", "persistence true"]
+    lines += [f"persistence_location {folder}/", "max_packet_size 50000", *(more or ["allow_anonymous true"])]
+    (folder / "mosquitto.conf").write_text("\n".join(lines) + "\n")
+    return running("mosquitto", "-c", folder / "mosquitto.conf", port=port)
+
+
+def bridge(node: NodeProcess, url: str, *more: object) -> AbstractContextManager[Program]:
+    return running(*COMMAND, "bridge", url, "--topic", "a/#", "--node", node.url, "--since", "all", *more)
+
+
+def publish(port: int, topic: str, payload: bytes, *more: str) -> None:
+    command = ["mosquitto_pub", "-V", "5", "-p", str(port), "-q", "1", "-t", topic, *more]
+    command.append("-s" if payload else "-n")
+    subprocess.run(command, input=payload, check=True)
+
+
+def test_a_message_gets_no_longer_life_and_no_id_under_another_topic() -> None:
+    rules = MqttRules("mqtt", 3_600_000)
+    told = {"dayfly-id": "other/1", "dayfly-expires-at": "100000"}
+    batch = [rules.incoming("a", b"x", told, 500, 0), rules.incoming("a", b"x", {}, math.inf, 0)]
+    assert all(each.record["id"].startswith("a/mqtt-") for each in batch)
+    lives = [
+        [record.get("ttl") for record in rules.living(batch, ms).values()] for ms in (40_000, 99_000, 100_000)
+    ]
+    assert lives == [[60, None], [10, None], [None]]
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[NodeProcess]:
+    with lone_node() as node:
+        yield node
+
+
+def listener(port: int, topic: str) -> AbstractContextManager[Program]:
+    return running("stdbuf", "-oL", "mosquitto_sub", "-d", "-p", port, "-t", topic, "-F", "got %p")
+
+
+def carrying(node: NodeProcess, port: int, topic: str, *more: str) -> AbstractContextManager[Program]:
+    return running(
+        *COMMAND,
+        "bridge",
+        f"mqtt://127.0.0.1:{port}",
+        "--topic",
+        topic,
+        "--node",
+        node.url,
+        "--since",
+        "all",
+        *more,
+    )
+
+
+def texts(node: NodeProcess, prefix: str) -> list[str]:
+    return [record.raw for record in Client(node.url).list(prefix=prefix)]
+
+
+def test_a_record_that_cannot_go_out_is_named_and_the_next_one_goes(
+    node: NodeProcess, tmp_path: Path
+) -> None:
+    port = free_port()
+    for id, raw in (("size/1", "first"), ("size/2", "x" * 2000), ("size/3", "ü" * 501), ("size/4", "last")):
+        node.post(raw, id)
+    (tmp_path / "a.txt").write_text("a file")
+    assert dayfly("send", str(tmp_path / "a.txt"), "--id", "size/file", "--node", node.url).code == 0
+    with (
+        broker(tmp_path, port, "allow_anonymous true", "message_size_limit 1000"),
+        listener(port, "size") as heard,
+    ):
+        heard.wait_for("SUBACK")
+        with carrying(node, port, "size/#") as out:
+            heard.wait_for("got last")
+            out.wait_for("size/file: it is a file, and the bridge carries only texts; the record is skipped")
+            assert out.log.read_text().splitlines()[1:-1] == [
+                f"dayfly: size/{n}: the broker answered: Packet too large; the record is skipped"
+                for n in (2, 3)
+            ]
+
+
+def test_a_broker_that_allows_only_qos_0(node: NodeProcess, tmp_path: Path) -> None:
+    port = free_port()
+    with broker(tmp_path, port, "allow_anonymous true", "max_qos 0"), listener(port, "zero/out") as heard:
+        heard.wait_for("SUBACK")
+        with carrying(node, port, "zero/#") as both:
+            both.wait_for("carrying")
+            for raw in ("one", "two"):
+                node.post(raw, f"zero/out/{raw}")
+                heard.wait_for(f"got {raw}")
+            publish(port, "zero/in", b"three", "-q", "0")
+            wait_until(lambda: texts(node, "zero/in/") == ["three"], "the message is a record")
+            both.wait_for("allows only QoS 0")
+
+
+@pytest.mark.heavy
+def test_a_record_on_its_way_obeys_the_limits_of_the_next_connection(
+    node: NodeProcess, tmp_path: Path
+) -> None:
+    port = free_port()
+    with broker(tmp_path, port) as first, carrying(node, port, "next/#", "--out") as out:
+        out.wait_for("carrying")
+        first.process.send_signal(signal.SIGSTOP)
+        node.post("x" * 2000, "next/1")
+        time.sleep(1)  # nothing shows that the record has reached the stopped broker's socket
+        first.process.kill()
+        first.process.wait()
+        with broker(tmp_path, port, "allow_anonymous true", "max_qos 0", "max_packet_size 1000"):
+            out.wait_for("next/1: the broker takes at most 1000 bytes; the record is skipped")
+
+
+def test_a_record_for_which_the_broker_disconnects_uses_up_its_retries() -> None:
+    """mosquitto announces its limits or refuses in a PUBACK, so this broker is our own."""
+
+    def serve(server: socket.socket) -> None:
+        for reason in (b"\x99", b"\x8b"):
+            with server.accept()[0] as line:
+                line.recv(1000)
+                line.sendall(b"\x20\x03\0\0\0")  # CONNACK
+                line.recv(1000)
+                line.sendall(b"\xe0\x01" + reason)  # DISCONNECT
+                line.recv(1000)
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        threading.Thread(target=serve, args=(server,), daemon=True).start()
+        address = Broker("127.0.0.1", server.getsockname()[1], None, "", "", "test")
+        mqtt = MqttBridge(address, ["a"], MqttRules("mqtt", 1), lambda: 0, print)
+        mqtt.connect(receives=False)
+        failures = [trio.run(mqtt.send, ReceivedRecord("a/1", "x", "", 0, 60_000, "", 1)) for _ in range(2)]
+        mqtt._mqtt.loop_stop()
+    assert failures == [
+        Failure("the connection has ended (Payload format invalid)"),
+        Failure("the connection has ended (Server shutting down)", away=True),
+    ]
+
+
+def test_a_shared_subscription_brings_each_text_or_names_the_reason(
+    node: NodeProcess, tmp_path: Path
+) -> None:
+    port = free_port()
+    prop, content_type = ("-D", "publish", "user-property"), ("-D", "publish", "content-type")
+    carried = [
+        ("Tür 🚪\r\n", "Tür 🚪\r\n".encode(), ()),
+        ("marked", b"\xef\xbb\xbfmarked", ()),
+        ("Тревога", "Тревога".encode("utf-16"), ()),
+        ("火事", "火事".encode("shift_jis"), (*content_type, "text/plain; charset=Shift_JIS")),
+        ("21.5 °C", "21.5 °C".encode("cp1252"), ()),
+        ("A\0B\0", b"A\0B\0", ()),
+        ("property", b"property", (*prop, "from", "\ufeffscript")),
+        ("\ufeffrecord", "\ufeffrecord".encode(), (*prop, "dayfly-id", "c/x/1")),
+    ]
+    skipped = [
+        ("it is not UTF-8", b"\xcd\xcc\xac\x41", ()),
+        ("it is binary data", b"\x89PNG\r\n\x1a\n\0\0", ()),
+        ("it is empty", b"", ()),
+        ("it has expired", b"late", (*prop, "dayfly-expires-at", "1")),
+        ("a record with another text", b"other", (*prop, "dayfly-id", "c/x/1")),
+    ]
+    with (
+        broker(tmp_path, port),
+        carrying(node, port, "$share/g/c/#") as both,
+        listener(port, "c/out") as heard,
+    ):
+        both.wait_for("carrying")
+        heard.wait_for("SUBACK")
+        for _, payload, more in carried + skipped:
+            publish(port, "c/x", payload, *more)
+        for why, _, _ in skipped:
+            both.wait_for(f"a message on c/x is skipped: {why}")
+        assert texts(node, "c/x/") == [text for text, _, _ in carried]
+        assert both.log.read_text().count("is read as Windows-1252") == 1
+        node.post("out", "c/out/1")
+        heard.wait_for("got out")
+        publish(port, "c/out", b"after")
+        wait_until(lambda: texts(node, "c/out/") == ["out", "after"], "the echo made no second record")
+        assert both.log.read_text().count("is skipped") == len(skipped)
+        publish(port, "c/out", b"late", *prop, "dayfly-id", "c/out/2", *prop, "dayfly-expires-at", "1")
+        both.wait_for("a message on c/out is skipped")
+        node.post("same id", "c/out/2")
+        heard.wait_for("got same id")
+
+
+@pytest.mark.heavy
+def test_a_message_for_the_subscription_of_an_earlier_run_is_named(node: NodeProcess, tmp_path: Path) -> None:
+    port = free_port()
+    with broker(tmp_path, port):
+        with carrying(node, port, "old/#", "--client-id", "same") as earlier:
+            earlier.wait_for("carrying")
+        publish(port, "old/door", b"open")
+        with carrying(node, port, "new/#", "--client-id", "same") as later:
+            later.wait_for("a message on old/door is skipped: the options do not ask for it")
+
+
+@pytest.mark.heavy
+def test_two_clusters_share_a_broker_that_goes_down(tmp_path: Path) -> None:
+    port = free_port()
+    with ExitStack() as stack:
+        first = stack.enter_context(broker(tmp_path, port))
+        nodes = [stack.enter_context(lone_node()) for _ in range(2)]
+        bridges = [stack.enter_context(bridge(node, f"mqtt://127.0.0.1:{port}")) for node in nodes]
+        for each in bridges:
+            each.wait_for("carrying")
+        for node in nodes:
+            node.post_batch(["before"] * 500, f"a/{node.port}/before")
+        wait_until(lambda: all(node.records > 550 for node in nodes), "records flow both ways")
+        first.process.terminate()
+        first.process.wait()
+        for node, each in zip(nodes, bridges, strict=True):
+            each.wait_for("waiting for the broker")
+            node.post_batch(["meanwhile"] * 500, f"a/{node.port}/meanwhile")
+        time.sleep(seconds(0, 60))  # this is the outage itself
+        stack.enter_context(broker(tmp_path, port))
+        wait_until(lambda: all(node.records >= 2000 for node in nodes), "all records are in both", 200)
+        for node in nodes:  # whatever circles would come before these
+            node.post("last", f"a/{node.port}/last")
+        wait_until(lambda: all(node.records >= 2002 for node in nodes), "the last records have crossed")
+        one, two = ({record["id"] for record in node.listing()} for node in nodes)
+        assert (len(one), one) == (2002, two)
+        for node in nodes:  # only what was on its way at the outage can come again
+            totals = node.get("/v1/node")["admission"]
+            assert totals["duplicate"] + totals["conflict"] < 500
+
+
+@pytest.mark.heavy
+def test_neither_a_kill_nor_a_bad_message_stops_the_line(tmp_path: Path) -> None:
+    port = free_port()
+    url, state = f"mqtt://127.0.0.1:{port}", ("--state", tmp_path / "state")
+    listen = ("stdbuf", "-oL", "mosquitto_sub", "-d", "-V", "5", "-p", port, "-t", "#", "-F", "got %t %E %P")
+    with broker(tmp_path, port), lone_node() as node:
+        client = Client(node.url)
+        with bridge(node, url, *state) as killed:
+            killed.wait_for("carrying")
+        publish(port, "a/binary", b"\xff")
+        publish(port, "a/" + "long" * 70, b"text")
+        publish(port, "a/door", b"open", "-D", "publish", "message-expiry-interval", "600")
+        for id, raw in (("a/+/1", "x"), ("a/\uffff/1", "x"), ("a/large/1", "x" * 60_000), ("b/other/1", "x")):
+            client.post(raw, id=id)
+        client.post("too deep", id="a" + "/" * 210 + "1")
+        with running(*listen) as listener:
+            listener.wait_for("SUBACK")
+            with bridge(node, url, *state) as again:
+                wait_until(lambda: any(client.list(prefix="a/door/mqtt-")), "the message has waited for us")
+                client.post("out", id="a/out/1", attributes={"title": "Hi"}, ttl=900)
+                listener.wait_for("dayfly-title:Hi dayfly-id:a/out/1")
+                wait_until(lambda: again.log.read_text().count("is skipped") == 6, "all six are named")
+            (got,) = [
+                line.split() for line in listener.log.read_text().splitlines() if line.startswith("got")
+            ]
+        assert 600 < int(got[2]) <= 900
+        assert 300 < int(next(client.list(prefix="a/door/")).attributes["ttl"]) <= 600
+
+
+@pytest.mark.heavy
+def test_a_login_over_tls(tmp_path: Path) -> None:
+    need("mosquitto_passwd")
+    port, (certificate, key), users = free_port(), make_certificate(tmp_path), tmp_path / "users"
+    subprocess.run(["mosquitto_passwd", "-c", "-b", users, "anna", "right"], check=True)
+    url, trust = f"mqtts://anna@localhost:{port}", ("--broker-ca", str(certificate))
+    with (
+        broker(tmp_path, port, f"certfile {certificate}", f"keyfile {key}", f"password_file {users}"),
+        lone_node() as node,
+    ):
+        for options, says in (((), "certificate"), (trust, "Not authorized")):
+            done = dayfly(
+                "bridge", url, "--topic", "a", "--node", node.url, "--broker-password", "no", *options
+            )
+            assert (done.code, says in done.err) == (1, True)
+        with bridge(node, url, *trust, "--broker-password", "right", "--in") as right:
+            right.wait_for("carrying a/# from localhost")
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("topics", "says"),
+    [
+        (["b/c", "a/#", "+/door"], "'a/#' and '+/door' overlap"),
+        (["$share/g/a/#", "a/door"], "overlap"),
+        (["$share/g"], "'$share/GROUP/alerts/#'"),
+        (["$share/+/a"], "is not valid"),
+        (["a" * 70_000], "at most 1024 bytes"),
+        (["#", "$SYS/#", "$x/می\u200cروم"], "not the address of a broker"),  # these filters are fine
+    ],
+)
+def test_filters_that_cannot_work_are_refused(node: NodeProcess, topics: list[str], says: str) -> None:
+    done = dayfly("bridge", "nonsense", "--node", node.url, *(f"--topic={topic}" for topic in topics))
+    assert (done.code, says in done.err, len(done.err) < 500) == (2, True, True)
+
+
+@pytest.mark.parametrize(
+    ("topic", "names", "expected"),
+    [
+        ("home/#", ["home/kitchen/temp", "home/kitchen/hum", "home/door", "home"], None),
+        ("hall/lamp", ["hall/fan", "hall/lamp"], ["hall/lamp"]),
+        ("yard/+", ["yard/shed/temp", "yard/gate"], ["yard/gate"]),
+    ],
+)
+def test_a_value_goes_out_on_its_name(node, tmp_path, topic, names, expected):
+    port, client = free_port(), Client(node.url)
+    for name in names:
+        client.set(name, f"of {name}")
+    subscriber = "stdbuf", "-oL", "mosquitto_sub", "-d", "-p", port, "-t", "#", "-F", "got %t %p"
+    with broker(tmp_path, port), running(*subscriber) as heard:
+        heard.wait_for("SUBACK")
+        with carrying(node, port, topic) as out:
+            heard.wait_for(f"got {names[-1]} of {names[-1]}\n")
+            if "+" in topic:
+                out.wait_for("it is a value of yard/shed/temp")
+        got = [line for line in heard.log.read_text().splitlines() if line.startswith("got ")]
+    assert got == [f"got {name} of {name}" for name in expected or names]
+
+
+@pytest.mark.parametrize(
+    "name", ["home/lamp", "home/kitchen/temp", "lamp", "home/01hx5zzkbkactav9wevgemmvry"]
+)
+def test_a_value_that_comes_back_is_the_same_record(name):
+    id, series = member(name, "IYGCnSJObD2Z")
+    record = ReceivedRecord(id, "on", "", 0, 10**12, "", 2, attributes={"series": series})
+    rules, told = MqttRules("mqtt", 3_600_000), dict(properties_of(record))
+    topic = topic_of(id, series)
+    assert topic == ("home" if "01hx" in name else name)  # a message for later without a name of its own
+    for arrived_on in filter(None, (topic, id.rpartition("/")[0])):  # earlier releases use the second
+        assert rules.incoming(arrived_on, b"on", told, 60, 0).record["id"] == id
+    assert rules.incoming("home/fan", b"on", told, 60, 0).record["id"].startswith("home/fan/mqtt-")

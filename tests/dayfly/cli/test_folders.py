@@ -1,0 +1,285 @@
+"""`dayfly send DIR` and `dayfly get DIR/`."""
+
+import os
+import re
+import signal
+import subprocess
+import time
+
+import pytest
+from msgspec.structs import replace
+
+from dayfly.cli.folders import sending
+from dayfly.cli.folders.walk import walk
+from node.client import Client
+from node.client.transfer import FileTransfer
+from tests.api.nodes import lone_node
+from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
+from tests.dayfly.terminals import in_terminal
+from tests.files import MIB, noise, put
+from tests.processes import cluster, wait_until
+
+heavy = pytest.mark.heavy
+
+OPTIONS = dict.fromkeys(("name", "prefix", "type", "ttl", "key_file", "wait_s")) | {
+    "attributes": {},
+    "wait": 1,
+}
+
+
+@pytest.fixture(scope="module")
+def nodes():
+    with cluster() as c:
+        c.add("--name", "amber", "--files-max", "16MiB")
+        c.add("--name", "birch", "--files-max", "8MiB")
+        c.wait_linked()
+        yield c.nodes
+
+
+@pytest.fixture
+def run(nodes, tmp_path):
+    def run(*arguments, cwd=tmp_path, node=nodes[0]):
+        return dayfly(*arguments, cwd=cwd, DAYFLY_NODE=node.url, XDG_CACHE_HOME=str(tmp_path))
+
+    return run
+
+
+def write(root, files):
+    for name, data in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_bytes(data)
+    return root
+
+
+def read(root):
+    return {
+        path.relative_to(root).as_posix(): path.read_bytes() for path in root.rglob("*") if path.is_file()
+    }
+
+
+def results(sent):
+    assert sent.code == 0, sent.err
+    return {line["path"]: line["result"] for line in sent.lines}
+
+
+@heavy
+def test_a_folder_comes_back_and_only_changes_travel(run, nodes, tmp_path):
+    files = {"a.txt": b"a", ".env": b"e", "env": b"", "sub/a": b"s", "sub/big": noise(MIB + 1)}
+    files |= {" ü %41?#~ /b\\c ": b"odd", "l" * 245: b"long"}
+    root = write(tmp_path / ".tree", files)
+    sent = run("send", ".tree/")
+    assert results(sent) == {f".tree/{name}": "sent" for name in files}
+    assert {line["reach"]["ok"] for line in sent.lines} == {2}
+    changed = {name: b"new" for name in files if name not in ("a.txt", "sub/big")}
+    write(root, changed)
+    again = results(run("send", ".", cwd=root))
+    assert again == {f".tree/{name}": "sent" if name in changed else "unchanged" for name in files}
+    got = run("get", ".tree/", "-o", "new/copy", node=nodes[1])
+    assert (got.code, got.err, read(tmp_path / "new/copy")) == (0, "", files | changed)
+
+
+def test_the_walk_names_all_that_cannot_travel(tmp_path):
+    write(tmp_path, dict.fromkeys(["ok", "tab\t", "\udcff", f"{'d' * 200}/{'f' * 60}"], b""))
+    (tmp_path / "empty").mkdir()
+    (tmp_path / "link").symlink_to("ok")
+    (tmp_path / "loop").symlink_to(".")
+    os.mkfifo(tmp_path / "pipe")
+    tree = walk(tmp_path, "t/")
+    words = {"tab\t": "control", "\udcff": "UTF-8", "f" * 60: "263 bytes", "empty": "empty folder"}
+    words |= {"link": "link", "loop": "link", "pipe": "pipe"}
+    assert [*tree.files] == ["t/ok"]
+    assert {path.name: words[path.name] in why for path, why in tree.left_out.items()} == dict.fromkeys(
+        words, True
+    )
+
+
+@pytest.mark.parametrize("data", [b"other", b"first, and more", b"", None])
+def test_a_file_that_changes_after_it_was_hashed_is_not_published(nodes, tmp_path, data):
+    root, client = write(tmp_path / tmp_path.name, {"log": b"first", "ok": b"ok"}), Client(nodes[0].url)
+
+    def change(progress):
+        if progress.step == "read" and progress.done == progress.size:
+            (root / "log").unlink(missing_ok=True) if data is None else write(root, {"log": data})
+
+    outcome = sending.FolderSender(client, root, OPTIONS, None).send(change)
+    assert ([*outcome.problems], outcome.stop) == ([root / "log"], None)
+    assert [file.name for file in client.files(prefix=f"{root.name}/")] == ["ok"]
+
+
+def test_a_file_past_half_of_its_life_is_renewed(nodes, tmp_path, monkeypatch):
+    root, client = write(tmp_path / "aging", {"small": b"s", "large": noise(MIB + 1)}), Client(nodes[0].url)
+
+    def send(hours):
+        monkeypatch.setattr(sending, "now_ms", lambda: int((time.time() + hours * 3600) * 1000))
+        return sending.FolderSender(client, root, OPTIONS, None).send(None).files
+
+    first, second, third = send(0), send(11), send(13)
+    for name, (_, file) in first.items():
+        assert (second[name][0], second[name][1].id, third[name][0]) == ("unchanged", file.id, "renewed")
+        assert client.newest(name).expires_at == third[name][1].expires_at > file.expires_at
+    assert len(first) == 2
+
+
+def test_an_unchanged_folder_costs_no_request_for_each_file(nodes, tmp_path, monkeypatch):
+    root = write(tmp_path / "quiet", {str(number): b"quiet %d" % number for number in range(3)})
+    paths, ask = [], FileTransfer.ask
+
+    def send():
+        outcome = sending.FolderSender(Client(nodes[0].url), root, OPTIONS | {"wait": "all"}, None).send(None)
+        return [(result, file.reach.ok, file.reach.of) for result, file in outcome.files.values()]
+
+    assert send() == [("sent", 2, 2)] * 3
+    monkeypatch.setattr(FileTransfer, "ask", lambda *given: paths.append(given[2]) or ask(*given))
+    assert send() == [("unchanged", 2, 2)] * 3
+    assert [path for path in paths if path.startswith("/v1/files/")] == []
+
+
+@pytest.mark.parametrize(("other_chunks", "ok"), [(1, 2), (0, 1)], ids=["busy", "hung"])
+def test_a_file_that_waits_its_turn_has_not_stalled(nodes, tmp_path, monkeypatch, other_chunks, ok):
+    """The first wait ends without a copy on birch. Meanwhile birch fetches the other file, or nothing."""
+    root = write(tmp_path / tmp_path.name, {"a": b"first", "b": b"second"})
+    listed, wait, waits = FileTransfer.availabilities, sending.wait_for_nodes, []
+
+    def behind(file, chunks):
+        late = replace(file.nodes[0], name="birch", state="fetching", chunks=chunks)
+        return replace(file, nodes=[file.nodes[0], late], reach=file.reach and replace(file.reach, ok=1))
+
+    def availabilities(*given):
+        files = listed(*given).items()
+        return {id: behind(file, other_chunks if waits and id != waits[0].id else 0) for id, file in files}
+
+    def wait_for_nodes(*given):
+        waits.append(file := wait(*given))
+        return behind(file, 0) if len(waits) == 1 else file
+
+    monkeypatch.setattr(FileTransfer, "availabilities", availabilities)
+    monkeypatch.setattr(sending, "wait_for_nodes", wait_for_nodes)
+    monkeypatch.setattr(sending, "STALL_S", 0)
+    outcome = sending.FolderSender(Client(nodes[0].url), root, OPTIONS | {"wait": "all"}, None).send(None)
+    assert (outcome.stop, outcome.files[waits[0].id][1].reach.ok) == (None, ok)
+
+
+@heavy
+def test_what_is_left_out_retracted_or_deleted_is_told(run, tmp_path):
+    root = write(tmp_path / "told", {"back": b"b", "gone": b"g", "stays": b"s"})
+    assert "p/told/back" in results(run("send", "told", "--prefix", "p/"))
+    assert run("retract", "p/told/back").code == 0
+    (root / "gone").unlink()
+    (root / "link").symlink_to("stays")
+    sent = run("send", "told", "--prefix", "p/")
+    assert (sent.code, [line["result"] for line in sent.lines]) == (1, ["sent", "unchanged"])
+    for words in ("told/link: it is a symbolic link", "sent again: p/told/back", "or retracted: p/told/gone"):
+        assert words in sent.err
+    assert run("send", "told/stays", "--prefix", "q/").lines[0]["id"] == "q/stays"
+
+
+@heavy
+def test_get_stays_inside_and_replaces_only_with_force(run, nodes, tmp_path):
+    for name in ("..%2Fout", "%2Fabs", "link/x", "mine", "ok"):
+        put(nodes[0], f"in%2F{name}?name=x", b"theirs")
+    nodes[0].post("a text", "in/text")
+    root = write(tmp_path / "in", {"mine": b"mine"})
+    (root / "link").symlink_to(tmp_path)
+    got = run("get", "in/")
+    assert (got.code, got.err.count("left out in/"), "--force" in got.err) == (1, 4, True)
+    assert read(tmp_path) == {"in/mine": b"mine", "in/ok": b"theirs"}
+    assert run("get", "in/", "--force").err.count("left out in/") == 3
+    assert (root / "mine").read_bytes() == b"theirs"
+    assert (run("get", "nothing/").code, (tmp_path / "nothing").exists()) == (1, False)
+
+
+@heavy
+def test_equal_files_with_similar_names_all_come_back(run, tmp_path):
+    """The name of a partial download has only the hash and the beginning of the file's name."""
+    files = {f"{'n' * 50}{number}": noise(MIB // 8) for number in range(8)}
+    root = write(tmp_path / "alike", files | {"a:b": b"no drive", "Case": b"1", "case": b"2"})
+    assert run("send", "alike").code == 0
+    got = run("get", "alike/", "-o", "copy")
+    assert (got.code, got.err, read(tmp_path / "copy")) == (0, "", read(root))
+
+
+@heavy
+def test_a_folder_past_the_limits_is_refused_before_any_upload(run, nodes, tmp_path):
+    write(tmp_path / "huge", {"a": b"a", "b": noise(17 * MIB)})
+    write(tmp_path / "many", {str(number): b"" for number in range(10_001)})
+    for name, words in (("huge", "--files-max is 16"), ("many", "at most 10,000")):
+        sent = run("send", name)
+        assert (sent.code, words in sent.err) == (1, True), sent.err
+        assert not Client(nodes[0].url).files(prefix=name)
+
+
+@heavy
+def test_a_peer_that_is_full_or_hangs_costs_one_wait(run, nodes, tmp_path):
+    write(tmp_path / "wide", {"a": b"a", "b": noise(9 * MIB)})
+    sent = run("send", "wide")
+    assert (sent.code, "have wide/b; there is no room on birch" in sent.err) == (4, True), sent.err
+    write(tmp_path / "late", {str(number): b"late %d" % number for number in range(40)})
+    nodes[1].signal(signal.SIGSTOP)
+    try:
+        sent = run("send", "late", "--timeout", "1s")  # 40 waits would outlast `run`
+    finally:
+        nodes[1].signal(signal.SIGCONT)
+    # A long pause ends the link, and later tests need it.
+    wait_until(lambda: all([p["state"] for p in n.peers] == ["up"] for n in nodes), "the nodes are linked")
+    assert (sent.code, "40 of 40 files are on too few nodes" in sent.err) == (4, True), sent.err
+
+
+@heavy
+def test_a_terminal_shows_one_bar(nodes, tmp_path):
+    write(tmp_path / "shown", {"a": b"a", "b/c": b"c"})
+    script = (
+        'cd "$XDG_CACHE_HOME"; "$@" send shown; "$@" get shown; "$@" get shown/ -o to; echo "ends with $?"'
+    )
+    environment = ENVIRONMENT | {"DAYFLY_NODE": nodes[0].url, "XDG_CACHE_HOME": str(tmp_path)}
+    with in_terminal(["/bin/sh", "-c", script, "sh", *COMMAND], environment) as terminal:
+        wait_until(lambda: "ends with 0" in terminal.shown, "the commands end")
+        assert set(re.findall(r"(\S+) +━+ +100%", terminal.last_picture)) == {"shown", "shown/"}
+        for words in ("shown/  2 files sent", "on 2 of 2 nodes", "write shown/", "to  2 files saved"):
+            assert words in terminal.shown
+
+
+@heavy
+def test_unreadable_files_and_folders_are_named(nodes, tmp_path):
+    root = write(tmp_path / "locked", {"ok": b"ok", "file": b"f", "folder/x": b"x"})
+    for name in ("file", "folder"):
+        (root / name).chmod(0)
+    as_user = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"] * (os.geteuid() == 0)
+    command = [*as_user, *COMMAND, "send", str(root), "--node", nodes[0].url, "--wait", "1"]
+    sent = subprocess.run(command, env=ENVIRONMENT, capture_output=True, text=True, timeout=30, check=False)
+    (root / "folder").chmod(0o700)
+    assert (sent.returncode, sent.stderr.count("Permission denied"), sent.stdout.count("\n")) == (1, 2, 1)
+
+
+@heavy
+def test_limited_tokens_send_under_their_prefix(run, tmp_path, monkeypatch):
+    both = run("token", "hash", "both", "--read", "a/", "--post", "a/")
+    blind = run("token", "hash", "blind", "--post", "a/")
+    (tokens := tmp_path / "tokens").write_text(both.out + blind.out)
+    tokens.chmod(0o600)
+    root = write(tmp_path / "t", {"x": b"x", "big": noise(MIB + 1)})
+    with lone_node("--private", "--tokens-file", str(tokens)) as node:
+        node.wait_ready()
+        both, blind = (made.err.split()[-1] for made in (both, blind))
+        first = run("send", "t", "--token", blind, node=node)
+        assert results(first) == {"a/t/x": "sent", "a/t/big": "sent"}
+        assert set(results(run("send", "t", "--token", both, node=node)).values()) == {"unchanged"}
+        refused = run("send", "t", "--prefix", "b/", "--token", both, node=node)
+        assert (refused.code, refused.err.count("forbidden")) == (1, 1), refused.err
+        monkeypatch.setattr(sending, "is_stale", lambda file, at_ms: True)
+        renewed = sending.FolderSender(Client(node.url, token=blind), root, OPTIONS, None).send(None)
+        assert [result for result, file in renewed.files.values() if file.id not in renewed.files] == [
+            "renewed"
+        ] * 2
+        assert run("get", "a/t/", "-o", "copy", "--token", both, node=node).code == 0
+    assert read(tmp_path / "copy") == read(root)
+
+
+@heavy
+def test_a_signed_folder_gets_versions(run, tmp_path):
+    run("keygen", "--publisher", "ann", "-o", "ann.key")
+    (tmp_path / "public").write_text(re.findall(r"dayfly-public1.*", (tmp_path / "ann.key").read_text())[0])
+    with lone_node("--validator", "ed25519", "--validator-key-file", str(tmp_path / "public")) as node:
+        for data, result in ((b"1", "sent"), (b"2", "unchanged")):
+            write(tmp_path / "s", {"a.txt": data, "b": b"b"})
+            sent = run("send", "s", "--sign", "ann.key", "--ttl", "5m", node=node)
+            assert results(sent) == {"ann/s/a.txt": "sent", "ann/s/b": result}

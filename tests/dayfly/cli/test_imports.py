@@ -1,0 +1,68 @@
+"""A command loads only what it needs, because people wait for every module."""
+
+import re
+import subprocess
+
+import pytest
+
+from tests.dayfly.commands import COMMAND, ENVIRONMENT
+from tests.processes import ROOT
+
+NOBODY = ("--node", "http://127.0.0.1:1")
+ANYWHERE = ("--http", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--no-multicast")
+
+
+def loaded(*arguments: str, code: int = 0) -> set[str]:
+    """Run a command that ends with `code`. Returns the modules that it imports."""
+    python, *module = COMMAND
+    done = subprocess.run(
+        [python, "-X", "importtime", *module, *arguments],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        cwd=ROOT,
+        env=ENVIRONMENT,
+        timeout=60,
+        check=False,
+    )
+    assert done.returncode == code, done.stderr
+    return set(re.findall(r"^import time: .*\| +([a-z][\w.]*)$", done.stderr, re.MULTILINE))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code"),
+    [
+        (("--help",), 0),
+        (("watch", "--help"), 0),
+        (("keygen", "--help"), 0),
+        (("post", "hello", *NOBODY), 3),
+        (("list", *NOBODY), 3),
+        (("peers", *NOBODY), 3),
+    ],
+)
+@pytest.mark.heavy
+def test_a_command_that_needs_no_node_does_not_load_one(arguments: tuple[str, ...], code: int) -> None:
+    """Client commands do not import the server, because this would take three times as long."""
+    packages = loaded(*arguments, code=code)
+    assert {"click", "cluster", "node"} <= packages
+    assert not packages & {"api", "cryptography", "quart", "rich", "storage", "structlog", "trio"}
+
+
+def test_a_health_check_loads_next_to_nothing() -> None:
+    """Orchestrators run `dayfly health` every few seconds on every node, so it must cost little CPU time."""
+    packages = loaded("health", "--http", "127.0.0.1:1", code=3)
+    assert {"cluster", "node", "socket"} <= packages
+    assert not packages & {"api", "eventbus", "storage", "validator"}
+    assert not packages & {"click", "cryptography", "http", "msgspec", "ssl", "structlog", "tomllib", "trio"}
+    # Dataclasses and hashes would take as much time as all our own code.
+    assert not packages & {"dataclasses", "hashlib", "inspect"}
+
+
+def test_a_node_without_a_key_loads_no_cryptography_and_no_tables() -> None:
+    """A node imports no libraries that it does not need, to save memory and time at its start."""
+    # standard input has already ended, so the node stops after its start
+    packages = loaded("up", *ANYWHERE, "--parent-pipe", "0")
+    assert {"quart", "structlog", "trio"} <= packages
+    assert not packages & {"cryptography", "obstore", "pygments"}  # pygments comes with rich
+    assert not packages & {"api.redis", "dayfly.bridges", "paho"}
+    assert not packages & {f"node.media.{name}" for name in ("plan", "encoder", "manifests")}

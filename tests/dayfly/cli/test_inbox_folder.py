@@ -1,0 +1,137 @@
+"""The folder and the state of an inbox, with crashes at chosen moments."""
+
+import errno
+import hashlib
+import io
+import os
+import shutil
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from dayfly.cli.folders import inbox_folder
+from dayfly.cli.folders.inbox_folder import InboxFolder
+from dayfly.cli.folders.inbox_rules import Version, numbered
+from dayfly.cli.folders.inbox_state import InboxState
+from dayfly.cli.folders.saving import BadPath, path_parts, save_under
+from node.client import Client
+from tests.mounts import mounted
+from tests.processes import cluster
+
+SAMPLE = Path(__file__).parents[2] / "releases/data/inbox-v1.sql"
+DAY_MS = 86_400_000
+
+
+def version(name, data, time_ms=1, wanted=None):
+    sha256 = hashlib.sha256(data).hexdigest()
+    return Version(
+        name, time_ms, "d", f"{name}~{time_ms}", time_ms + DAY_MS, len(data), sha256, wanted or name
+    )
+
+
+class CrashError(Exception):
+    pass
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    """Opens the inbox. In place of a file's view, `save` takes its bytes."""
+    (root := tmp_path / "box").mkdir()
+    monkeypatch.setattr(
+        inbox_folder, "save_under", lambda _, data, root, name, force: (root / name).write_bytes(data)
+    )
+    opened = []
+
+    def start():
+        opened.append(InboxFolder(root, InboxState(tmp_path / "state")))
+        return opened[-1]
+
+    yield start
+    for folder in opened:
+        folder.close()
+
+
+@pytest.mark.parametrize("renamed", [False, True])
+def test_a_crash_at_the_rename_neither_loses_nor_revives_a_file(start, monkeypatch, renamed):
+    def crash(source, target):
+        if renamed:
+            os.replace(source, target)
+            os.unlink(target)  # by the user, before the next start
+        raise CrashError
+
+    with monkeypatch.context() as patch, pytest.raises(CrashError):  # noqa: PT012
+        patch.setattr("storage.system.replace", crash)
+        start().save(None, version("a", b"1"), b"1")
+    folder = start()
+    assert folder.needs(version("a", b"1")) is not renamed
+    folder.discard_all_but(())
+    assert os.listdir(folder.root) == []
+
+
+def test_an_equal_file_of_the_user_is_not_doubled_and_never_replaced(start):
+    folder = start()
+    (folder.root / "a").write_bytes(b"1")
+    assert not folder.needs(version("a", b"1"))
+    assert folder.save(None, version("a", b"2", 2), b"2").saved.path == "a (2)"
+    assert not folder.needs(version("a", b"1"))
+    assert (folder.root / "a").read_bytes() == b"1"
+
+
+def test_only_what_is_gone_everywhere_is_forgotten(start):
+    folder = start()
+    for name, time_ms in (("kept", 1), ("gone", 1), ("alive", DAY_MS)):
+        folder.save(None, version(name, b"1", time_ms), b"1")
+    for name in ("gone", "alive"):
+        (folder.root / name).unlink()
+    assert folder.prune(DAY_MS * 3 // 2) == 2
+    assert not folder.needs(version("alive", b"1", DAY_MS))
+    assert folder.save(None, version("kept", b"2", 2 * DAY_MS), b"2").saved.path == "kept"
+
+
+def test_equal_names_cost_the_same_however_many_there_are(start):
+    folder, statements, counts = start(), [], []
+    folder._state._db.set_trace_callback(statements.append)
+    for number in range(20):
+        statements.clear()
+        path = folder.save(None, version(str(number), b"1", wanted="a.tar.gz"), b"1").saved.path
+        counts.append(len(statements))
+    assert (path, counts[-1]) == ("a (20).tar.gz", counts[1])
+
+
+def test_the_first_format_of_the_state_opens_and_a_later_one_is_refused(start, tmp_path):
+    with closing(sqlite3.connect(tmp_path / "state")) as db:
+        db.executescript(SAMPLE.read_text())
+        folder = start()
+        (folder.root / "a (2).txt").write_bytes(b"1")
+        assert not folder.needs(version("deleted", b"1"))
+        assert not folder.needs(version("renamed", b"1"))
+        assert folder.save(None, version("a.txt", b"2", 2), b"2").saved.path == "a (2).txt"
+        db.execute("PRAGMA user_version = 2")
+    with pytest.raises(sqlite3.Error, match="later release"):
+        start()
+
+
+def test_a_number_fits_into_the_longest_name():
+    assert numbered("a.b/" + "é" * 125 + ".txt", 2) == "a.b/" + "é" * 123 + " (2).txt"
+    assert numbered(".profile", 2) == ".profile (2)"
+
+
+@pytest.mark.parametrize(
+    "name", ["/etc/x", "a/./b", "a/", "..\\x", "C:x", "a/C:x", "a/NUL.txt", "a/.. ", "x" * 256]
+)
+def test_paths_that_windows_would_misread_are_refused(name, monkeypatch):
+    monkeypatch.setattr("storage.system.WINDOWS_NAMES", True)
+    with pytest.raises(BadPath):
+        path_parts(name)
+
+
+@pytest.mark.heavy
+def test_a_download_that_fills_the_disk_leaves_nothing(tmp_path):
+    with cluster() as nodes, mounted(tmp_path, "size=1m"):
+        client = Client(nodes.add(multicast=False).wait_ready().url)
+        file = client.send(io.BytesIO(b"x" * (2 << 20)), id="big")
+        with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
+            save_under(client, file, tmp_path, "a/b/big")
+        assert (os.listdir(tmp_path), shutil.disk_usage(tmp_path).used) == ([], 0)

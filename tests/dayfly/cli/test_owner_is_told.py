@@ -1,0 +1,163 @@
+"""Trouble with a set-up that its owner must hear of: certificates, lost files, a phone's token."""
+
+import json
+import os
+import shlex
+import shutil
+import signal
+import ssl
+import subprocess
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from dayfly.cli.connect.local import nodes_folder, running_nodes
+from dayfly.cli.connect.logins import logins_path
+from node.client.connection import fingerprint_of
+from node.node import system_wall_ms
+from node.settings.self_signed import new_private_key, self_signed
+from tests.api.nodes import lone_node
+from tests.dayfly.cli.test_login import home, run  # noqa: F401 - `home` is an autouse fixture
+from tests.dayfly.commands import COMMAND, ENVIRONMENT
+from tests.foreign import need
+from tests.processes import ROOT, wait_until
+
+DAY_MS = 86_400_000
+
+
+def write_certificate(key, hosts=(), age_days=0):
+    Path("https.key").write_bytes(key)
+    Path("https.key").chmod(0o600)
+    Path("https.crt").write_bytes(self_signed(key, hosts, system_wall_ms() - age_days * DAY_MS))
+
+
+@contextmanager
+def https_node(*flags, host="127.0.0.1"):
+    files = (
+        "--http-cert",
+        str(Path("https.crt").absolute()),
+        "--http-key",
+        str(Path("https.key").absolute()),
+    )
+    with lone_node("--private", *files, *flags, tls=True, host=host) as node:
+        yield node
+
+
+def verifies(name, certificate):
+    command = ["openssl", "verify", "-CAfile", "https.crt", "-verify_hostname", name, certificate]
+    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+
+def vouches_for(name):
+    new = "req -x509 -newkey ed25519 -nodes -keyout leaf.key -out leaf.crt -CA https.crt -CAkey https.key"
+    more = ["-subj", "/CN=leaf", "-addext", f"subjectAltName=DNS:{name}"]
+    subprocess.run(["openssl", *new.split(), *more], capture_output=True, check=True)
+    return verifies(name, "leaf.crt")
+
+
+@pytest.mark.parametrize(
+    ("hosts", "own"),
+    [
+        (["dev", "dev.local"], ["dev", "dev.local", "localhost"]),
+        (["dev.home.dev", "dev", "a.localhost"], ["dev.home.dev", "localhost", "a.localhost"]),
+    ],
+)
+def test_a_certificate_vouches_for_no_name_below_the_hosts(hosts, own):
+    need("openssl")
+    write_certificate(new_private_key(), hosts)
+    assert all(verifies(name, "https.crt") and vouches_for(name) for name in own)
+    assert not any(map(vouches_for, ("shop.example.dev", "example.dev", f"a.{hosts[0]}", "example.org")))
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("age_days", "address", "level", "said"),
+    [
+        (0, "127.0.0.1", "good", "valid"),
+        (0, "127.0.0.3", "warning", "127.0.0.3"),
+        (770, "127.0.0.1", "warning", "expires"),
+        (900, "127.0.0.1", "bad", "expired"),
+    ],
+)
+def test_doctor_judges_the_certificate_that_is_served(age_days, address, level, said):
+    write_certificate(key := new_private_key(), age_days=age_days)
+    with https_node(host=address) as node:
+        write_certificate(key, [address])  # without a restart, this renewal helps no client
+        command = [*COMMAND, "doctor", "--node", f"https://{address}:{node.port}"]
+        environment = ENVIRONMENT | {"XDG_STATE_HOME": os.environ["XDG_STATE_HOME"]}
+        done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    (found,) = [line for line in map(json.loads, done.stdout.splitlines()) if line["check"] == "https"]
+    assert (found["level"], said in found["found"]) == (level, True)
+    assert ("dayfly init --certificate" in found["fix"]) == (level != "good")
+    assert level != "bad" or done.returncode == 1
+
+
+@pytest.mark.heavy
+def test_a_login_survives_a_renewal_but_no_other_key(tmp_path, monkeypatch):
+    def run_as(user, *arguments):
+        with monkeypatch.context() as laptop:
+            laptop.setenv("XDG_STATE_HOME", str(tmp_path / user))
+            return run(*arguments)
+
+    def restart(key, starts):
+        node.kill()
+        write_certificate(key, ["new.example"])
+        node.start()
+        wait_until(lambda: node.log.read_text().count('"node up"') == starts, "the node is back")
+
+    write_certificate(key := new_private_key())
+    with https_node("--write-token", "right") as node:
+        url = f"https://127.0.0.1:{node.port}"
+        assert run_as("new", "login", url, "--token", "right").exit_code == 0
+        pin = fingerprint_of(ssl.PEM_cert_to_DER_cert(Path("https.crt").read_text()))
+        stored = json.dumps({"version": 1, "logins": [{"url": url, "token": "right", "fingerprint": pin}]})
+        (earlier := tmp_path / "earlier" / "dayfly" / logins_path().name).parent.mkdir(parents=True)
+        earlier.write_text(stored)
+        earlier.chmod(0o600)
+        assert run_as("earlier", "post", "a").exit_code == 0
+
+        restart(key, 2)
+        assert [run_as(user, "post", "b").exit_code for user in ("new", "earlier")] == [0, 0]
+        assert earlier.read_text() == stored
+        assert run_as("new", "login", url, "--token", "right").exit_code == 0
+
+        restart(new_private_key(), 3)
+        (kept,) = (tmp_path / "earlier").rglob("*.der")
+        kept.write_bytes(ssl.PEM_cert_to_DER_cert(Path("https.crt").read_text()))
+        for user in ("new", "earlier"):
+            assert "has changed" in run_as(user, "post", "c").stderr
+            assert run_as(user, "logout").exit_code == 0
+            assert not [path for path in (tmp_path / user).rglob("*") if path.is_file()]
+
+
+@pytest.mark.heavy
+def test_a_node_writes_its_lost_file_again():
+    with lone_node("--private") as node:
+        before = running_nodes()
+        shutil.rmtree(nodes_folder())
+        wait_until(lambda: running_nodes() == before, "the file is back")
+        assert run("post", "a", "--node", node.url).exit_code == 0
+        node.process.send_signal(signal.SIGTERM)
+        node.process.wait()
+        assert list(nodes_folder().iterdir()) == []
+
+
+@pytest.mark.heavy
+def test_the_token_for_a_second_topic_keeps_the_first(tmp_path):
+    def command(topic, *more):
+        steps = json.loads(run("phone", topic, "--node", node.url, *more).stdout)["steps"]
+        return shlex.split(steps[0]["literal"])[1:]
+
+    assert run("keygen", "-o", "key").exit_code == 0
+    flags = ("--private", "--key-file", str(tmp_path / "key"), "--public-url", "https://a.example")
+    with lone_node(*flags) as node:
+        assert run("token", "add", "phone", "--read", "gone/").exit_code == 0
+        run("token", "revoke", "phone")
+        assert run("token", "add", "phone", "--read", "it's*").exit_code == 0
+        assert run(*command("alerts")).exit_code == 0
+        assert command("backups")[3:] == ["--read", "alerts/", "--read", "backups/", "--read", "it's*"]
+        token = run(*command("backups")).stdout.strip()
+        assert node.ask("GET", "/alerts,backups/json?poll=1", authorization=f"Bearer {token}").status == 200
+        guest = run("token", "add", "guest", "--read", "door/").stdout.strip()
+        assert command("door", "--token", guest)[3:] == ["--read", "door/"]

@@ -1,0 +1,158 @@
+"""`dayfly reload`, the administrator's token, and the files of running nodes."""
+
+import http.server
+import signal
+import subprocess
+import threading
+from contextlib import contextmanager
+
+import msgspec
+import pytest
+
+from dayfly.cli.connect.local import (
+    LocalNode,
+    nodes_folder,
+    registered,
+    reload_node,
+    running_nodes,
+    stop_node,
+)
+from node.client import NodeUnreachable
+from tests.api.nodes import lone_node
+from tests.dayfly.commands import dayfly
+
+WRITE, READ = "w" * 32, "r" * 32
+
+
+@pytest.fixture(autouse=True)
+def state(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    return tmp_path / "state"
+
+
+@pytest.fixture
+def reload(state):
+    return lambda *arguments: dayfly("reload", *arguments, XDG_STATE_HOME=str(state))
+
+
+@pytest.fixture
+def keys(tmp_path):
+    file = tmp_path / "cluster.key"
+    assert dayfly("keygen", "-o", str(file)).code == 0
+    return file
+
+
+def bearer(token):
+    return {"authorization": f"Bearer {token}"}
+
+
+@contextmanager
+def impostor(answer):
+    """Yield the URL of a server that answers `answer(path)`, and the requests that it gets."""
+    seen = []
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_GET(self):
+            seen.append(f"{self.requestline}\n{self.headers}")
+            body = answer(self.path)
+            self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
+
+        def do_POST(self):
+            self.do_GET()
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}", seen
+        server.shutdown()
+
+
+def test_reload_tells_the_real_result_and_stop_removes_the_file(keys, reload):
+    with lone_node("--key-file", str(keys), "--write-token", WRITE, "--read-token", READ) as node:
+        (local,) = running_nodes()
+        assert (local.pid, local.url, local.path.stat().st_mode & 0o777) == (node.pid, node.url, 0o600)
+
+        def accepted():
+            return node.ask("GET", "/v1/node", **bearer(local.token)).json()["link_keys"]["accepted"]
+
+        keys.write_text(keys.read_text() + dayfly("keygen").out)
+        done = reload()
+        assert (done.code, len(accepted())) == (0, 2), done.err
+        assert all(fingerprint in done.out for fingerprint in accepted())
+        keys.write_text("junk\n")
+        done = reload()
+        assert (done.code, done.out, len(accepted())) == (1, "", 2)
+        assert "the old ones stay in use" in done.err
+        assert str(keys) in done.err
+
+        for path in ("/v1/admin/reload", "/v1/admin/stop", "//v1/admin/stop", "/v1/%61dmin/stop"):
+            for headers in ({}, bearer(WRITE), bearer(READ), bearer("")):
+                assert node.ask("POST", path, **headers).status == 401
+        statuses = [node.ask("GET", "/v1/node", **bearer("wrong")).status for _ in range(12)]
+        assert statuses[-1] == 429
+        assert node.ask("POST", "/v1/records", "hello", **bearer(local.token)).status == 201
+
+        stop_node(local)
+        assert list(nodes_folder().iterdir()) == []
+        assert node.process.wait(10) == 0
+        assert local.token not in node.log.read_text() + repr(local)
+
+
+@pytest.mark.heavy
+def test_the_token_goes_to_no_other_program_and_loopback_gives_no_right():
+    with lone_node() as node:
+        assert node.ask("POST", "/v1/admin/stop").status == 401
+        (local,) = running_nodes()
+        for answer in (lambda _: b"<html>", lambda path: node.ask("GET", path).body):
+            with impostor(answer) as (url, seen), pytest.raises(NodeUnreachable, match="not at that address"):
+                reload_node(msgspec.structs.replace(local, url=url))
+            assert len(seen) == 1
+            assert local.token not in seen[0]
+        node.signal(signal.SIGKILL)
+        node.process.wait(10)
+        assert local.path.exists()
+        assert (running_nodes(), local.path.exists()) == ([], False)
+
+
+@pytest.mark.heavy
+def test_several_nodes_are_listed_and_node_chooses(keys, reload):
+    with (
+        lone_node("--name", "ash", "--key-file", str(keys)) as ash,
+        lone_node("--name", "elm") as elm,
+    ):
+        done = reload()
+        assert done.code == 2
+        assert f"ash (pid {ash.pid}, {ash.url})\n  elm (pid {elm.pid}, {elm.url})" in done.err
+        done = reload("--node", "elm")
+        assert (done.code, "no --key-file" in done.err) == (1, True)
+        assert reload("--node", "oak").code == 3
+        # As a node in another network namespace appears: running, with the same URL and another token.
+        with registered(LocalNode(1, "twin", "twin", 1, ash.url, "other")):
+            for wanted in ("ash", str(ash.pid), str(ash.port), ash.url, f"localhost:{ash.port}"):
+                assert reload("--node", wanted).out.startswith("ash: keys reloaded")
+            done = reload("--node", "twin")
+            assert (done.code, "network namespace" in done.err) == (3, True)
+
+
+@pytest.mark.heavy
+def test_a_node_that_cannot_write_its_file_runs(state, reload):
+    state.write_text("not a folder")
+    with lone_node() as node:
+        node.wait_logged("will not find this node")
+        done = reload()
+        assert (done.code, "kill -HUP" in done.err) == (3, True)
+
+
+@pytest.mark.heavy
+def test_https_trusts_exactly_the_certificate_of_the_node(tmp_path, keys, reload):
+    pem = tmp_path / "node.pem"
+    make = f"openssl req -x509 -newkey ed25519 -nodes -subj /CN=example.org -keyout {pem} -out {pem}"
+    subprocess.run(make.split(), check=True, capture_output=True)
+    pem.chmod(0o600)
+    with lone_node("--key-file", str(keys), "--http-cert", str(pem), tls=True):
+        pem.unlink()  # as after a renewal, the node still serves the old one
+        assert reload().code == 0
+        (local,) = running_nodes()
+        with pytest.raises(NodeUnreachable, match="not at that address"):
+            reload_node(msgspec.structs.replace(local, certificate="AAAA"))

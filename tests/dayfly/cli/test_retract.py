@@ -1,0 +1,71 @@
+"""`dayfly retract` for a folder, and with `--exact`."""
+
+from io import BytesIO
+
+import pytest
+
+from node.client import Client
+from tests.api.nodes import lone_node
+from tests.dayfly.commands import dayfly
+
+
+@pytest.fixture(scope="module")
+def node():
+    with lone_node() as node:
+        yield node
+
+
+@pytest.fixture
+def client(node):
+    return Client(node.url)
+
+
+@pytest.fixture
+def retract(node):
+    return lambda *arguments: dayfly("retract", *arguments, DAYFLY_NODE=node.url)
+
+
+def send(client, name, data=b"1"):
+    client.send(BytesIO(data), id=name, version=True)
+
+
+def ids(client, prefix):
+    return [record.id for record in client.list(prefix=prefix)]
+
+
+def test_a_folder_goes_with_all_versions_and_needs_its_slash(client, retract):
+    for name, data in (("p/a", b"1"), ("p/a", b"2"), ("p/sub/b", b"1"), ("p2/c", b"1")):
+        send(client, name, data)
+    client.post("a text", id="p/text")
+    below = ids(client, "p/")
+    bare = retract("p")
+    assert (bare.code, "p/" in bare.err, ids(client, "p/")) == (1, True, below)
+    done = retract("p/", "--wait", "all")
+    assert (done.code, [line["id"] for line in done.lines], ids(client, "p")) == (0, below, ["p2/c"])
+    assert retract("p/").code == 0
+
+
+def test_an_alarm_below_a_folder_stays_and_is_named(client, retract):
+    send(client, "backups/a")
+    client.expect("backups/nightly", "1h")
+    done = retract("backups/")
+    assert (done.code, "backups/nightly" in done.err, ids(client, "backups/")) == (1, True, [])
+    assert [row.name for row in client.series(prefix="backups/", waiting=True)] == ["backups/nightly"]
+
+
+@pytest.mark.parametrize("id", ["bare", "slash/"])
+def test_a_record_with_the_id_of_a_folder_goes_alone(client, retract, id):
+    send(client, file := id.rstrip("/") + "/a")
+    client.post("x", id=id)
+    done = retract(id)
+    assert (done.code, ids(client, id), "remains" in done.err) == (0, [file], id == "slash/")
+    if id == "bare":
+        assert retract(id).code == 0  # a script may repeat it
+
+
+def test_exact_takes_one_record_of_a_name(client, retract):
+    client.post("a", id="al/disk")
+    client.set("al/disk", "b")
+    (line,) = retract("--exact", "al/disk").lines
+    assert (line["id"], line["result"], line["held"]) == ("al/disk", "retracted", True)
+    assert [value.raw for value in client.history("al/disk")] == ["b"]

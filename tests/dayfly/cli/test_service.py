@@ -1,0 +1,215 @@
+"""`dayfly service`, with real nodes. tests/platforms has the `Run` key under Wine."""
+
+import os
+import plistlib
+import re
+import secrets
+import signal
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from dayfly.cli.service import texts
+from dayfly.cli.service.node_service import node_manager, service_settings
+from dayfly.cli.service.texts import Service, ServiceError
+from node.client import Client
+from node.logs import LOG_FILE_BYTES_MAX
+from tests.dayfly.commands import ENVIRONMENT, Result
+from tests.processes import ROOT, cluster, wait_until
+
+ODD = "Zoë 100%h $HOME ${x}"
+SERVICE = Service("dayfly", "Dayfly node", ("up", "--config", f'/{ODD}/"a\\'), sys.executable, "dayfly", {})
+
+
+@pytest.mark.parametrize("folder", ["plain", "Zoë 100%h", ODD, "O'Brien"])
+def test_systemd_accepts_the_unit(tmp_path, folder):
+    (python := tmp_path / folder / "python").parent.mkdir()
+    python.symlink_to(sys.executable)
+    service = SERVICE._replace(python=str(python), environment={"XDG_DATA_HOME": f"/{ODD}"})
+    (unit := tmp_path / "dayfly.service").write_text(texts.systemd_unit(service))
+    environment = {"HOME": str(tmp_path), "XDG_RUNTIME_DIR": str(tmp_path), "PATH": os.environ["PATH"]}
+    verify = ["systemd-analyze", "verify", "--user", "--man=no", unit]
+    done = subprocess.run(verify, env=environment, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    assert r'--config "/Zoë 100%%h $$HOME $${x}/\"a\\"' in unit.read_text()
+    assert 'Environment="XDG_DATA_HOME=/Zoë 100%%h $HOME ${x}"' in unit.read_text()
+
+
+def test_plistlib_reads_the_agent():
+    agent = plistlib.loads(texts.launchd_agent(SERVICE, "/<a&b>.log").encode())
+    assert agent["ProgramArguments"][-3:] == list(SERVICE.arguments)
+    assert (agent["RunAtLoad"], agent["StandardErrorPath"]) == (True, "/<a&b>.log")
+
+
+def test_the_run_value_is_quoted_for_windows_and_not_too_long():
+    service = SERVICE._replace(python=r"C:\Program Files\pythonw.exe")
+    assert texts.run_value(service) == subprocess.list2cmdline(service.command(log_file=True))
+    with pytest.raises(ServiceError, match="up to 260 characters"):
+        texts.run_value(service._replace(arguments=("x" * 200,)))
+
+
+def test_a_path_cannot_add_a_line_to_the_unit():
+    with pytest.raises(ServiceError, match="control character"):
+        texts.systemd_unit(SERVICE._replace(arguments=("a\nExecStartPre=b",)))
+
+
+def test_a_service_finds_the_programs_that_the_shell_finds(monkeypatch):
+    monkeypatch.setattr("node.system.service_manager", lambda: "launchd")
+    monkeypatch.setenv("PATH", "/opt/homebrew/bin:/usr/bin")
+    agent = plistlib.loads(node_manager().text().encode())
+    assert agent["EnvironmentVariables"]["PATH"] == "/opt/homebrew/bin:/usr/bin"
+
+
+def test_relative_paths_start_at_a_settings_file_that_was_created_after_the_installation(
+    tmp_path, monkeypatch
+):
+    (folder := tmp_path / ".config/dayfly").mkdir(parents=True)
+    (folder / "dayfly.toml").write_text('data_dir = "here"')
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    assert Path(service_settings({}, None)["data_dir"][-1].text).absolute() == folder / "here"
+
+
+class User:
+    def __init__(self, home, manager):
+        self.home, self.manager = home, manager
+        self.settings = home / ".config/dayfly/dayfly.toml"
+        self.settings.parent.mkdir(parents=True)
+        self.configure()
+        self.written = home / (
+            ".config/systemd/user/dayfly.service"
+            if manager == "systemd"
+            else "Library/LaunchAgents/dayfly.plist"
+        )
+        (tools := home / "bin").mkdir()
+        for tool in ("systemctl", "journalctl", "launchctl"):
+            stand_in = Path(__file__).with_name("service_stand_in.py")
+            (tools / tool).write_text(f'#!/bin/sh\nexec "{sys.executable}" -I "{stand_in}" {tool} "$@"\n')
+            (tools / tool).chmod(0o755)
+        self.environment = {"HOME": str(home), "PATH": str(tools), "PYTHONPATH": str(ROOT)}
+
+    def configure(self, more="", http=0):
+        self.settings.write_text(
+            f'http = {http}\nmulticast = "off"\ncluster = "{secrets.token_hex(4)}"\n{more}'
+        )
+        self.settings.chmod(0o600)
+
+    def service(self, *arguments, **environment):
+        program = f"from node import system, __main__; system.service_manager = lambda: {self.manager!r}"
+        command = [sys.executable, "-c", f"{program}; __main__.main()", "service", *arguments]
+        variables = self.environment | environment
+        return Result(subprocess.run(command, env=variables, cwd=self.home, capture_output=True, check=False))
+
+    def install(self):
+        done = self.service("install")
+        assert done.code == 0, done.err
+        return re.search(r"http://[\d.:]+", done.out)[0]
+
+
+@pytest.fixture(params=["systemd", "launchd"])
+def user(tmp_path, request):
+    user = User(tmp_path / ODD, request.param)
+    yield user
+    (user.home / "no-session").unlink(missing_ok=True)
+    user.service("remove")
+
+
+@pytest.mark.heavy
+def test_the_life_of_a_service(user):
+    user.configure('write_token = "s3cret"')
+    printed = user.service("install", "--print").out
+    assert (user.service("status").code, user.written.exists()) == (4, False)
+    Client(user.install(), token="s3cret").post("kept")
+    assert user.written.read_text() == printed
+    assert "s3cret" not in printed
+    assert (user.home / "enabled").exists()
+
+    assert [record.raw for record in Client(user.install()).list()] == ["kept"]
+    status = user.service("status")
+    assert status.code == 0
+    os.kill(int(re.search(r"pid (\d+)", status.out)[1]), signal.SIGKILL)
+    wait_until(lambda: user.service("status").code == 3, "status reports the dead node")
+
+    port = int(user.install().rpartition(":")[2])
+    assert [user.service("remove").code, user.service("remove").code] == [0, 0]
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("127.0.0.1", port))
+    assert not user.written.exists()
+    assert not (user.home / "enabled").exists()
+    assert list((user.home / ".local/share/dayfly/node").iterdir())
+
+
+@pytest.mark.heavy
+def test_the_life_of_an_inbox_service(user):
+    (user.home / "token").write_text("s3cret")
+    (user.home / "token").chmod(0o600)
+    with cluster("--read-token", "s3cret", "--write-token", "other") as nodes:
+        node = nodes.add(multicast=False).wait_ready()
+        install = ("install", "--inbox", "box", "--node", node.url)
+        try:
+            assert "--token file:PATH" in user.service(*install, "--token", "s3cret").err
+            assert "--token is empty" in user.service(*install, "--token", "").err
+            assert "unset DAYFLY_TOKEN" in user.service(*install, DAYFLY_TOKEN="").err
+            assert "The service is not installed" in user.service(*install).err
+            done = user.service(*install, "--token", "file:token")
+            assert done.code == 0, done.err
+            Client(node.url, token="other").send(__file__, id="a/b")
+            wait_until((user.home / "box/a/b").exists, "the file is saved")
+            assert str(user.home / "box") in user.service("status", "--inbox").out
+            node.kill()
+            wait_until(lambda: user.service("status", "--inbox").code == 3, "status reports the lost node")
+        finally:
+            removed = user.service("remove", "--inbox")
+    assert (removed.code, user.service("status", "--inbox").code) == (0, 4)
+
+
+@pytest.mark.heavy
+def test_a_service_that_cannot_work_is_not_installed(user):
+    def refusal(code, *arguments, **environment):
+        done = user.service("install", *arguments, **environment)
+        assert (done.code, done.out, user.written.exists()) == (code, "", False)
+        return done.err
+
+    assert f"Set lan in {user.settings}" in refusal(2, "--lan")
+    assert "move DAYFLY_KEY into" in refusal(2, DAYFLY_KEY="s3cret")
+    user.configure('key_file = "missing.key"')
+    assert "dayfly keygen" in refusal(2)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        user.configure(http=port)
+        assert f"127.0.0.1:{port} is in use" in refusal(1)
+        user.configure(f'peer = "127.0.0.1:{port}"\ndata_dir = "here"')
+        assert "choose another port with --peer" in refusal(1)
+    assert (user.settings.parent / "here").is_dir()
+    assert not (user.home / "enabled").exists()
+    (user.home / "no-session").touch()
+    assert re.search("has no (systemd|desktop) session", refusal(1))
+
+
+@pytest.mark.heavy
+def test_a_unit_that_the_user_wrote_is_left_alone(tmp_path):
+    user = User(tmp_path, "systemd")
+    user.written.parent.mkdir(parents=True)
+    user.written.write_text("[Service]\n")
+    assert [user.service(verb).code for verb in ("install", "remove")] == [1, 1]
+    assert user.written.read_text() == "[Service]\n"
+
+
+def test_the_log_file_is_bounded(tmp_path):
+    program = """
+import pathlib, sys
+from node.logs import LOG_FILE_BYTES_MAX, log_output, logging_to_stderr, redirect_to_file
+sys.stdout = sys.stderr = None
+redirect_to_file(pathlib.Path(sys.argv[1]))
+import node.logs; node.logs.LAST_LINES_S = 30
+with logging_to_stderr("json", "info"):
+    for digit in "01234":
+        log_output.write(digit * (LOG_FILE_BYTES_MAX // 2))
+"""
+    subprocess.run([sys.executable, "-c", program, tmp_path / "a.log"], env=ENVIRONMENT, check=True)
+    half = LOG_FILE_BYTES_MAX // 2
+    found = {path.name: (path.stat().st_size, set(path.read_text())) for path in tmp_path.iterdir()}
+    assert found == {"a.log": (half, {"4"}), "a.log.1": (2 * half, {"2", "3"})}
