@@ -116,7 +116,7 @@ def _bare_app() -> QuartTrio:
 def _add_access(app: QuartTrio, node: Node, access: Access) -> Blueprint:
     """Connect `access` with the node's tokens and sessions. Return the routes of the login."""
     access.named = NamedTokens(node.tokens, node.wall_ms)
-    node.tokens.on_revoked(lambda _: access.ties.check())
+    node.tokens.on_revoked(lambda _: access.grant_watcher.check())
     own_secret = cache(partial(saved_secret, node.config.data_dir))
     sessions = Sessions(
         access,

@@ -40,7 +40,7 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "cannot-change-tokens": (409, "The node has no table of tokens, or it is full"),
     "cannot-invite": (409, "The node cannot invite, or change its key"),
     "upload-offset": (409, "The upload is at another position"),
-    "retracted": (410, "The text with this id was taken back"),
+    "retracted": (410, "The text with this id was retracted"),
     "changed": (412, "The file is not the one that you expect"),
     "tus-version": (412, "This route speaks tus 1.0.0"),
     "too-large": (413, "The request is too large"),

@@ -48,7 +48,7 @@ class ReceiptView(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """The answer to one posted record: whether it was stored, and when it expires. If the client waited for
     other nodes, `reach` says how many nodes hold the record.
 
-    If the client has taken a record back, `held` says whether this node knew the id, and `reach` on how many
+    If the client has retracted a record, `held` says whether this node knew the id, and `reach` on how many
     nodes the text is gone. The id can be used again after `expires_at`."""
 
     status: int

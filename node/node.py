@@ -36,9 +36,9 @@ from node.loop_lag import LoopLag
 from node.media.videos import Videos
 from node.new_name import new_name
 from node.replica import StoreReplica
-from node.series.driver import keep_plans
-from node.series.keeper import Keeper
+from node.series.driver import run_scheduler
 from node.series.planner import Planner
+from node.series.scheduler import Scheduler
 from node.series.values import Values
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature
@@ -126,8 +126,8 @@ class Node(StoreReplica):
         self._candidates = candidates_of(store)
         self._durability = durability_of(store)
         expired = () if self._durability is None else self._durability.report.take_expired_plans()
-        keeper = Keeper(store, self.bus, admission, self.series, config.ttl_ms, self.wall_ms, expired)
-        self.plans = Planner(keeper, store, admission, self.series, self.wall_ms)
+        scheduler = Scheduler(store, self.bus, admission, self.series, config.ttl_ms, self.wall_ms, expired)
+        self.plans = Planner(scheduler, store, admission, self.series, self.wall_ms)
         self._clock = clock
         self._commits = None if self._durability is None else Commits(self._durability.writer)
         data_dir = config.data_dir if self._commits else None
@@ -165,7 +165,7 @@ class Node(StoreReplica):
     def verdict_on(self, posted: PostedRecord) -> Verdict | None:
         """Return why a post would be invalid. Nothing is stored, and no refusal is counted."""
         uncounted = Admission(self._store, self._chain, self.bus, self.config.ttl_ms)
-        made = uncounted.rehearse(posted, self.wall_ms())
+        made = uncounted.dry_run(posted, self.wall_ms())
         return made.verdict if isinstance(made, Submission) else None
 
     # --- lifetime ---------------------------------------------------------------------------------------
@@ -180,7 +180,7 @@ class Node(StoreReplica):
                 nursery.start_soon(self._run_files)
                 nursery.start_soon(self.videos.run)
                 nursery.start_soon(self._sweep)
-                nursery.start_soon(keep_plans, self.plans.keeper, self.cluster, self._clock)
+                nursery.start_soon(run_scheduler, self.plans.scheduler, self.cluster, self._clock)
                 nursery.start_soon(self.clock_watch.run)
                 nursery.start_soon(self._saved_peers.keep, self.cluster.addresses)
                 nursery.start_soon(self._saved_peers.keep_callers, self.cluster.has_callers)

@@ -61,7 +61,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "node/series": ("driver",),
     "node/media": ("programs", "confine", "process", "encoder", "worker", "videos"),
     "dayfly/cli/service": ("command", "managers", "node_service", "inbox_service", "presence"),
-    "api/access": ("ties",),
+    "api/access": ("grant_watcher",),
     "api/feeds": ("hub",),
     "api/ntfy": ("upstream", "routes", "publishing", "reading", "series", "resume"),
     "api/openapi": (),

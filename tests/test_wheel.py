@@ -48,7 +48,7 @@ def files(installed: Installed) -> set[str]:
 
 
 def test_only_the_product_is_installed_and_all_of_it(installed: Installed) -> None:
-    """The package has every file of the root folders. There are no tests or scripts, and no other packages."""
+    """The package has every file of the product, and there are no tests, scripts or other packages."""
     there = files(installed)
     ours = {file for top in PACKAGES for file in (ROOT / top).rglob("*.*") if file.suffix != ".pyc"}
     assert {f"dayfly/{file.relative_to(ROOT)}" for file in ours} <= there

@@ -43,7 +43,7 @@ class Grant:
         is_limited: the rights come from the table, so only the route can check them. Those from flags
             are all or nothing, and `Access.admit` has checked them.
         is_anonymous: the client sent no credentials, so a refusal is 401.
-        is_valid: asked again while a request runs (`api.access.ties`). None if the grant cannot end.
+        is_valid: asked again while a request runs (`api.access.grant_watcher`). None if the grant cannot end.
     """
 
     read: Prefixes = ()

@@ -21,11 +21,11 @@ from api.access.credentials import Headers as Headers
 from api.access.credentials import Right as Right
 from api.access.credentials import secret_in
 from api.access.grant import ADMIN, ALL, Grant
+from api.access.grant_watcher import GrantWatcher
 from api.access.named import NamedTokens, not_ready
 from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting_get, cors_headers
 from api.access.proxies import FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
-from api.access.ties import Ties
 from api.access.topics import ACCOUNT_PATH, PUSH_PATH, credentials_in, is_name, posts_by_get
 from api.access.unencrypted import Unencrypted
 from api.errors import Problem
@@ -122,7 +122,7 @@ class Access:
         self._open_retract = open_retract
         self.named: NamedTokens | None = None
         self.session_grant: SessionHook | None = None
-        self.ties = Ties()
+        self.grant_watcher = GrantWatcher()
         self.unencrypted = Unencrypted()
         self.credentials = credentials or Credentials()
         self._hosts_allowed = hosts_allowed
@@ -364,7 +364,7 @@ class Access:
         if is_own_machine(address) and not any(name in FORWARDED for name, _ in headers):
             return None
         detail = (
-            "this node needs no password, so only programs on its own machine can take records back;"
+            "this node needs no password, so only programs on its own machine can retract records;"
             " ask a node on your machine, or start this one with --write-token or --open-retract"
         )
         if self.trusted_proxies:

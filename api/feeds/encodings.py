@@ -43,7 +43,7 @@ class ExpiredEvent(msgspec.Struct, frozen=True, tag_field="event", tag="expired"
 
 
 class RetractedEvent(msgspec.Struct, frozen=True, tag_field="event", tag="retracted"):
-    """A client took back the text with this id. Delete your copy of it."""
+    """A client retracted the text with this id. Delete your copy of it."""
 
     id: str
     time_stamp: int

@@ -12,8 +12,8 @@ from urllib.parse import quote
 
 from quart import Response, request
 
+from api.access.client_location import ClientLocation
 from api.access.grant import current_grant
-from api.access.visitor import Visitor
 from api.errors import Problem
 from api.files.ranges import requested_range
 from api.files.slots import Slots
@@ -145,7 +145,7 @@ class Downloads:
         except FileError as error:
             # A node that keeps no files does not learn who has them. Any other node can fetch them.
             state = {"no-room": "complete", "files-off": "waiting"}.get(error.code)
-            copies = Visitor.of(request.scope, self._node.config.public_url).copies(self._node, file)
+            copies = ClientLocation.of(request.scope, self._node.config.public_url).copies(self._node, file)
             able = [copy for copy in copies[1:] if copy.state == state]
             url = next((copy.http for copy in able if copy.http), "")
             if able and not url:

@@ -239,7 +239,7 @@ class Receiver:
     def _submit_barred(self, manifest: PostedRecord) -> Submission:
         """Cancel the job first: a peer that has the bytes under another id would start ffmpeg at once."""
         admission, wall_ms = self.node.admission, self.node.wall_ms()
-        made = admission.rehearse(manifest, wall_ms)
+        made = admission.dry_run(manifest, wall_ms)
         if isinstance(made, Submission):
             return made
         if not self.node.videos.forbid(made):
@@ -254,7 +254,7 @@ class Receiver:
         """Wait until other nodes have the whole file. Return how many do, and whether that meets `wait`."""
         node, content = self.node, file.manifest.content
         node.files.ask_everywhere(file)
-        able = node.files.whereabouts.expected()
+        able = node.files.replica_map.expected()
         with begin_wait(node, 1, Wait(min(wait.nodes or able, able), wait.timeout_s)) as waiter:
             assert waiter is not None
             waiter.ask([content])

@@ -8,8 +8,8 @@ import trio
 from msgspec.structs import replace
 from quart import Blueprint, Response, request
 
+from api.access.client_location import ClientLocation
 from api.access.grant import Grant, Need, current_grant, needs
-from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.hub import Feeds
 from api.files.download import (
@@ -175,7 +175,7 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
         If the file has not arrived at this node yet, the node fetches the requested part first."""
         file = visible_file(node, id) if is_set("exact") else newest_file(node, id)
         if "spread" in request.args:
-            view = _spread_view(node, file, _visitor(node), current_grant())
+            view = _spread_view(node, file, _location(node), current_grant())
             return json_response(view, {"content-type": JSON, "cache-control": "no-store"})
         has_versions = node.series.last_member(id) is not None
         return await downloads.answer(file, f"{file_path(file.record.id)}?exact=1" if has_versions else "")
@@ -191,7 +191,7 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
     @needs(Need.RETRACT)
     @_delete
     async def retract_file(id: str) -> Response:
-        """Take back a file, with all its versions. All nodes delete it, and downloads of it end.
+        """Retract a file, with all its versions. All nodes delete it, and downloads of it end.
 
         Clients that have downloaded the file still have it."""
         current_grant().require_retract(id)
@@ -255,15 +255,15 @@ async def _retract_versions(node: Node, name: str) -> Response:
     return Response(msgspec.json.encode(view) + b"\n", status, {"content-type": JSON})
 
 
-def _visitor(node: Node) -> Visitor:
-    return Visitor.of(request.scope, node.config.public_url)
+def _location(node: Node) -> ClientLocation:
+    return ClientLocation.of(request.scope, node.config.public_url)
 
 
-def _spread_view(node: Node, file: File, visitor: Visitor, grant: Grant) -> FileView:
+def _spread_view(node: Node, file: File, location: ClientLocation, grant: Grant) -> FileView:
     return replace(
         file_view(node, file),
         warning=encode_warning(node, file, grant),
-        nodes=visitor.copies(node, file),
+        nodes=location.copies(node, file),
         nodes_unlisted=node.cluster.census.unnamed,
         nodes_lost=node.cluster.lost,
         chunks_lost=node.files.chunks(file)[1],
@@ -275,7 +275,7 @@ def _list_kind(node: Node) -> ListKind:
     describe = partial(file_view, node)
     # A page is built in memory, and would grow with files times nodes.
     if "spread" in request.args and listing_type() == NDJSON:
-        describe = partial(_spread_view, node, visitor=_visitor(node), grant=current_grant())
+        describe = partial(_spread_view, node, location=_location(node), grant=current_grant())
 
     def view(_node: Node, record: Record, cursor: str, _source: str) -> FileView:
         manifest = manifest_of(record)

@@ -182,7 +182,7 @@ class _Tus:
             file = uploads.files.get(upload.published)
             if file is None or file.manifest.content != upload.content:
                 upload.discard()
-                raise Problem("not-found", "the file of this upload has expired, or was taken back")
+                raise Problem("not-found", "the file of this upload has expired, or was retracted")
         scope, ended = self._requests[token] = trio.CancelScope(), trio.Event()
         upload.is_open = True
         try:

@@ -30,7 +30,7 @@ from wsproto.events import CloseConnection, Message, Ping
 from wsproto.frame_protocol import CloseReason
 
 from api.access.grant import current_grant
-from api.access.ties import Ties, ended
+from api.access.grant_watcher import GrantWatcher, ended
 from api.errors import Problem
 from api.http.state import HeldMessages, ServerState
 
@@ -150,19 +150,19 @@ class ConnectionTasks(TaskGroup):
             self._state, inbox.receive, self._is_over, self._send_continue, self._send_now
         )
         assert self._nursery is not None  # the connection enters the task group before it reads
-        self._nursery.start_soon(_run_app, self._state.access.ties, app, scope, inbox.receive, send)
+        self._nursery.start_soon(_run_app, self._state.access.grant_watcher, app, scope, inbox.receive, send)
         return inbox.put
 
 
 async def _run_app(
-    ties: Ties,
+    grant_watcher: GrantWatcher,
     app: AppWrapper,
     scope: Scope,
     receive: ASGIReceiveCallable,
     send: Callable[[ASGISendEvent | None], Awaitable[None]],
 ) -> None:
     try:
-        with trio.CancelScope() as granted, ties.tie(current_grant(), granted):
+        with trio.CancelScope() as granted, grant_watcher.tie(current_grant(), granted):
             await app(scope, receive, send, trio.to_thread.run_sync, trio.from_thread.run)
         if granted.cancelled_caught:
             with trio.move_on_after(LAST_ANSWER_S):

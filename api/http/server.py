@@ -92,7 +92,7 @@ async def serve(
             accept = partial(accept_clients, listener, run_connection, connections)
             async with trio.open_nursery() as accepting:
                 accepting.start_soon(accept)
-                accepting.start_soon(state.access.ties.run)
+                accepting.start_soon(state.access.grant_watcher.run)
                 task_status.started([_url(listener, tls is not None)])
                 await shutdown()
                 await state.context.terminated.set()  # from now on, each response closes its connection

@@ -115,7 +115,7 @@ class Broadcast:
             if not is_here:
                 transfer.start()
             reason = await _copy(head, files, transfer, upload) or reason
-            if reason and not transfer.passage.readers:
+            if reason and not transfer.tee.readers:
                 self._is_lost = True
             else:
                 posted = posted_file(posted.id, *part, await files.fields())
@@ -126,7 +126,7 @@ class Broadcast:
     ) -> None:
         if upload:
             upload.posted = posted
-            async with transfer.passage.moving:
+            async with transfer.tee.moving:
                 self._kept.append(await self._receiver.publish(upload, forward=transfer.keep))
             return
         self._receiver.permitted(posted)
@@ -137,21 +137,21 @@ class Broadcast:
 
 async def _copy(data: bytes, files: FormFiles, transfer: Transfer, upload: Upload | None) -> str:
     """Copy `data` and the rest of the file. If the spool overflows, return why."""
-    passage, reason = transfer.passage, ""
+    tee, reason = transfer.tee, ""
     while upload and data and not reason:
         try:
             await upload.write(data)
         except FileError as error:
             reason = _lack_of_room(error, False)
         else:
-            passage.note_spooled(upload.offset)
+            tee.note_spooled(upload.offset)
             data = await files.form.read()
     if reason or not upload:
         transfer.start(everywhere=True)
-    while data and passage.readers:
-        await passage.write(data)
-        if upload and passage.path and not passage.needs_spool:
-            passage.path = None
+    while data and tee.readers:
+        await tee.write(data)
+        if upload and tee.path and not tee.needs_spool:
+            tee.path = None
             upload.discard()
         data = await files.form.read()
     return reason

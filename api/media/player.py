@@ -7,8 +7,8 @@ from typing import Final
 
 from quart import Blueprint, Response, request
 
+from api.access.client_location import ClientLocation
 from api.access.grant import Need, needs
-from api.access.visitor import Visitor
 from api.dashboard.page import FOLDER, HEADERS, TYPES, StaticFile, answer_file
 from api.files.download import EXACT
 from api.openapi.declare import NOT_MODIFIED, TEXT, ResponseDoc, operation
@@ -52,8 +52,8 @@ def other_nodes(node: Node) -> list[str]:
     # A browser sends a token or cookie only to the node that asked for it.
     if node.config.read_token is not None or node.config.private:
         return []
-    visitor = Visitor.of(request.scope, node.config.public_url)
-    urls = [visitor.url_of(peer) for peer in node.cluster.linked() if peer.keeps_files]
+    location = ClientLocation.of(request.scope, node.config.public_url)
+    urls = [location.url_of(peer) for peer in node.cluster.linked() if peer.keeps_files]
     # Some proxies refuse a response whose headers have more than 4 KiB.
     return [url for url in urls if _NAMEABLE.fullmatch(url)][:16]
 

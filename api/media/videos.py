@@ -7,8 +7,8 @@ import trio
 from quart import Blueprint, Response, request
 from werkzeug.routing import BaseConverter
 
+from api.access.client_location import ClientLocation
 from api.access.grant import Need, current_grant, needs
-from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.hub import Feeds
 from api.files.download import (
@@ -198,8 +198,8 @@ def _file(node: Node, video: ReadyVideo, name: str) -> File:
 def _bases(node: Node, id: str, video: ReadyVideo) -> list[str]:
     """Return the base URLs for a video's files: this node first, then the peers that hold the most of it."""
     file = node.files.get(video.prefix + video.encoded.names[0])
-    visitor = Visitor.of(request.scope, node.config.public_url)
-    chunks = {copy.http: copy.chunks for copy in visitor.copies(node, file)} if file else {}
+    location = ClientLocation.of(request.scope, node.config.public_url)
+    chunks = {copy.http: copy.chunks for copy in location.copies(node, file)} if file else {}
     others = sorted(other_nodes(node), key=lambda url: -chunks.get(url, 0))
     return ["./", *(f"{url}{video_path(id)}/" for url in others[:SPARE_NODES])]
 

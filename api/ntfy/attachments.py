@@ -74,7 +74,7 @@ class Attachments:
     async def hand_off(self, file: File) -> bool:
         """Wait briefly for one peer's copy. Return False if there should be one, and there is none."""
         node = self._receiver.node
-        if node.files.whereabouts.expected() < 2:
+        if node.files.replica_map.expected() < 2:
             return True
         timeout_s = min(HANDOFF_S + HANDOFF_S_PER_MIB * file.manifest.size / 2**20, COPY_S_MAX)
         try:

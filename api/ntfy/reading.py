@@ -10,10 +10,10 @@ import trio
 from hypercorn.typing import HTTPScope, WebsocketScope
 from quart import Response
 
+from api.access.client_location import ClientLocation
 from api.access.grant import Need, current_grant, needs
 from api.access.rules import LOG_EVERY_S
 from api.access.topics import TopicPaths, is_name, reserved_name
-from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.cursor import Position
 from api.feeds.feed import Feed
@@ -108,7 +108,7 @@ class TopicFeeds:
 
     def base_url(self, scope: HTTPScope | WebsocketScope) -> str:
         """Return the start of the links for this reader. Apps send their login only to their own server."""
-        return Visitor.of(scope, self._feeds.node.config.public_url).own_url
+        return ClientLocation.of(scope, self._feeds.node.config.public_url).own_url
 
     async def answer(
         self, topics: str, form: Form, params: NtfyParams, address: str, last_id: str, base_url: str = ""

@@ -8,9 +8,9 @@ import msgspec
 from quart import Blueprint, Response, request
 from werkzeug.routing import BaseConverter
 
+from api.access.client_location import ClientLocation
 from api.access.grant import Need, current_grant, needs
 from api.access.topics import NAME, TopicPaths, is_name
-from api.access.visitor import Visitor
 from api.errors import NtfyProblemView, Problem
 from api.feeds.cursor import SINCE_FORMS
 from api.files.receive import Receiver
@@ -106,7 +106,7 @@ async def answer_post(publishing: Publishing, node: Node, post: TopicPost) -> Re
     topic, _, series = post.path[1:].partition("/")
 
     def base_url() -> str:
-        return Visitor.of(post.scope(), node.config.public_url).own_url
+        return ClientLocation.of(post.scope(), node.config.public_url).own_url
 
     params = NtfyParams(headers, Query(post.query, merged))
     sent = Publication(topic, series, params, post.body, headers.get("content-type", ""), base_url)
@@ -125,7 +125,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
         body, content_type = await body_bytes(), request.headers.get("content-type", "")
 
         def base_url() -> str:
-            return Visitor.of(request.scope, node.config.public_url).own_url
+            return ClientLocation.of(request.scope, node.config.public_url).own_url
 
         sent = Publication(
             topic, series, _params(), body, content_type, base_url, None, request.content_length

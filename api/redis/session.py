@@ -75,7 +75,7 @@ class RedisSession:
         self._grant, self._may_read, self._may_post = grant, bool(grant.read), bool(grant.post)
         self._publisher.grant = grant
         self._tie.close()
-        self._tie.enter_context(self._access.ties.tie(grant, self.granted))
+        self._tie.enter_context(self._access.grant_watcher.tie(grant, self.granted))
 
     def held_bytes(self, unparsed: int) -> int:
         """Return how many bytes are buffered for this client: `unparsed` input, plus queued commands.

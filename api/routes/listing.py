@@ -49,7 +49,7 @@ class PageView(msgspec.Struct, frozen=True, omit_defaults=True):
     sent `before`. `more` is true if the next page already has records. `reset` is true if the cursor that you
     sent was not valid any more. The list then begins again.
 
-    `retracted` has the ids of texts that clients have taken back since your cursor. Delete your copies of
+    `retracted` has the ids of texts that clients have retracted since your cursor. Delete your copies of
     them."""
 
     records: list[RecordView]

@@ -89,7 +89,7 @@ def _store(node: Node) -> Iterator[Metric]:
     age_s = 0.0 if end_ms is None else max(node.wall_ms() + node.config.ttl_ms - end_ms, 0) / 1000
     texts = store.records - store.tombstones
     yield metric("dayfly_records", "Records that the node holds.", texts)
-    yield metric("dayfly_withdrawals", "Ids that were taken back.", store.tombstones)
+    yield metric("dayfly_withdrawals", "Ids that were retracted.", store.tombstones)
     yield metric("dayfly_records_max", "How many records the node can hold.", store.records_max)
     yield metric("dayfly_bytes", "Size of the texts of all records.", store.bytes)
     yield metric("dayfly_bytes_max", "How large the texts of all records may be.", store.bytes_max)
@@ -107,7 +107,7 @@ def _admission(node: Node) -> Iterator[Metric]:
     yield metric("dayfly_relayed_total", "New records from peers.", totals["relayed"])
     yield metric("dayfly_duplicate_total", "Records that the node already held.", totals["duplicate"])
     yield metric("dayfly_superseded_total", "Records removed after an id conflict.", totals["superseded"])
-    yield metric("dayfly_retracted_total", "Withdrawals from clients and peers.", totals["retracted"])
+    yield metric("dayfly_retracted_total", "Retractions from clients and peers.", totals["retracted"])
     yield metric("dayfly_refused_total", "Records from clients that were refused.", refused, "code")
 
 
@@ -169,7 +169,7 @@ def _waiters(node: Node) -> Iterator[Metric]:
 
 
 def _plans(node: Node) -> Iterator[Metric]:
-    (waiting, late), totals = node.plans.counts(), node.plans.keeper.totals
+    (waiting, late), totals = node.plans.counts(), node.plans.scheduler.totals
     yield metric("dayfly_series_waiting", "Names with a message for later or an expected report.", waiting)
     yield metric("dayfly_series_late", "Names whose expected report is missing.", late)
     yield metric("dayfly_planned_total", "Messages for later, by what this node did.", totals, "result")

@@ -9,9 +9,9 @@ from urllib.parse import urlsplit
 import trio
 from quart import Blueprint, Response, request
 
+from api.access.client_location import ClientLocation
 from api.access.grant import Grant, Need, current_grant, minimal, needs
 from api.access.topics import NAME, TopicPaths, is_name, reserved_name
-from api.access.visitor import Visitor
 from api.errors import Problem
 from api.http.reply import json_response
 from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
@@ -63,14 +63,14 @@ def make_blueprint(node: Node, paths: TopicPaths) -> Blueprint:
             raise Problem("bad-request", f"{topic[:70]!r} is no topic; use 1 to 64 of A-Z, a-z, 0-9, - and _")
         if topic in paths.reserved:
             raise Problem("bad-request", reserved_name(topic).detail)  # not in the format of ntfy
-        visitor = Visitor.of(request.scope, config.public_url)
-        listener = node.http_urls[0] if node.http_urls else visitor.own_url
+        location = ClientLocation.of(request.scope, config.public_url)
+        listener = node.http_urls[0] if node.http_urls else location.own_url
         live = [e for e in node.tokens.named(ENTRY_NAME) if e.is_valid(node.wall_ms()) and not e.anonymous]
         # A client learns of no topic that it may not read.
         kept = grant.narrow(prefix for entry in live for prefix in entry.read)
 
         def answer() -> PhoneView:
-            found = servers(config, visitor, listener, own_addresses())
+            found = servers(config, location, listener, own_addresses())
             if isinstance(found, PhoneStep):
                 return PhoneView(topic, "", [found], [])
             return instructions(config, topic, found, _self_signed(pem), is_admin=grant.is_admin, kept=kept)
@@ -87,21 +87,21 @@ def _first_topic(grant: Grant, paths: TopicPaths) -> str:
 
 
 def servers(
-    config: Config, visitor: Visitor, listener: str, addresses: Sequence[str]
+    config: Config, location: ClientLocation, listener: str, addresses: Sequence[str]
 ) -> list[str] | PhoneStep:
     """Return the URLs that a phone may reach, the likeliest first, or else why there is none."""
     if config.public_url and not is_local_url(config.public_url):
         return [config.public_url]
     # A host name can stand for loopback too; only the address at which the request arrived shows that.
-    if not is_local_url(visitor.own_url) and not is_local_only((visitor.server, 0)):
-        is_own_tls = visitor.server and config.http_cert is not None
-        return [visitor.own_url.replace("http:", "https:", 1) if is_own_tls else visitor.own_url]
+    if not is_local_url(location.own_url) and not is_local_only((location.server, 0)):
+        is_own_tls = location.server and config.http_cert is not None
+        return [location.own_url.replace("http:", "https:", 1) if is_own_tls else location.own_url]
     if is_local_only(config.http):
         text = "It listens on this machine only. Behind a proxy, set --public-url. Otherwise, restart it:"
         if config.lan or config.http[1] != 8080:  # --http wins over --lan
             return PhoneStep(_UNREACHABLE, text, f"dayfly up --lan --http 0.0.0.0:{urlsplit(listener).port}")
         return PhoneStep(_UNREACHABLE, text, "dayfly up --lan")
-    if not is_local_only((visitor.address, 0)):  # the node's own addresses may be a container's
+    if not is_local_only((location.address, 0)):  # the node's own addresses may be a container's
         text = (
             "You reach it as localhost through a forwarded port, so it does not know its address in your"
             " network. Ask it at that address, or start it with --public-url."

@@ -57,7 +57,7 @@ TEXT_BODY = {**TEXT, "minLength": 1, "description": "The text of the record."}
 _BATCH = {**TEXT, "description": "A batch: one `PostedRecord` on each line."}
 CACHE_HEADERS = {
     "ETag": "Digest of the record.",
-    "Cache-Control": "`no-cache`: ask again before you use a copy, as the text may have been taken back.",
+    "Cache-Control": "`no-cache`: ask again before you use a copy, as the text may have been retracted.",
 }
 RETRACT_PARAMETERS = (ID, WAIT_FOR_NODES, TIMEOUT, _SIGNATURE)
 RETRACT_PROBLEMS = (
@@ -87,8 +87,8 @@ _put = operation(
 )
 retract_operation = partial(
     operation,
-    ResponseDoc(200, "The text is taken back.", {JSON: ReceiptView}),
-    ResponseDoc(202, "Taken back, but so far on fewer nodes than asked for.", {JSON: ReceiptView}),
+    ResponseDoc(200, "The text is retracted.", {JSON: ReceiptView}),
+    ResponseDoc(202, "Retracted, but so far on fewer nodes than asked for.", {JSON: ReceiptView}),
     problems=RETRACT_PROBLEMS,
     parameters=RETRACT_PARAMETERS,
 )
@@ -147,7 +147,7 @@ def make_blueprint(node: Node) -> Blueprint:
     @needs(Need.RETRACT)
     @retract_operation(example="curl -X DELETE {node}/v1/records/alerts/door")
     async def retract_record(id: str) -> Response:
-        """Take back the text with this id, on all nodes.
+        """Retract the text with this id, on all nodes.
 
         You can safely repeat the request. The node need not hold the record: then `held` is false, and other
         nodes delete the text if they have it. Whoever has read the text still has it."""
@@ -187,7 +187,7 @@ def visible_record(node: Node, id: str) -> Record:
     record = node.get(id)
     if record is None:
         if (tombstone := node.tombstone(id)) is not None:
-            detail = "the text with this id was taken back"
+            detail = "the text with this id was retracted"
             raise Problem("retracted", detail, expires_at=node.ends_at(tombstone))
         raise Problem("not-found", "there is no record with this id, or it has expired")
     return record

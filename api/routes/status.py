@@ -3,10 +3,10 @@
 import msgspec
 from quart import Blueprint, Response, request
 
+from api.access.client_location import ClientLocation
 from api.access.grant import Need, current_grant, needs
 from api.access.rates import BATCH_LINES_MAX
 from api.access.rules import Access
-from api.access.visitor import Visitor
 from api.errors import Problem
 from api.feeds.hub import FeedLimits, Feeds, FeedStatistics
 from api.http.limits import HttpLimits
@@ -22,7 +22,7 @@ from node.files.views import FilesView, TargetView
 from node.loop_lag import LagView
 from node.media.views import MediaView
 from node.node import JournalView, Node
-from node.settings.exposure import exposed_doors
+from node.settings.exposure import exposed_endpoints
 from node.version import VERSION
 from node.waiting import AWAITED_RECORDS_MAX
 from validator import (
@@ -94,7 +94,7 @@ class LimitsView(msgspec.Struct, frozen=True):
 
 class NodeView(msgspec.Struct, frozen=True):
     """The state of a node: its name and addresses, its records, its counters since the start, and its limits.
-    `withdrawals` is the number of ids that were taken back and cannot be used yet. `gaps` names the peers and
+    `withdrawals` is the number of ids that were retracted and cannot be used yet. `gaps` names the peers and
     `--join` addresses that the node gave up copying from when it started, each with the reason.
     `members` counts every node that can be reached, this one included, and `peers_up` the direct links.
     `isolated` is true if the node should have peers and has none. `default_prefix` goes before the ids that
@@ -255,7 +255,7 @@ def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
 
         If a node cannot be reached, the answer gives the reason."""
         status = node.cluster.status()
-        peers = Visitor.of(request.scope, node.config.public_url).peers(node, status.peers)
+        peers = ClientLocation.of(request.scope, node.config.public_url).peers(node, status.peers)
         ids = {peer.id for peer in peers}
         former = {id: name for id, name in feeds.source_names.items() if id not in ids}
         shown = PeersView(
@@ -273,7 +273,7 @@ def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
     async def forget_peer(name: str) -> Response:
         """Forget a stopped or lost node, on all nodes.
 
-        This needs the right to take records back. It bans nobody: a node that returns is a member again."""
+        This needs the right to retract records. It bans nobody: a node that returns is a member again."""
         if not (grant := current_grant()).may_retract(""):
             raise grant.refusal("forget a node; that needs the right to retract everything")
         return json_response(ForgottenView(_forget(node, name)), _HEADERS)
@@ -393,7 +393,7 @@ def _access_view(node: Node, peers: list[PeerView], access: Access) -> AccessVie
         reading="open" if config.access.anyone_reads else "protected",
         https=config.http_cert is not None,
         private=config.private,
-        exposed=exposed_doors(config),
+        exposed=exposed_endpoints(config),
         anonymous=anonymous_prefixes(node.tokens.anonymous(), node.wall_ms()),
         open_peers=[peer.name for peer in running if peer.access and peer.access.is_open],
         unknown_peers=[peer.name for peer in running if peer.access is None],

@@ -109,8 +109,8 @@ _list = operation(
     example="curl {node}/v1/series",
 )
 _delete = operation(
-    ResponseDoc(200, "The values are taken back.", {JSON: RetractedSeriesView}),
-    ResponseDoc(202, "Taken back, but so far on fewer nodes than asked for.", {JSON: RetractedSeriesView}),
+    ResponseDoc(200, "The values are retracted.", {JSON: RetractedSeriesView}),
+    ResponseDoc(202, "Retracted, but so far on fewer nodes than asked for.", {JSON: RetractedSeriesView}),
     problems=(*RETRACT_PROBLEMS, "catching-up"),
     parameters=(_NAME, WAIT_FOR_NODES, TIMEOUT),
     example="curl -X DELETE {node}/v1/series/home/door",
@@ -159,9 +159,9 @@ def make_blueprint(node: Node) -> Blueprint:
     @needs(Need.RETRACT)
     @_delete
     async def delete_series(name: str) -> Response:
-        """Take back all values of this name, and cancel its plan.
+        """Retract all values of this name, and cancel its plan.
 
-        You can safely repeat the request. If the nodes cannot sign, take back each value by its id."""
+        You can safely repeat the request. If the nodes cannot sign, retract each value by its id."""
         refuse_delay()
         status, view = await retract_values(node, name, requested_wait())
         response = json_response(view, {"content-type": JSON})

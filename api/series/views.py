@@ -55,7 +55,7 @@ class HistoryView(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class RetractedSeriesView(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`retracted` is the number of values that were taken back, and `cancelled` says whether a plan was. If
+    """`retracted` is the number of values that were retracted, and `cancelled` says whether a plan was. If
     the client waited for other nodes, `reach` says how many have taken over all of it."""
 
     name: str

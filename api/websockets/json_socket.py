@@ -56,7 +56,7 @@ class ClientMessage(msgspec.Struct, frozen=True):
 
 
 class SocketAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The answer to a message that neither posts a record nor takes one back. `ref` is the same as in the
+    """The answer to a message that neither posts a record nor retracts one. `ref` is the same as in the
     message."""
 
     event: str
@@ -73,7 +73,7 @@ class SocketAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
 class PostAnswer(
     ReceiptView, frozen=True, omit_defaults=True, gc=False, kw_only=True, tag_field="event", tag="posted"
 ):
-    """The answer to a message that posts a record or takes one back. It says whether this was done. `ref` is
+    """The answer to a message that posts a record or retracts one. It says whether this was done. `ref` is
     the same as in the message."""
 
     ref: Ref = None

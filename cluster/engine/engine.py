@@ -198,7 +198,9 @@ class Engine:
             self._contacts.check_pause(last, now, self.deadline_s)
         effects = self._dispatch(event, now)
         if self._old_peers and self._holdings.has_labels:
-            reason = "the cluster has labels or withdrawals, which older releases do not know: upgrade them"
+            reason = (
+                "the cluster has attributes or retractions, which older releases do not know: upgrade them"
+            )
             effects = [io.CloseLink(p, "version", reason) for p in self._old_peers] + effects
         if io.CloseLink in map(type, effects):
             effects = self._forget_closed(effects, now)

@@ -70,7 +70,7 @@ def why_missing(client: Client, id: str) -> str:
         files = client.files(search=_search(wanted), last=1000)
         if named := [file.id for file in files if display_key(file.name) == wanted]:
             return f"a file with this name has the id {' or '.join(named[-_NAMED_MAX:])}"
-    gone = "it may have expired, or was taken back"
+    gone = "it may have expired, or was retracted"
     try:
         next(client.series(prefix=id), None)
     except NodeRefused as refused:

@@ -12,8 +12,9 @@ from datetime import UTC, datetime
 from typing import Any
 
 import pika
-from dayfly import Client, NodeRefused, NodeUnreachable
 from pika.adapters.blocking_connection import BlockingChannel
+
+from dayfly import Client, NodeRefused, NodeUnreachable
 
 SAVED = pika.BasicProperties(content_type="application/json", delivery_mode=2)
 

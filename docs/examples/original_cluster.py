@@ -21,6 +21,7 @@ from typing import Any
 import msgspec
 import trio
 from cachetools import TTLCache
+
 from dayfly import BadOption, Client, NodeRefused, NodeUnreachable, ReceivedRecord, TrioClient
 
 TOPIC = "distributed-broadcast-system"

@@ -64,7 +64,7 @@ class FileConflicts:
         self._store = store
         self.prepare: Callable[[Record, Record], bool] = lambda loser, version: True
 
-    def screen(self, records: list[Record], wall_ms: int) -> list[Record]:
+    def filter_incoming(self, records: list[Record], wall_ms: int) -> list[Record]:
         """Save the files that these records from a peer will replace. Return the records to store now."""
         get, left_out = self._store.get, list[Record]()
         for record in records:

@@ -62,7 +62,7 @@ class Admission:
         refused: refused posts, by error code.
         clock_error: returns why posts must be refused at this wall time, or "".
         on_retracted: is given each record that a tombstone replaces; the event has only its digest.
-        screen: is given the valid new records from a peer and the time, and returns those to store.
+        filter_incoming: is given the valid new records from a peer and the time, and returns those to store.
     """
 
     def __init__(
@@ -81,7 +81,7 @@ class Admission:
         self._last_ms = 0
         self.clock_error: Callable[[int], str] = lambda wall_ms: ""
         self.on_retracted: Callable[[Record], None] = lambda record: None
-        self.screen: Callable[[list[Record], int], list[Record]] = lambda records, wall_ms: records
+        self.filter_incoming: Callable[[list[Record], int], list[Record]] = lambda records, wall_ms: records
         self.series_order = SeriesOrder()
         self.file_conflicts = FileConflicts(self, store)
         self.totals = dict.fromkeys(TOTALS, 0)
@@ -117,7 +117,7 @@ class Admission:
                 self._last_ms = min(news[-1].record.time_stamp, stamps[-1])
         return submissions
 
-    def foresee(self, posted: PostedRecord, wall_ms: int) -> Submission | None:
+    def precheck(self, posted: PostedRecord, wall_ms: int) -> Submission | None:
         """Return the refusal that a post would get whatever its text, as before an upload. Store nothing."""
         if error := self.clock_error(wall_ms):
             return self._wrong_clock(error)
@@ -159,7 +159,7 @@ class Admission:
         if verdict.outcome is not Outcome.ACCEPT:
             return self.refuse(verdict)
         if error := self._store.trouble:
-            return self._full("not-durable", f"{error}; nothing was taken back")
+            return self._full("not-durable", f"{error}; nothing was retracted")
         answer = self._store.add_many((made,), wall_ms)[0]
         if isinstance(answer, IdTaken):  # a tombstone that lasts at least as long
             return Submission(PostResult.STORED, answer.holder, held=True)
@@ -173,7 +173,7 @@ class Admission:
         self._bus.publish(_retracted(made, answer.loser, ""), RecordStored(answer.seq, made, ""), *notes)
         return Submission(PostResult.STORED, made, held=held is not None)
 
-    def obstacle(self, wall_ms: int) -> Submission | None:
+    def write_error(self, wall_ms: int) -> Submission | None:
         """Return the refusal that any post with attributes would get now."""
         if error := self.clock_error(wall_ms):
             return self._wrong_clock(error)
@@ -182,9 +182,9 @@ class Admission:
         error = self._store.trouble
         return self._full("not-durable", f"{error}; nothing was stored") if error else None
 
-    def rehearse(self, posted: PostedRecord, wall_ms: int) -> Record | Submission:
+    def dry_run(self, posted: PostedRecord, wall_ms: int) -> Record | Submission:
         """Return the record that a post with attributes would be now, or its refusal. Store nothing."""
-        return self.obstacle(wall_ms) or self._validate((posted,), [wall_ms], wall_ms)[0]
+        return self.write_error(wall_ms) or self._validate((posted,), [wall_ms], wall_ms)[0]
 
     def make_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Record | Submission:
         """Return the record that `store_own` would store, or its refusal."""
@@ -338,7 +338,7 @@ class Admission:
         news: list[Event] = []
         notes: list[RecordStored] = []
         valid = self._validate_relayed(records, wall_ms, admitted)
-        offered = self.file_conflicts.screen(self.screen(valid, wall_ms), wall_ms)
+        offered = self.file_conflicts.filter_incoming(self.filter_incoming(valid, wall_ms), wall_ms)
         if offered is not valid:
             admitted.ignored += sorted({r.digest for r in valid} - {r.digest for r in offered})
         try:
@@ -469,7 +469,7 @@ _FILE_CONFLICT = _conflict(
 )
 
 _RETRACTED = Verdict(
-    Outcome.IGNORE, "retracted", "the text with this id was taken back, so the id is used up; use another id"
+    Outcome.IGNORE, "retracted", "the text with this id was retracted, so the id is used up; use another id"
 )
 _RESERVED = Verdict(
     Outcome.REJECT,
@@ -490,7 +490,7 @@ def _not_before(held: Record | None, own_ms: int) -> int:
 
 def _too_old(peer: str) -> Verdict:
     return Verdict(
-        Outcome.IGNORE, "old-peer", f"{peer}, which knows neither labels nor withdrawals; update it first"
+        Outcome.IGNORE, "old-peer", f"{peer}, which knows neither attributes nor retractions; update it first"
     )
 
 

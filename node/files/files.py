@@ -21,8 +21,8 @@ from eventbus import Event, EventBus, RecordStored, Wakeup
 from node.admission import is_reserved
 from node.admission.file_conflicts import as_version
 from node.files.copies import Content, Copies
+from node.files.replica_map import ReplicaMap
 from node.files.views import CopyView, FilesView
-from node.files.whereabouts import Whereabouts
 from node.settings.config import Config
 from storage import Store, durability_of
 from storage.files import BlobStore
@@ -88,7 +88,7 @@ class Files:
         self.on_record: Callable[[Record], None] = lambda record: None
         self.on_whole: Callable[[], None] = lambda: None
         self.swarm = cluster.data_connections.swarm
-        self.whereabouts = Whereabouts(cluster, is_off=self.mode == "off")
+        self.replica_map = ReplicaMap(cluster, is_off=self.mode == "off")
         self._durability = durability_of(store)
         self.copies = Copies(
             blob_store, self.swarm, self._recount, keep_all=self.mode == "all", is_named=self._is_saved
@@ -173,7 +173,7 @@ class Files:
         self.check_on()
         now = self.get(file.record.id)
         if now is None or (now is not file and now.manifest != file.manifest):
-            raise FileError("not-found", "the file has expired or was taken back")
+            raise FileError("not-found", "the file has expired or was retracted")
         if file.record.id not in self._followed:
             raise FileError("no-room", TOO_MANY_FILES)
         return self._followed[file.record.id][1]
@@ -197,22 +197,22 @@ class Files:
         availability = self.swarm.files.get(file.manifest.content)
         if availability is None:
             return 0, 0
-        return availability.count(availability.bits), self.whereabouts.lost(availability)
+        return availability.count(availability.bits), self.replica_map.lost(availability)
 
     def spread(self, file: File) -> list[CopyView]:
         """Return how much of a file each reachable node holds, this one first."""
-        return self.whereabouts.copies(self.swarm.files.get(file.manifest.content))
+        return self.replica_map.copies(self.swarm.files.get(file.manifest.content))
 
     def view(self) -> FilesView:
         blob_store = self.copies.blob_store
         availabilities = [content.availability for _, content in self._followed.values()]
         states = dict(Counter(availability.state for availability in availabilities))
         no_source = sum(
-            availability.state != COMPLETE and self.whereabouts.lost(availability) > 0
+            availability.state != COMPLETE and self.replica_map.lost(availability) > 0
             for availability in availabilities
         )
         totals = self._cluster.data_connections.totals | {"damaged_chunks": self.copies.damaged_total}
-        usage, barriers = (blob_store.bytes, blob_store.bytes_max), self.whereabouts.barriers(availabilities)
+        usage, barriers = (blob_store.bytes, blob_store.bytes_max), self.replica_map.barriers(availabilities)
         return FilesView(self.mode, self._error, states, no_source, *usage, totals, barriers)
 
     # --- using a file -----------------------------------------------------------------------------------

@@ -63,7 +63,7 @@ async def _wait_for_chunk(files: Files, file: File, reader: object, number: int)
             seen, since_s = (availability.bits, availability.offered, far), trio.current_time()
         waited_s = trio.current_time() - since_s
         is_offered = availability.offered >> number & 1
-        is_expected = is_offered or files.whereabouts.is_coming(availability)
+        is_expected = is_offered or files.replica_map.is_coming(availability)
         if waited_s > (STALLED_S if is_expected else NO_SOURCE_S):
             raise FileError("no-source", _why_missing(files, availability))
         if not (is_offered or far) and waited_s > NO_SOURCE_S / 3:
@@ -74,5 +74,5 @@ async def _wait_for_chunk(files: Files, file: File, reader: object, number: int)
 
 def _why_missing(files: Files, availability: Availability) -> str:
     why = f"{availability.lost} of {availability.chunks} chunks of this file are on no linked node"
-    obstacle = files.whereabouts.obstacle(availability)
+    obstacle = files.replica_map.obstacle(availability)
     return (why if availability.lost else "no other node sends this file") + f"; {obstacle}" * bool(obstacle)

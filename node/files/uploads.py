@@ -270,7 +270,7 @@ class Uploads:
         held = None if posted.id is None else self.files.get(posted.id)
         if held is not None and not is_reserved(held.record) and length in (None, held.manifest.size):
             return None  # the client may repeat an upload
-        return self._admission.foresee(posted.record("{}"), self.wall_ms())
+        return self._admission.precheck(posted.record("{}"), self.wall_ms())
 
     @property
     def size_max(self) -> int:
@@ -309,7 +309,7 @@ class Uploads:
         newest = self._values.newest(name)
         if newest is not None and (file := self.files.get(newest.id)) and has_bytes(file.manifest):
             again = posted.as_member(newest.id, newest.attributes.get("series", ""))
-            made = self._admission.rehearse(again.record(newest.raw), wall_ms)
+            made = self._admission.dry_run(again.record(newest.raw), wall_ms)
             if isinstance(made, Record) and made.label == newest.label:
                 return again
         return posted.as_member(*new_member(name, wall_ms))

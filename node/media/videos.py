@@ -215,7 +215,7 @@ class Videos:
             quote(job.video_id, safe=""),
         )
         if video is None or job.manifest is None:
-            raise FileError("not-found", "the video has expired or was taken back")
+            raise FileError("not-found", "the video has expired or was retracted")
         tries = [_try_view(job, claim, end) for claim, end in status.tries]
         query = "?exact=1" if self._has_versions(video.id) else ""  # else the id would mean the newest
         view = VideoView(

@@ -1,8 +1,8 @@
 """Which hidden records carry the text of a plan, and which of them are to be erased.
 
 A carrier is *kept* until a cancel outranks its plan or its message is retracted. It is then *doomed*, and the
-keeper replaces it with a tombstone. A renewal dooms nothing, because tombstones would outlive the short first
-records. A plan that can still fire is never doomed.
+scheduler replaces it with a tombstone. A renewal dooms nothing, because tombstones would outlive the short
+first records. A plan that can still fire is never doomed.
 """
 
 from collections import deque

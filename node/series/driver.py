@@ -1,4 +1,4 @@
-"""The trio driver of `Keeper`."""
+"""The trio driver of `Scheduler`."""
 
 from collections.abc import Callable
 
@@ -8,21 +8,21 @@ import trio
 from cluster.protocol.engine_io import Now
 from cluster.service import ClusterService
 from eventbus import Wakeup
-from node.series.keeper import Keeper
+from node.series.scheduler import Scheduler
 
 _log = structlog.get_logger("dayfly.node")
 
 
-async def keep_plans(keeper: Keeper, cluster: ClusterService, clock: Callable[[], Now]) -> None:
+async def run_scheduler(scheduler: Scheduler, cluster: ClusterService, clock: Callable[[], Now]) -> None:
     """Run until cancelled. Without plans it sleeps."""
     wakeup = Wakeup()
-    keeper.on_change = wakeup.notify
+    scheduler.on_change = wakeup.notify
     while True:
-        with trio.move_on_after(keeper.wait_s(clock())):
+        with trio.move_on_after(scheduler.wait_s(clock())):
             await wakeup.take()
-        now, missed = clock(), keeper.totals["missed"]
-        if probe := keeper.tick(cluster.contacts(now), now):
+        now, missed = clock(), scheduler.totals["missed"]
+        if probe := scheduler.tick(cluster.contacts(now), now):
             cluster.feed(probe)
-        if missed := keeper.totals["missed"] - missed:
+        if missed := scheduler.totals["missed"] - missed:
             reason = "their TTL ran out while no node could send them, or another record has their id"
             _log.warning("messages for later were not sent by this node", count=missed, reason=reason)

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from node.admission import Admission, PostedRecord, PostResult, Submission
 from node.series import order
-from node.series.keeper import Keeper
 from node.series.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, LIFE_MS_MIN, TEXT_BYTES_MAX, Plan
+from node.series.scheduler import Scheduler
 from node.series.values import Values
 from storage import Store
 from validator import ID_BYTES_MAX, Outcome, Record, Verdict
@@ -33,10 +33,15 @@ class Scheduled(NamedTuple):
 
 class Planner:
     def __init__(
-        self, keeper: Keeper, store: Store, admission: Admission, values: Values, wall_ms: Callable[[], int]
+        self,
+        scheduler: Scheduler,
+        store: Store,
+        admission: Admission,
+        values: Values,
+        wall_ms: Callable[[], int],
     ) -> None:
-        self.keeper = keeper
-        self._ledger = keeper.ledger
+        self.scheduler = scheduler
+        self._index = scheduler.index
         self._store = store
         self._admission = admission
         self._values = values
@@ -44,30 +49,30 @@ class Planner:
 
     def get(self, name: str) -> Plan | None:
         """Return the plan whose message is still to be sent."""
-        plan = self._ledger.get(name)
+        plan = self._index.get(name)
         return plan if plan is not None and plan.raw else None
 
     def with_message(self, id: str) -> Plan | None:
         """Like `get`, by the id of the future message."""
-        return self._ledger.with_message(id)
+        return self._index.with_message(id)
 
     def waiting(self, prefix: str = "") -> list[Plan]:
         """Return the plans whose messages are still to be sent, by name."""
-        return [plan for plan in self._ledger.under(prefix) if plan.raw]
+        return [plan for plan in self._index.under(prefix) if plan.raw]
 
     def late_since(self, name: str) -> int | None:
         """Return when the expected report was due, if its alarm was sent and nothing has come since."""
-        plan = self._ledger.get(name)
+        plan = self._index.get(name)
         return plan.due_at if plan is not None and _is_late(plan) else None
 
     def names(self, prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
         """Return the names that are waiting or late, sorted."""
-        names = (plan.name for plan in self._ledger.under(prefix, after) if plan.raw or _is_late(plan))
+        names = (plan.name for plan in self._index.under(prefix, after) if plan.raw or _is_late(plan))
         return list(islice(names, count_max))
 
     def counts(self) -> tuple[int, int]:
         """Return how many names are waiting, and how many are late."""
-        return len(self._ledger.due), sum(map(_is_late, self._ledger.under("")))
+        return len(self._index.due), sum(map(_is_late, self._index.under("")))
 
     def schedule(
         self,
@@ -100,14 +105,14 @@ class Planner:
         if failure or (back and self._is_back(name, planned)):
             bare = PostedRecord(back, attributes={"series": attributes.get("series", "")})
             first = replace(posted if failure else bare, id=report_id, raw=failure or back)
-            value = self._admission.rehearse(_as_member(name, first, planned), wall_ms)
+            value = self._admission.dry_run(_as_member(name, first, planned), wall_ms)
             if isinstance(value, Submission):
                 return value
             planned += 1  # the plan ranks after `back`, which would otherwise replace it
         plan = self._make(name, posted, planned, due_ms, wall_ms, expects=bool(back))
         if isinstance(plan, Submission):
             return plan
-        submission = self.keeper.store(plan, wall_ms)
+        submission = self.scheduler.store(plan, wall_ms)
         if submission.verdict is not None or submission.record is None:
             return submission
         if isinstance(value, Record):
@@ -127,22 +132,24 @@ class Planner:
             None if no plan is known and none could follow: the nodes cannot sign, as under
             `--validator ed25519`, or the name's last value is too far ahead of the clock.
         """
-        wall_ms, previous = self._wall_ms(), self._ledger.get(name)
+        wall_ms, previous = self._wall_ms(), self._index.get(name)
         if _name_error(name):
             return None
-        if refusal := self._admission.obstacle(wall_ms):
+        if refusal := self._admission.write_error(wall_ms):
             return refusal
         if verdict := self._order_error(name, wall_ms):
             submission = self._admission.refuse(verdict)
         else:
-            submission = self.keeper.store(order.replaced(name, previous, self._rank(name, wall_ms)), wall_ms)
+            submission = self.scheduler.store(
+                order.replaced(name, previous, self._rank(name, wall_ms)), wall_ms
+            )
         is_needless = submission.result is PostResult.REFUSED and not (previous and previous.id)
         return None if is_needless else submission
 
     def claim(self, message: Record, task: str) -> bool:
         """Return whether this node is the first, as far as it knows, to do `task` for a plan's message.
 
-        False if the message has been withdrawn. True if the claim cannot be stored: twice beats never.
+        False if the message has been retracted. True if the claim cannot be stored: twice beats never.
         """
         wall_ms = self._wall_ms()
         if self._store.by_digest(message.digest, wall_ms) is None:
@@ -169,24 +176,24 @@ class Planner:
     def _make(
         self, name: str, posted: PostedRecord, planned: int, due_ms: int, wall_ms: int, *, expects: bool
     ) -> Plan | Submission:
-        message = self._admission.rehearse(_as_member(name, posted, planned), wall_ms)
+        message = self._admission.dry_run(_as_member(name, posted, planned), wall_ms)
         if isinstance(message, Submission):
             if message.verdict is not None and message.verdict.code == "unsigned":
                 return replace(message, verdict=_UNSIGNED)
             return message
         attributes = message.attributes | {"planned": str(planned)}
         label = "".join(f"{key}: {attributes[key]}\n" for key in sorted(attributes))
-        life_ms = message.ends_at(self.keeper.lifetimes.ttl_ms) - message.time_stamp
+        life_ms = message.ends_at(self.scheduler.lifetimes.ttl_ms) - message.time_stamp
         if verdict := self._id_error(name, message, wall_ms) or _label_error(label) or _ttl_error(life_ms):
             return self._admission.refuse(verdict)
-        since, gap = order.continuity(self._ledger.get(name), planned)
+        since, gap = order.continuity(self._index.get(name), planned)
         return Plan(name, planned, since, gap, due_ms, message.id, message.raw, label, expects)
 
     def _rank(self, name: str, wall_ms: int) -> int:
         return max(wall_ms, self._admission.series_order.newest_ms(name) + 1)
 
     def _is_back(self, name: str, planned: int) -> bool:
-        previous, newest = self._ledger.get(name), self._values.newest(name)
+        previous, newest = self._index.get(name), self._values.newest(name)
         if previous is not None and previous.id and previous.due_at <= planned:
             return True
         for line in previous.label.split("\n") if previous else ():
@@ -195,7 +202,7 @@ class Planner:
         return newest is not None and "planned" in newest.attributes
 
     def _time_error(self, due_ms: int, wall_ms: int) -> Verdict | None:
-        delay_ms, most_ms = due_ms - wall_ms, self.keeper.lifetimes.delay_ms_max
+        delay_ms, most_ms = due_ms - wall_ms, self.scheduler.lifetimes.delay_ms_max
         allowed = f"choose a time from {DELAY_MS_MIN // 1000}s to {_span(most_ms)} ahead"
         if delay_ms < -_SLACK_MS:
             return _reject("bad-delay", f"the time is {_span(-delay_ms)} in the past; {allowed}")

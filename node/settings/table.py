@@ -124,7 +124,7 @@ SETTINGS = (
     Setting("tokens-file", "", values.path, "FILE",
         "Also accept the tokens in this file, on this node. `dayfly token hash` prints a line for it."),
     Setting("open-retract", "false", values.flag, "",
-        "Let clients on other machines take records back, even if posting needs no password."),
+        "Let clients on other machines retract records, even if posting needs no password."),
     Setting("post-rate", "auto", values.post_rate, "COUNT",
         "Records per second that one client address may post. "
         "auto: 5000, and no limit for clients on this machine. off: no limit."),

@@ -59,7 +59,7 @@ async def _renewals(node: Node, names: int, minutes: int) -> Figures:
             await trio.sleep(1)
         sizes_mb.append(rss_mb(os.getpid()) - idle_mb)
         records.append(len(node))
-    if node.plans.counts() != (names, 0) or node.plans.keeper.totals["fired"]:
+    if node.plans.counts() != (names, 0) or node.plans.scheduler.totals["fired"]:
         raise AssertionError("an alarm rang although every report was in time")
     return {
         "above_idle_mb": max(sizes_mb),

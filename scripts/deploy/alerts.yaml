@@ -74,7 +74,7 @@ groups:
           summary: "The clocks of {{ $labels.instance }} and {{ $labels.name }} differ by {{ $value }} s."
 
       - alert: DayflyReportLate
-        # Every node counts the same names. The minute lets a false alarm be withdrawn.
+        # Every node counts the same names. The minute lets a false alarm be retracted.
         expr: max by (job) (dayfly_series_late) > 0
         for: 1m
         labels: {severity: warning}

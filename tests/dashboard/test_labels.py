@@ -1,4 +1,4 @@
-"""Titles, priorities and tags in the list of records, and the button that takes a text back."""
+"""Titles, priorities and tags in the list of records, and the button that retracts a text."""
 
 import json
 
@@ -58,9 +58,9 @@ def test_a_text_is_taken_back_after_one_question(demo: Cluster, open_tab: OpenTa
         post(demo.nodes[2], id)
         tab.wait_rows(id, 1)
     other.wait_rows("back/", 2)
-    button = tab.page.get_by_role("button", name="Take back back/1")
+    button = tab.page.get_by_role("button", name="Retract back/1")
     button.press("Enter")
-    dialog = tab.page.get_by_role("dialog", name="Take this text back?")
+    dialog = tab.page.get_by_role("dialog", name="Retract this text?")
     expect(dialog).to_contain_text("back/1")
     expect(dialog).to_contain_text("Whoever has read it still has it")
     assert violations(tab) == []
@@ -68,8 +68,8 @@ def test_a_text_is_taken_back_after_one_question(demo: Cluster, open_tab: OpenTa
     expect(dialog).to_be_hidden()
     assert demo.nodes[0].ask("GET", "/v1/records/back%2F1").status == 200
     button.press("Enter")
-    dialog.get_by_role("button", name="Take back").press("Enter")
-    expect(tab.page.locator("#feed-result")).to_contain_text("Taken back on 3/3 nodes")
+    dialog.get_by_role("button", name="Retract").press("Enter")
+    expect(tab.page.locator("#feed-result")).to_contain_text("Retracted on 3/3 nodes")
     for each in (tab, other):
         each.wait_rows("back/1", 0)
         each.wait_rows("back/2", 1)
@@ -86,8 +86,8 @@ def test_a_page_on_another_machine_says_why_it_cannot_take_back(open_tab: OpenTa
         tab: Tab = open_tab(node)
         tab.refusals = True
         tab.page.set_extra_http_headers({"x-forwarded-for": "10.0.0.9"})
-        tab.page.get_by_role("button", name="Take back stays").click()
-        tab.page.locator("#retract").get_by_role("button", name="Take back").click()
+        tab.page.get_by_role("button", name="Retract stays").click()
+        tab.page.locator("#retract").get_by_role("button", name="Retract").click()
         expect(tab.page.locator("#feed-result")).to_contain_text("--open-retract")
         tab.wait_rows("stays", 1)
         tab.close()
@@ -100,8 +100,8 @@ def test_taking_back_needs_the_same_credentials_as_posting(open_tab: OpenTab) ->
         node.ask("POST", "/v1/records", body, content_type="application/json", authorization="Bearer sesame")
         tab = open_tab(node)
         tab.refusals = True
-        tab.page.get_by_role("button", name="Take back guarded").click()
-        tab.page.locator("#retract").get_by_role("button", name="Take back").click()
+        tab.page.get_by_role("button", name="Retract guarded").click()
+        tab.page.locator("#retract").get_by_role("button", name="Retract").click()
         tab.page.fill("#sign-in-secret", "sesame")
         tab.page.press("#sign-in-secret", "Enter")
         tab.wait_rows("guarded", 0)

@@ -89,7 +89,7 @@ def test_the_original_plays_before_any_job_and_gives_way_in_a_pause(cinema: Cine
     # The player may be loading just now, and then complains in the console about each node that refuses.
     tab.console_counts = False
     cinema.screen.ask("DELETE", view["original"])
-    expect(tab.page.locator("#state")).to_have_text("This video was taken back.", timeout=WAIT_MS)
+    expect(tab.page.locator("#state")).to_have_text("This video was retracted.", timeout=WAIT_MS)
     assert viewer.value("video.readyState") == 0
 
 

@@ -1,4 +1,4 @@
-"""Taking a text back, and hiding what clients must not see."""
+"""Retracting a text, and hiding what clients must not see."""
 
 import pytest
 
@@ -55,7 +55,7 @@ def test_an_id_that_the_node_does_not_hold_can_be_taken_back(admission: Replica)
 
 
 def test_a_withdrawal_covers_the_loser_of_a_conflict_too() -> None:
-    """Two nodes have accepted different texts under one id. One of them is taken back, and none stays."""
+    """Two nodes have accepted different texts under one id. One of them is retracted, and none stays."""
     one, other = Replica(), Replica()
     one.post("a", "one")
     loser = other.post("a", "other")
@@ -92,7 +92,7 @@ def test_an_empty_text_never_withdraws_anything(admission: Replica) -> None:
 
 
 def test_only_nodes_write_ids_that_begin_with_a_dot(admission: Replica) -> None:
-    """A client can neither post nor take back such an id. A peer can send such a record."""
+    """A client can neither post nor retract such an id. A peer can send such a record."""
     assert code(post(admission, id=".media/1")) == "bad-id"
     assert code(admission.admission.retract(".media/1", None, T0)) == "bad-id"
     admission.admission.admit([wire(make(".media/1"))], PEER, T0)

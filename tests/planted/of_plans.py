@@ -4,9 +4,9 @@ from msgspec.structs import replace
 
 from cluster.engine import contacts
 from node.admission.series_order import SeriesOrder
-from node.series import firing, keeper, order
-from node.series.keeper import Keeper
+from node.series import firing, order, scheduler
 from node.series.plan import Lifetimes, message_of
+from node.series.scheduler import Scheduler
 from tests.planted.bug import Bug, Catcher, case
 from tests.sim.later import test_stories as stories
 
@@ -21,13 +21,13 @@ def instead(owner, name, replacement):
 
 
 def stamped_when_fired(patch) -> None:
-    fire = Keeper._fire
+    fire = Scheduler._fire
 
     def fire_now(self, plan, wall_ms):
-        patch.setattr(keeper, "message_of", lambda plan: message_of(plan)._replace(time_stamp=wall_ms))
+        patch.setattr(scheduler, "message_of", lambda plan: message_of(plan)._replace(time_stamp=wall_ms))
         fire(self, plan, wall_ms)
 
-    patch.setattr(Keeper, "_fire", fire_now)
+    patch.setattr(Scheduler, "_fire", fire_now)
 
 
 def majority_required(patch) -> None:
@@ -81,14 +81,14 @@ BUGS = (
     Bug(
         "no copies of plans",
         "a cancel expires before it meets its plan",
-        instead(Keeper, "_copy", lambda self, plan, wall_ms: self.ledger.copies.set(plan.name, 2**53)),
+        instead(Scheduler, "_copy", lambda self, plan, wall_ms: self.index.copies.set(plan.name, 2**53)),
         story(CANCEL, "cancel"),
         "cancelled, yet sent",
     ),
     Bug(
         "no empty plan after a retraction",
         "a retracted message is sent when its tombstone has expired",
-        instead(Keeper, "_retracted", _nothing),
+        instead(Scheduler, "_retracted", _nothing),
         story(CANCEL, "retract"),
         "cancelled, yet sent|false alarm",
     ),
@@ -116,7 +116,7 @@ BUGS = (
     Bug(
         "no check of alarms",
         "the alarm of a node that was cut off rings everywhere",
-        instead(Keeper, "is_false", lambda self, record: False),
+        instead(Scheduler, "is_false", lambda self, record: False),
         story(CUT_OFF, False),
         "a false alarm spreads",
     ),
@@ -136,14 +136,14 @@ BUGS = (
         "the next report withdraws a true alarm",
         instead(order, "disproves", lambda newer, planned, due_at: planned < newer.planned),
         TRUE_ALARM,
-        "a true alarm is withdrawn",
+        "a true alarm is retracted",
     ),
     Bug(
         "no gap in the proof",
         "slow reports elsewhere withdraw the true alarm of a shorter plan",
         proof_without(gap=0),
         TRUE_ALARM,
-        "a true alarm is withdrawn",
+        "a true alarm is retracted",
     ),
     Bug(
         "plans live a day",

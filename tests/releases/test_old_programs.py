@@ -5,9 +5,9 @@ import subprocess
 import sys
 from urllib.parse import quote
 
-import dayfly as package
 import pytest
 
+import dayfly as package
 import node.client
 from node.client import Client, NodeRefused, NodeUnreachable
 from tests.api.nodes import lone_node

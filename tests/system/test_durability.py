@@ -80,17 +80,17 @@ def test_records_of_peers_are_kept_too(tmp_path: Path) -> None:
     """A node also saves records that it received from other nodes."""
     with cluster() as c:
         writer = wait_answers(c.add())
-        keeper = wait_answers(c.add("--data-dir", str(tmp_path)))
-        wait_peers(keeper, 1)
+        scheduler = wait_answers(c.add("--data-dir", str(tmp_path)))
+        wait_peers(scheduler, 1)
         assert writer.get("/v1/node")["journal"] is None
         writer.post("from a peer", "id")
-        wait_until(lambda: keeper.records == 1, "the record has arrived")
-        wait_until(lambda: keeper.get("/v1/node")["journal"]["waiting"] == 0, "it is saved")
+        wait_until(lambda: scheduler.records == 1, "the record has arrived")
+        wait_until(lambda: scheduler.get("/v1/node")["journal"]["waiting"] == 0, "it is saved")
         writer.kill()
-        keeper.kill()
-        wait_answers(keeper.start())
-        assert [r["raw"] for r in keeper.listing()] == ["from a peer"]
-        assert keeper.get("/v1/node")["journal"]["restored"] == 1
+        scheduler.kill()
+        wait_answers(scheduler.start())
+        assert [r["raw"] for r in scheduler.listing()] == ["from a peer"]
+        assert scheduler.get("/v1/node")["journal"]["restored"] == 1
 
 
 def test_a_node_finds_its_cluster_again_by_the_saved_peers(tmp_path: Path) -> None:

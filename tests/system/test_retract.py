@@ -1,4 +1,4 @@
-"""Take a text back in a cluster of real nodes: soon it is on no node, in no file, and it does not come
+"""Retract a text in a cluster of real nodes: soon it is on no node, in no file, and it does not come
 back."""
 
 import os
@@ -68,7 +68,7 @@ def test_a_text_that_was_taken_back_is_gone_from_all_nodes_and_their_disks(tmp_p
 
 
 def test_readers_of_every_node_learn_of_it() -> None:
-    """Each node tells its readers, wherever the text was posted and taken back."""
+    """Each node tells its readers, wherever the text was posted and retracted."""
     with cluster() as c:
         nodes = c.start(3)
         nodes[0].post("text", "one")

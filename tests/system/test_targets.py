@@ -163,7 +163,7 @@ def moto(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeProces
 
 @pytest.mark.heavy
 def test_buckets_get_whole_files_or_nothing(moto: NodeProcess) -> None:
-    """Google's API for uploads is that of S3. A file that is taken back on its way leaves no parts."""
+    """Google's API for uploads is that of S3. A file that is retracted on its way leaves no parts."""
 
     def stored(key: str) -> Answer:
         return moto.ask("GET", f"/bucket{key}", authorization="Bearer any")

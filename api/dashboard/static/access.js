@@ -15,7 +15,7 @@ export function showPanels() {
   $("feed").hidden = $("topics").hidden = document.querySelector(".skip").hidden = isAccount || !session.read.length;
   const [first] = session.post;
   $("post-id").placeholder = first ? `Begins with ${visible(first)}, or is empty` : "The node makes one if this is empty";
-  const rights = [["read", "read"], ["post", "post"], ["retract", "take back"]].filter(([right]) => session[right].length);
+  const rights = [["read", "read"], ["post", "post"], ["retract", "retract"]].filter(([right]) => session[right].length);
   $("access-own").textContent = session.kind ? `You may ${rights.map(([right, verb]) => `${verb} ${prefixWords(session[right])}`).join("; ") || "do nothing"}.` : "";
 }
 

@@ -86,7 +86,7 @@ export class FolderView extends TransferView {
         if (ok === of) least = Math.min(least, of);
         else if (isStuck) say("partial", `stored on this node. ${path} is on only ${ok}/${plural(of, "node")}: a node has no room, or is blocked`);
       });
-      if (end === "gone") say("partial", `sent, but ${path} has expired, or was taken back`);
+      if (end === "gone") say("partial", `sent, but ${path} has expired, or was retracted`);
       if (end !== "everywhere") return;
     }
     say("good", `on ${least}/${plural(least, "node")}`);

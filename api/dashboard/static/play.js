@@ -91,7 +91,7 @@ async function end({ code, detail }) {
   video.load();
   video.hidden = $("about").hidden = $("choice").hidden = true;
   $("facts").textContent = $("job").textContent = "";
-  say({ retracted: "This video was taken back.", "not-found": "There is no such video, or it has expired." }[code] ?? sentence(detail));
+  say({ retracted: "This video was retracted.", "not-found": "There is no such video, or it has expired." }[code] ?? sentence(detail));
 }
 
 function show() {

@@ -25,13 +25,13 @@ export async function retract(id) {
     if (answer.ok) show(answer.status === 202 || receipt.reach.lost ? "partial" : "good", outcome(receipt.reach));
     else show("bad", receipt.detail);
   } catch {
-    show("bad", "The node did not answer, so the text may or may not be taken back. Try again.");
+    show("bad", "The node did not answer, so the text may or may not be retracted. Try again.");
   }
 }
 
 function outcome(reach) {
   const { ok, of, ms } = reach;
-  const gone = `Taken back on ${ok}/${plural(of, "node")} in ${count(ms)} ms.`;
+  const gone = `Retracted on ${ok}/${plural(of, "node")} in ${count(ms)} ms.`;
   return gone + caveats(reach, "may still serve the text");
 }
 

@@ -51,7 +51,7 @@ export class RowView {
     part(".arrived").textContent = entry.ageMs === null ? "" : `${record.source ? " · " : ""}arrived after ${measured(entry.ageMs)}`;
     part(".label").replaceChildren(...label(record.attributes));
     part(".label").hidden = !part(".label").hasChildNodes();
-    part(".retract").setAttribute("aria-label", `Take back ${name === record.id ? "" : "this value of "}${visible(name)}`);
+    part(".retract").setAttribute("aria-label", `Retract ${name === record.id ? "" : "this value of "}${visible(name)}`);
     part(".retract").hidden = !offers("retract", record.id);
     this.file = manifestIn(record);
     part(".copy").ariaLabel = `Copy ${this.file && !this.file.message ? "the address of " : ""}${visible(name)}`;

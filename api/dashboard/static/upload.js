@@ -76,6 +76,6 @@ class FileView extends TransferView {
       this.bars(nodes.map(({ name, chunks, state, rate, blocked_by: barrier }) => ({ name, state, share: chunks / all, words: barrier ? `blocked by ${barrier}` : rate ? `${bytes(rate)}/s` : (WORDS[state] ?? state) })));
       this.say(ok === of ? "good" : isStuck ? "partial" : "", `${bytes(this.file.size)} on ${ok}/${plural(of, "node")}${known}`);
     });
-    if (end === "gone") this.say("partial", "The file has expired, or was taken back.");
+    if (end === "gone") this.say("partial", "The file has expired, or was retracted.");
   }
 }

@@ -392,7 +392,7 @@ def _files(files: dict[str, Any]) -> Iterator[Finding]:
     states, keeps_all = files["states"], files["mode"] == "all"
     count, used = sum(states.values()), f"{byte_size(files['bytes'])} of {byte_size(files['bytes_max'])}"
     found = f"{states.get('complete', 0)} of {count} files are here, {used}"
-    fix = "start the node with a larger --files-max, free space on its disk, or take files back"
+    fix = "start the node with a larger --files-max, free space on its disk, or retract files"
     if left_out := states.get("no-room"):
         yield Finding("files", "warning", f"no room for {left_out} of {count} files; {used} are used", fix)
     elif keeps_all and files["bytes"] >= FULL_WARN * files["bytes_max"]:  # on-demand nodes evict

@@ -44,7 +44,7 @@ def retract(
     client: Client,
     as_json: bool,
 ) -> None:
-    """Take back a text, a file, a series or a folder on all nodes.
+    """Retract a text, a file, a series or a folder on all nodes.
 
     \b
     dayfly retract alerts/door
@@ -130,9 +130,9 @@ def _retract_folder(
     finally:
         if not wants_json(as_json):
             for name, count in sorted(counts.items()):
-                click.echo(f"{plain(name)}  taken back" + f", {count:,} versions" * (count > 1))
+                click.echo(f"{plain(name)}  retracted" + f", {count:,} versions" * (count > 1))
     if reach is not None and not wants_json(as_json):
-        click.echo(f"{plain(prefix)}  taken back{reached(reach)}")
+        click.echo(f"{plain(prefix)}  retracted{reached(reach)}")
     for name in waiting:
         tell(f"{name} stays, because it has an alarm or a message for later; retract it by its name")
     tell_lost(reach, "may still serve the folder")
@@ -174,12 +174,12 @@ def _retract_series(client: Client, name: str, query: dict[str, str | None], as_
     if wants_json(as_json):
         click.echo(json.dumps(shown))
     else:
-        click.echo(f"{plain(name)}  taken back, with all values and any plan{reached(reach)}")
+        click.echo(f"{plain(name)}  retracted, with all values and any plan{reached(reach)}")
     tell_lost(reach, "may still serve the values")
     if reach is not None and response.status == 202:
         end_partial(reach, query["wait"], "have deleted the values")
     if reach is None and query["wait"] is not None:
-        end("the node has taken the series back, but did not confirm that others have", EXIT_PARTIAL)
+        end("the node has retracted the series, but did not confirm that others have", EXIT_PARTIAL)
 
 
 def _ask_retract(
@@ -199,7 +199,7 @@ def _print_retracted(response: NodeResponse, query: dict[str, str | None], as_js
         click.echo(json.dumps(shown))
     else:
         free = datetime.fromtimestamp(receipt.expires_at / 1000).strftime("%a %H:%M:%S")
-        click.echo(f"{plain(receipt.id)}  taken back{reached(receipt.reach)}; the id is free again {free}")
+        click.echo(f"{plain(receipt.id)}  retracted{reached(receipt.reach)}; the id is free again {free}")
         if not receipt.held:
             click.echo("This node did not know the id. Check it for a typing error.")
         click.echo("Whoever has read the text still has it. If it was a password, change it.")

@@ -19,7 +19,7 @@ from node.logs import log_output
 from node.media.programs import NO_ENCODING
 from node.node import Node
 from node.settings.config import Config
-from node.settings.exposure import client_urls, exposed_doors, is_local_only, phone_urls
+from node.settings.exposure import client_urls, exposed_endpoints, is_local_only, phone_urls
 from node.system import confines_programs
 
 _log = structlog.get_logger("dayfly.node")
@@ -69,7 +69,7 @@ def _phone(config: Config, url: str, addresses: Sequence[str]) -> str:
 
 def _who(config: Config) -> str:
     access = config.access
-    anybody = "anybody who reaches it" if exposed_doors(config) else "anybody on this machine"
+    anybody = "anybody who reaches it" if exposed_endpoints(config) else "anybody on this machine"
     if not access.is_open:
         return "clients of this node need a token to read and to post."
     if access.anyone_reads and access.anyone_posts:
@@ -80,18 +80,18 @@ def _who(config: Config) -> str:
 
 def start_warnings(config: Config) -> list[str]:
     """Return what other machines can do without credentials, each with the fix."""
-    found, doors = [], exposed_doors(config)
+    found, endpoints = [], exposed_endpoints(config)
     if not (config.key_file or config.key or config.open or is_local_only(config.peer)):
         found.append(
             "there is no cluster key: anybody who can reach the peer port can read and post;"
             " use `dayfly init` or `dayfly keygen`, or allow this with --open"
         )
-    if doors and config.access.is_open:
+    if endpoints and config.access.is_open:
         found.append(
-            f"anybody who can reach the {' or the '.join(doors)} can {config.access.open_rights};"
+            f"anybody who can reach the {' or the '.join(endpoints)} can {config.access.open_rights};"
             " set --private, or use `dayfly init`"
         )
-    elif config.http_cert is None and set(doors) - {"proxy"}:
+    elif config.http_cert is None and set(endpoints) - {"proxy"}:
         found.append("clients send passwords and tokens unencrypted; set --http-cert to use HTTPS")
     return found
 

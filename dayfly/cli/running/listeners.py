@@ -197,7 +197,7 @@ def _use_secrets(access: Access, config: Config) -> None:
         write_token=config.write_token,
         read_token=config.read_token,
     )
-    access.ties.check()
+    access.grant_watcher.check()
 
 
 def _tls(config: Config) -> ssl.SSLContext | None:

@@ -17,7 +17,7 @@ from cachetools import FIFOCache
 from eventbus import Wakeup
 from node.files.files import FILES_MAX, File, Files
 from node.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFile, TargetError
-from node.files.targets.passage import Passage, Reader
+from node.files.targets.upload_tee import Reader, UploadTee
 from node.files.uploads import Upload
 from node.files.views import TargetView
 from node.settings.targets import BUCKET_OPTIONS, Target
@@ -48,8 +48,8 @@ class Targets:
     ) -> "Transfer":
         """Prepare to send a file while it arrives. `upload` is None if the node cannot keep it."""
         about = partial(ArrivingFile, id, name, content_type, size_max)
-        passage = Passage((lambda: upload.path) if upload else None)
-        return Transfer(self._queues, self._files, self._starting.send_nowait, id, about, passage)
+        tee = UploadTee((lambda: upload.path) if upload else None)
+        return Transfer(self._queues, self._files, self._starting.send_nowait, id, about, tee)
 
     def add(self, file: File) -> None:
         """Queue a file for each target, unless it is queued or was sent there."""
@@ -87,9 +87,9 @@ class Transfer:
         spawn: Callable[[Callable[[], Awaitable[None]]], None],
         id: str,
         about: Callable[[Callable[[int], bytes], Callable[[], None]], ArrivingFile],
-        passage: Passage,
+        tee: UploadTee,
     ) -> None:
-        self.passage = passage
+        self.tee = tee
         self._queues = queues
         self._files = files
         self._spawn = spawn
@@ -108,14 +108,14 @@ class Transfer:
                 self._running.add(queue)
                 self._again.discard(queue)
                 queue.streams += 1
-                self._spawn(partial(self._stream, queue, self.passage.join()))
+                self._spawn(partial(self._stream, queue, self.tee.join()))
 
     def keep(self, file: File) -> None:
         """The upload has become `file`. `Targets.wait` has the results."""
         if self._running:
             self._pin.enter_context(self._files.using(file))
-        self._file, self.passage.path = file, partial(self._queues[0].path, file)
-        self.passage.end()
+        self._file, self.tee.path = file, partial(self._queues[0].path, file)
+        self.tee.end()
         for queue in self._queues:
             if queue in self._running:
                 queue.results[file.record.key] = TargetView(queue.name, 0, "sending")
@@ -126,8 +126,8 @@ class Transfer:
 
     async def finish(self) -> list[TargetView]:
         """End a file that the node does not keep, and wait for the results."""
-        self.passage.end()
-        await self.passage.wait_until_read()
+        self.tee.end()
+        await self.tee.wait_until_read()
         while self._running:  # a dropped target has been cancelled
             await trio.lowlevel.checkpoint()
         for queue, result in self._results.items():
@@ -135,12 +135,12 @@ class Transfer:
         return [self._results[queue] for queue in self._queues]
 
     def close(self) -> None:
-        if not self.passage.is_whole or self._file is None:
-            self.passage.abort()
+        if not self.tee.is_whole or self._file is None:
+            self.tee.abort()
 
     async def _stream(self, queue: "_Queue", reader: Reader) -> None:
         def read(offset: int) -> bytes:
-            return trio.from_thread.run(self.passage.read, reader, offset)
+            return trio.from_thread.run(self.tee.read, reader, offset)
 
         arriving, began_s = self._about(read, trio.from_thread.check_cancelled), trio.current_time()
         error = None
@@ -153,7 +153,7 @@ class Transfer:
         queue.streams -= 1
         if error and queue.may_take_whole(arriving, error):
             self._again.add(queue)
-        self.passage.leave(reader)
+        self.tee.leave(reader)
         if self._file is not None:
             queue.settle(self._file, self._results[queue], queue in self._again)
         if not self._running:
@@ -272,7 +272,7 @@ class _Queue:
 
     def path(self, file: File) -> Path:
         if (path := self._files.path(file)) is None:
-            raise TargetError(410, "the file has expired, was taken back, or is no longer on this node")
+            raise TargetError(410, "the file has expired, was retracted, or is no longer on this node")
         return path
 
     # --- in the thread ----------------------------------------------------------------------------------

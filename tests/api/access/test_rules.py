@@ -165,7 +165,7 @@ def test_without_a_password_only_the_own_machine_takes_records_back(
 
 
 def test_a_password_for_posting_is_enough_to_take_records_back() -> None:
-    """If posting needs credentials, these also allow clients on other machines to take records back."""
+    """If posting needs credentials, these also allow clients on other machines to retract records."""
     path = "/v1/records/x"
     for credentials in (WRITERS, FULL):
         assert code(Access(credentials=credentials), "DELETE", path) == "auth-required"

@@ -11,8 +11,8 @@ from api import HttpLimits
 from api.feeds import hub
 from api.login import passwords
 from api.redis.resp import array
-from tests.api.access import doors as doors_module
-from tests.api.access.doors import ADMIN, ALL, PATCH, TUS, command, private_node, request
+from tests.api.access import endpoints as endpoints_module
+from tests.api.access.endpoints import ADMIN, ALL, PATCH, TUS, command, private_node, request
 from tests.api.live import live
 from tests.api.rawhttp import RawClient, eventually
 
@@ -22,23 +22,23 @@ LOGIN = json.dumps({"user_name": "ann", "pwd": "secret"}).encode()
 BEGIN = ("POST /v1/uploads", b"x", *PATCH, "Upload-Length: 2")
 
 
-async def send(doors, token, line, body=b"", *headers, length=None):
-    client = await doors.server.client(GREEDY)
+async def send(endpoints, token, line, body=b"", *headers, length=None):
+    client = await endpoints.server.client(GREEDY)
     await client.say(request(line, token, body, *headers, length=length))
     return client
 
 
-async def begin(doors, token, line=BEGIN[0], body=BEGIN[1]):
-    client = await send(doors, token, line, body, *BEGIN[2:])
+async def begin(endpoints, token, line=BEGIN[0], body=BEGIN[1]):
+    client = await send(endpoints, token, line, body, *BEGIN[2:])
     async with client.stream:
         return await client.answer()
 
 
-async def owner_is_served(doors):
-    assert (await doors.ask("POST /alerts", ADMIN, b"fire")).status == 200
-    assert (await doors.ask(BEGIN[0], ADMIN, b"xy", *BEGIN[2:])).status == 201
-    assert (await doors.ask("GET /alerts/json", ADMIN, head_only=True)).status == 200
-    async with doors.redis(ADMIN) as redis:
+async def owner_is_served(endpoints):
+    assert (await endpoints.ask("POST /alerts", ADMIN, b"fire")).status == 200
+    assert (await endpoints.ask(BEGIN[0], ADMIN, b"xy", *BEGIN[2:])).status == 201
+    assert (await endpoints.ask("GET /alerts/json", ADMIN, head_only=True)).status == 200
+    async with endpoints.redis(ADMIN) as redis:
         assert await command(redis, "PSUBSCRIBE", "own*") == "*3"
 
 
@@ -49,63 +49,63 @@ def few_uploads(monkeypatch):
 
 
 async def test_unfinished_uploads(few_uploads):
-    async with private_node() as doors:
-        token = await doors.token(post=("in/",))
-        assert [(await begin(doors, token, body=b"")).status for _ in range(5)] == [201] * 5
-        statuses = [(await begin(doors, token)).status for _ in range(5)]
-        await owner_is_served(doors)
+    async with private_node() as endpoints:
+        token = await endpoints.token(post=("in/",))
+        assert [(await begin(endpoints, token, body=b"")).status for _ in range(5)] == [201] * 5
+        statuses = [(await begin(endpoints, token)).status for _ in range(5)]
+        await owner_is_served(endpoints)
         assert statuses == [201] * 3 + [503] * 2
 
 
 @pytest.mark.parametrize("anonymous", [False, True])
 async def test_revoking_deletes_the_unfinished_uploads_of_that_token(anonymous):
-    async with private_node() as doors:
-        other = await doors.token("other", post=("out/",))
-        token = await doors.token(post=("in/",), anonymous=anonymous)
-        token, uploads = "" if anonymous else token, doors.node.uploads.resumable
-        kept, _, busy = [(await begin(doors, each)).headers["location"] for each in (other, token, token)]
+    async with private_node() as endpoints:
+        other = await endpoints.token("other", post=("out/",))
+        token = await endpoints.token(post=("in/",), anonymous=anonymous)
+        token, uploads = "" if anonymous else token, endpoints.node.uploads.resumable
+        kept, _, busy = [(await begin(endpoints, each)).headers["location"] for each in (other, token, token)]
         paths = [upload.path for upload in uploads.values()]
-        await send(doors, token, f"PATCH {busy}", b"", *PATCH, "Upload-Offset: 1", length=1)
+        await send(endpoints, token, f"PATCH {busy}", b"", *PATCH, "Upload-Offset: 1", length=1)
         await eventually(lambda: any(upload.is_open for upload in uploads.values()))
-        await doors.json("DELETE /v1/admin/tokens/limited", ADMIN)
+        await endpoints.json("DELETE /v1/admin/tokens/limited", ADMIN)
         await eventually(lambda: [path.exists() for path in paths] == [True, False, False], 10)
-        assert (await doors.ask(f"HEAD {kept}", other, b"", *TUS)).headers["upload-offset"] == "1"
+        assert (await endpoints.ask(f"HEAD {kept}", other, b"", *TUS)).headers["upload-offset"] == "1"
 
 
 async def test_topics_of_subscriptions(monkeypatch):
     monkeypatch.setattr(hub, "PREFIXES_MAX", 40)
-    async with private_node() as doors:
-        token, line = await doors.token(read=ALL), f"GET /{','.join('abcdefghij')}/json"
-        statuses = [(await (await send(doors, token, line)).answer(True)).status for _ in range(5)]
-        await owner_is_served(doors)
+    async with private_node() as endpoints:
+        token, line = await endpoints.token(read=ALL), f"GET /{','.join('abcdefghij')}/json"
+        statuses = [(await (await send(endpoints, token, line)).answer(True)).status for _ in range(5)]
+        await owner_is_served(endpoints)
         assert statuses == [200] * 3 + [503] * 2
 
 
 async def test_bodies(monkeypatch):
     limits = partial(HttpLimits, body_bytes_max=50_001, bodies_bytes_max=200_000, body_timeout_s=600)
-    monkeypatch.setattr(doors_module, "HttpLimits", limits)
-    async with private_node() as doors:
-        token = await doors.token(post=("in/",))
-        almost = partial(send, doors, token, "POST /v1/records", bytes(50_000), length=50_001)
+    monkeypatch.setattr(endpoints_module, "HttpLimits", limits)
+    async with private_node() as endpoints:
+        token = await endpoints.token(post=("in/",))
+        almost = partial(send, endpoints, token, "POST /v1/records", bytes(50_000), length=50_001)
         for _ in range(3):
             await almost()
-        await eventually(lambda: doors.server.statistics.body_bytes == 150_000, 10)
+        await eventually(lambda: endpoints.server.statistics.body_bytes == 150_000, 10)
         refused = await (await almost()).answer()
         assert (refused.status, b"one address" in refused.body) == (503, True)
-        await owner_is_served(doors)
+        await owner_is_served(endpoints)
 
 
 async def test_redis_patterns():
     async def subscribe(first):
-        client = await RawClient.connect(doors.redis_port, GREEDY)
+        client = await RawClient.connect(endpoints.redis_port, GREEDY)
         clients.append(client)
         await command(client, "AUTH", token)
         return await command(client, "PSUBSCRIBE", *(f"{n}*" for n in range(first, first + 32)))
 
-    async with private_node() as doors:
-        token, clients = await doors.token(read=ALL), []
+    async with private_node() as endpoints:
+        token, clients = await endpoints.token(read=ALL), []
         answers = [(await subscribe(32 * n))[:9] for n in range(8)]
-        await owner_is_served(doors)
+        await owner_is_served(endpoints)
         assert answers == ["*3"] * 6 + ["-ERR busy"] * 2
         assert await subscribe(32) == "*3"  # clients behind one proxy may have the same patterns
         await clients[0].say(array(["PUNSUBSCRIBE"]) + array(["PING"]))
@@ -120,16 +120,16 @@ async def test_logins(monkeypatch):
         statuses.append((await client.answer()).status)
 
     gate, statuses = threading.Event(), []
-    async with private_node() as doors, trio.open_nursery() as nursery:
-        await doors.json("POST /user", ADMIN, LOGIN, JSON)
+    async with private_node() as endpoints, trio.open_nursery() as nursery:
+        await endpoints.json("POST /user", ADMIN, LOGIN, JSON)
         monkeypatch.setattr(passwords, "_find", lambda accounts, _: gate.wait(60) and accounts[0])
         try:
             for _ in range(20):
-                nursery.start_soon(log_in, await send(doors, "", "POST /user/ann", LOGIN, JSON))
+                nursery.start_soon(log_in, await send(endpoints, "", "POST /user/ann", LOGIN, JSON))
             await eventually(lambda: len(statuses) == 8, 10)
-            owner = await doors.server.client()
+            owner = await endpoints.server.client()
             await owner.say(request("POST /user/ann", "", LOGIN, JSON))
-            assert (await doors.ask("POST /alerts", ADMIN, b"fire")).status == 200
+            assert (await endpoints.ask("POST /alerts", ADMIN, b"fire")).status == 200
         finally:
             gate.set()
         assert (await owner.answer()).status == 200

@@ -6,10 +6,10 @@ from ipaddress import ip_network
 import pytest
 import trio
 
+from api.access.client_location import ClientLocation
 from api.access.credentials import Credentials
 from api.access.proxies import Sender
 from api.access.rules import Access
-from api.access.visitor import Visitor
 from cluster.client_url import LinkedPeer
 from cluster.tokens.entry import Entry, key_of
 from node.data.saved_unencrypted import FILE_NAME, keep_unencrypted, read_unencrypted
@@ -79,6 +79,6 @@ async def test_a_valid_secret_is_named_until_it_ends_and_can_be_refused(fast, tm
     [("http", True, "http"), ("https", True, "https"), ("http", False, "https")],
 )
 def test_a_client_keeps_its_scheme_where_the_peer_speaks_it(came_by, also_plain, sent_to):
-    visitor = Visitor("10.0.0.9", "10.0.0.1", f"{came_by}://10.0.0.1:8080", "10.0.0.1")
+    location = ClientLocation("10.0.0.9", "10.0.0.1", f"{came_by}://10.0.0.1:8080", "10.0.0.1")
     peer = LinkedPeer(b"", "b", "https://10.0.0.2:8080", True, also_plain=also_plain)
-    assert visitor.url_of(peer) == f"{sent_to}://10.0.0.2:8080"
+    assert location.url_of(peer) == f"{sent_to}://10.0.0.2:8080"

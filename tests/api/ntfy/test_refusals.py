@@ -2,7 +2,7 @@
 
 from structlog.testing import capture_logs
 
-from tests.api.access.doors import private_node
+from tests.api.access.endpoints import private_node
 
 
 async def test_a_refused_subscription_is_logged_rarely_for_each_token():

@@ -9,7 +9,7 @@ from schemathesis.openapi.checks import RejectedPositiveData, UnsupportedMethodR
 EXCUSED = [
     # Operation, status, text in the answer. JSON Schema cannot express any of these reasons.
     # It depends on what the node holds: a retracted id, a range past the end, a file that is no video.
-    ("", 410, "taken back"),
+    ("", 410, "retracted"),
     ("GET ", 416, "range"),
     (r"\S+ /v1/(videos|jobs)", 415, "not-media"),
     # Limits are in bytes, and maxLength counts characters. A file's name may come from its id or its form.

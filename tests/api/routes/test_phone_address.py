@@ -2,22 +2,22 @@
 
 import pytest
 
-from api.access.visitor import Visitor
+from api.access.client_location import ClientLocation
 from api.routes.phone import Certificate, instructions, servers
 from cluster.address import format_address
 from dayfly.cli.phone import code_lines
 from tests.cluster.peer import config
 
 LAN = ("lan", "true")
-HERE = Visitor("127.0.0.1", "localhost", "http://localhost:8080", "127.0.0.1")
-PORT_OF_CONTAINER = Visitor("172.17.0.1", "localhost", "http://localhost:8080", "172.17.0.2")
-ALIAS_OF_LOOPBACK = Visitor("127.0.0.1", "desk", "http://desk:8080", "127.0.1.1")
-NEIGHBOUR = Visitor("192.0.2.9", "192.0.2.3", "http://192.0.2.3:8080", "192.0.2.3")
-PROXIED = Visitor("", "a.example", "https://a.example", "")
+HERE = ClientLocation("127.0.0.1", "localhost", "http://localhost:8080", "127.0.0.1")
+PORT_OF_CONTAINER = ClientLocation("172.17.0.1", "localhost", "http://localhost:8080", "172.17.0.2")
+ALIAS_OF_LOOPBACK = ClientLocation("127.0.0.1", "desk", "http://desk:8080", "127.0.1.1")
+NEIGHBOUR = ClientLocation("192.0.2.9", "192.0.2.3", "http://192.0.2.3:8080", "192.0.2.3")
+PROXIED = ClientLocation("", "a.example", "https://a.example", "")
 
 
 @pytest.mark.parametrize(
-    ("flags", "visitor", "addresses", "expected"),
+    ("flags", "location", "addresses", "expected"),
     [
         ([LAN], HERE, ["192.0.2.2", "192.0.2.3"], ["http://192.0.2.2:8080", "http://192.0.2.3:8080"]),
         ([LAN], HERE, ["fd00::2"], ["http://[fd00::2]:8080"]),
@@ -33,9 +33,9 @@ PROXIED = Visitor("", "a.example", "https://a.example", "")
         ([LAN], PORT_OF_CONTAINER, ["172.17.0.2"], "--public-url"),
     ],
 )
-def test_the_address_is_one_that_a_phone_reaches_or_the_fix_is_named(flags, visitor, addresses, expected):
+def test_the_address_is_one_that_a_phone_reaches_or_the_fix_is_named(flags, location, addresses, expected):
     settings = config(*flags)
-    found = servers(settings, visitor, f"http://{format_address(*settings.http)}", addresses)
+    found = servers(settings, location, f"http://{format_address(*settings.http)}", addresses)
     if isinstance(expected, list):
         assert found == expected
     else:

@@ -1,4 +1,4 @@
-"""`DELETE /v1/records/{id}`: take a text back. Afterwards no route shows it, and readers learn of it."""
+"""`DELETE /v1/records/{id}`: retract a text. Afterwards no route shows it, and readers learn of it."""
 
 import json
 from typing import Any
@@ -28,7 +28,7 @@ def test_a_text_that_was_taken_back_is_shown_nowhere() -> None:
         node.post("other", "two")
         receipt = take_back(node, "one")
         assert (receipt["result"], receipt["held"], receipt["id"]) == ("retracted", True, "one")
-        assert "signature" not in receipt  # whoever has it could take the id back again later
+        assert "signature" not in receipt  # whoever has it could retract the id again later
         answers = [node.ask(method, "/v1/records/one") for method in ("GET", "HEAD")]
         answers += [node.ask("PUT", "/v1/records/one", text) for text in ("secret", "new")]
         assert [answer.status for answer in answers] == [410] * 4

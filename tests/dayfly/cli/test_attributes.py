@@ -87,7 +87,7 @@ def test_retract_says_what_it_cannot_do(node: NodeProcess) -> None:
     """On a terminal, the command ends with what a retraction cannot undo. It also shows typing errors."""
     node.post("sesame", "secret")
     shown = " ".join(on_terminal("retract", "secret", "--node", node.url).split())
-    assert "secret taken back; the id is free again " in shown
+    assert "secret retracted; the id is free again " in shown
     assert shown.endswith("Whoever has read the text still has it. If it was a password, change it.")
     assert "did not know" not in shown
     assert "This node did not know the id." in on_terminal("retract", "secrte", "--node", node.url)

@@ -9,9 +9,9 @@ from cluster.engine.contacts import WAKING_S, Contact, Contacts
 from cluster.protocol.engine_io import Now
 from eventbus import RecordStored
 from node.admission import PostedRecord, PostResult, Submission, is_hidden
-from node.series.keeper import Keeper
 from node.series.plan import TEXT_BYTES_MAX, Lifetimes, Plan, draft_of, read_plan
 from node.series.planner import Planner, Scheduled
+from node.series.scheduler import Scheduler
 from node.series.values import Values
 from storage import StoreLimits
 from tests.node.admissions import MINUTE_MS, T0, TTL_MS, Replica
@@ -31,8 +31,8 @@ class Host(Replica):
     def start(self, expired=()):
         parts = self.store, self.bus, self.admission
         self.values = Values(*parts, lambda: self.wall_ms)
-        self.keeper = Keeper(*parts, self.values, self.ttl_ms, lambda: self.wall_ms, expired)
-        self.plans = Planner(self.keeper, self.store, self.admission, self.values, lambda: self.wall_ms)
+        self.scheduler = Scheduler(*parts, self.values, self.ttl_ms, lambda: self.wall_ms, expired)
+        self.plans = Planner(self.scheduler, self.store, self.admission, self.values, lambda: self.wall_ms)
 
     @property
     def now(self):
@@ -46,7 +46,7 @@ class Host(Replica):
     def tick(self, after_ms=0, contacts=ALONE):
         self.wall_ms += after_ms
         self.store.expire(self.wall_ms, 10**6)
-        return self.keeper.tick(contacts, self.now)
+        return self.scheduler.tick(contacts, self.now)
 
     def shown(self):
         return [record.raw for record in self.records() if not is_hidden(record)]
@@ -69,7 +69,7 @@ def test_a_report_whose_plan_is_refused_does_not_say_that_it_is_back(monkeypatch
     a.expect()
     a.tick(MINUTE_MS)
     with monkeypatch.context() as patch:
-        patch.setattr(a.keeper, "store", lambda *_: Submission(PostResult.FULL))
+        patch.setattr(a.scheduler, "store", lambda *_: Submission(PostResult.FULL))
         refusal = a.plans.schedule(NAME, PostedRecord("alarm"), a.wall_ms + MINUTE_MS, "back")
     assert (refusal.result, a.shown()) == (PostResult.FULL, ["alarm"])
     a.expect()
@@ -124,7 +124,7 @@ def test_copies_carry_a_plan_through_six_days_of_new_nodes_and_then_end():
         a.tick(HOUR_MS // 2)
     assert a.shown() == ["alarm"]
     a.tick(3 * TTL_MS)
-    assert (a.records(), len(a.keeper.ledger), a.keeper.wait_s(a.now)) == ([], 0, inf)
+    assert (a.records(), len(a.scheduler.index), a.scheduler.wait_s(a.now)) == ([], 0, inf)
 
 
 def test_renewals_level_off_after_an_hour():
@@ -206,7 +206,7 @@ def test_a_full_store_refuses_plans_but_sends_those_it_took():
 def test_a_refusal_gives_the_reason_and_stores_nothing(name, posted, in_ms, code, words):
     a = Host()
     verdict = a.plans.schedule(name, posted, T0 + in_ms, "back").verdict
-    assert (verdict.code, a.records(), len(a.keeper.ledger)) == (code, [], 0)
+    assert (verdict.code, a.records(), len(a.scheduler.index)) == (code, [], 0)
     assert words in verdict.reason
 
 
@@ -260,7 +260,7 @@ def test_a_malformed_plan_is_ignored(raw):
     a.take(
         Record.of(VERSION_1_ID, raw, a.chain.sign(VERSION_1_ID, raw, "ttl: 60\n"), T0, "ttl: 60\n", TTL_MS)
     )
-    assert (len(a.records()), len(a.keeper.ledger)) == (1, 0)
+    assert (len(a.records()), len(a.scheduler.index)) == (1, 0)
 
 
 def test_a_full_node_notes_plans_only_up_to_the_limits_of_its_store():
@@ -273,7 +273,7 @@ def test_a_full_node_notes_plans_only_up_to_the_limits_of_its_store():
     assert full.plans.get("a/0") == a.plans.get("a/0")
 
 
-def test_a_plan_that_the_store_takes_is_noted_even_if_the_ledger_is_full():
+def test_a_plan_that_the_store_takes_is_noted_even_if_the_index_is_full():
     a, small = Host(), Host(limits=StoreLimits(4))
     for number in range(5):
         small.take(*a.expect(TTL_MS, f"a/{number}").records)
@@ -307,4 +307,4 @@ def test_a_message_that_two_nodes_took_across_a_cut_comes_once(heals_ms, set_lat
         for host in (a, b):
             host.tick(MINUTE_MS)
     assert [sorted(host.shown()) for host in (a, b)] == [["bins", *["done"] * set_later]] * 2
-    assert [host.keeper.totals[key] for host in (a, b) for key in ("missed", "withdrawn")] == [0] * 4
+    assert [host.scheduler.totals[key] for host in (a, b) for key in ("missed", "withdrawn")] == [0] * 4

@@ -130,7 +130,7 @@ async def test_a_plan_that_expired_in_the_journal_is_still_sent(tmp_path, autoju
 
 async def test_without_plans_the_driver_sleeps(tmp_path, autojump_clock):
     node = Node(config(tmp_path), lambda: Now(trio.current_time(), T0 + int(trio.current_time() * 1000)))
-    node.plans.keeper.tick = lambda *arguments: pytest.fail("it woke")
+    node.plans.scheduler.tick = lambda *arguments: pytest.fail("it woke")
     async with running(node):
         node.submit_many([PostedRecord("21.5", "home/1", attributes={"series": "temp"})])
         await trio.sleep(120)

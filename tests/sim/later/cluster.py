@@ -59,7 +59,7 @@ class Cluster:
     def cancel(self, host, name):
         done = host.plans.cancel(name)
         assert done.result is PostResult.STORED, done
-        self.promises.posted(host, name, host.keeper.ledger.get(name).planned)
+        self.promises.posted(host, name, host.scheduler.index.get(name).planned)
 
     def retract(self, host, plan):
         self.promises.retracted.add(plan.id)

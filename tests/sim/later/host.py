@@ -1,5 +1,5 @@
-"""A simulated node with the real index of values, keeper and planner. It stands in for node/series/driver.py
-and for the journal."""
+"""A simulated node with the real index of values, scheduler and planner. It stands in for
+node/series/driver.py and for the journal."""
 
 from functools import partial
 from math import inf
@@ -8,9 +8,9 @@ from cluster.protocol import engine_io as io
 from cluster.service import LEAVING
 from eventbus import RecordExpired, RecordRetracted, RecordStored
 from node.admission import is_hidden
-from node.series.keeper import Keeper
 from node.series.plan import read_plan
 from node.series.planner import Planner
+from node.series.scheduler import Scheduler
 from node.series.values import Values
 from tests.sim import host
 from tests.sim.host import Host
@@ -21,7 +21,7 @@ class PlanHost(Host):
     """`released`: like 1ab1b01, it stores and forwards plans without reading them.
 
     Attributes:
-        seen: by name, when each rank first arrived. Unlike the ledger, it does not depend on the rule.
+        seen: by name, when each rank first arrived. Unlike the index, it does not depend on the rule.
         shown: by id, when each message reached the feeds.
         running_s: the start, or the end of the last pause.
     """
@@ -41,10 +41,10 @@ class PlanHost(Host):
             self.values = Values(self.store, self.bus, self.admission, self.wall_ms)
             expired = [record for record in journal if record not in living and read_plan(record)]
             parts = self.store, self.bus, self.admission, self.values, self.ttl_ms, self.wall_ms
-            self.keeper = Keeper(*parts, expired)
-            self.plans = Planner(self.keeper, self.store, self.admission, self.values, self.wall_ms)
-            self.keeper.on_change = partial(self._keep_in, 0.0)
-            self._keep_in(self.keeper.wait_s(self.now()))
+            self.scheduler = Scheduler(*parts, expired)
+            self.plans = Planner(self.scheduler, self.store, self.admission, self.values, self.wall_ms)
+            self.scheduler.on_change = partial(self._keep_in, 0.0)
+            self._keep_in(self.scheduler.wait_s(self.now()))
         self.bus.listen(self._on_events)
 
     def journal(self):
@@ -93,9 +93,9 @@ class PlanHost(Host):
     def _keep(self, timer):
         if timer is self._timer:
             now = self.now()
-            if probe := self.keeper.tick(self.engine.contacts(now), now):
+            if probe := self.scheduler.tick(self.engine.contacts(now), now):
                 self.feed(probe)
-            self._keep_in(self.keeper.wait_s(now))
+            self._keep_in(self.scheduler.wait_s(now))
 
     def _sweep(self):
         expired = self.store.expire(self.wall_ms(), 10**6)

@@ -64,7 +64,7 @@ class Promises:
             return
         if record.is_tombstone:
             if not self.is_false(plan):
-                raise Violation(f"a true alarm is withdrawn: {host}, {plan}")
+                raise Violation(f"a true alarm is retracted: {host}, {plan}")
             return
         if self.messages.setdefault(plan.id, record).digest != record.digest or plan.id in host.shown:
             raise Violation(f"twice: {host} has a second record for {plan}")

@@ -13,7 +13,7 @@ from node.files.views import BarrierView, CopyView
 OFF = "off"
 
 
-class Whereabouts:
+class ReplicaMap:
     def __init__(self, cluster: ClusterService, *, is_off: bool) -> None:
         self._cluster, self._is_off = cluster, is_off
         self._connections, self._swarm = cluster.data_connections, cluster.data_connections.swarm

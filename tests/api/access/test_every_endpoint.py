@@ -14,7 +14,7 @@ from werkzeug.exceptions import HTTPException
 from api import Feeds, HttpLimits, ServerStatistics, create_app
 from api.access.grant import needs_of
 from api.access.rules import ADMIN_PATHS_PREFIX
-from tests.api.access.doors import ADMIN, ALL, FORM, PATCH, TUS, bearer, command, form, private_node
+from tests.api.access.endpoints import ADMIN, ALL, FORM, PATCH, TUS, bearer, command, form, private_node
 from tests.api.live import handshake, make_node
 from tests.api.rawhttp import eventually, frame
 
@@ -144,30 +144,30 @@ ROWS = (
 )
 
 
-async def tokens_by_right(doors):
+async def tokens_by_right(endpoints):
     """Return the token for each right and case."""
     everything = {**dict.fromkeys(RIGHTS, ALL), "encode": True}
     common = {
         "none": "",
-        "expired": await doors.token(expires_ms=1, **everything),
-        "revoked": await doors.token("revoked", **everything),
-        "prefix": await doors.token(**dict.fromkeys(RIGHTS, ("other/",)), encode=True),
+        "expired": await endpoints.token(expires_ms=1, **everything),
+        "revoked": await endpoints.token("revoked", **everything),
+        "prefix": await endpoints.token(**dict.fromkeys(RIGHTS, ("other/",)), encode=True),
     }
-    await doors.node.tokens.revoke("revoked")
+    await endpoints.node.tokens.revoke("revoked")
     tokens = {
         right: common
         | {
-            "lacking": await doors.token(**everything | {right: ()}),
-            "right": await doors.token(**{right: ("in/",)}, encode=right == "post"),
+            "lacking": await endpoints.token(**everything | {right: ()}),
+            "right": await endpoints.token(**{right: ("in/",)}, encode=right == "post"),
         }
         for right in RIGHTS
     }
     return tokens | {
         "public": {"none": ""},
         "any": common | {"right": tokens["post"]["right"]},
-        "everything": tokens["read"] | {"right": await doors.token(read=ALL)},
-        "retract everything": tokens["retract"] | {"right": await doors.token(read=ALL, retract=ALL)},
-        "admin": common | {"lacking": await doors.token(**everything), "right": ADMIN},
+        "everything": tokens["read"] | {"right": await endpoints.token(read=ALL)},
+        "retract everything": tokens["retract"] | {"right": await endpoints.token(read=ALL, retract=ALL)},
+        "admin": common | {"lacking": await endpoints.token(**everything), "right": ADMIN},
     }
 
 
@@ -184,16 +184,16 @@ def held_inside(node):
     return [record.digest for _, record in arrived if record and not record.id.startswith("other/")]
 
 
-async def fill(doors, poster):
+async def fill(endpoints, poster):
     for line in ("records/in/text", "records/in/gone", "files/in/file", "files/in/film.mp4"):
-        await doors.json(f"PUT /v1/{line}", ADMIN, BYTES)
+        await endpoints.json(f"PUT /v1/{line}", ADMIN, BYTES)
     for body in (b"SECRET 1", b"SECRET 2"):
-        await doors.json("PUT /v1/files/in/named?version=1", ADMIN, body)
-    await doors.json("PUT /v1/series/in/value", ADMIN, b"1")
-    await doors.json("POST /in?in=1h", ADMIN, BYTES)
-    await doors.json("DELETE /v1/records/in/gone", ADMIN)
-    begun = await doors.ask("POST /v1/uploads", poster, b"", *TUS, "Upload-Length: 9")
-    job = await doors.json("GET /v1/videos/in/film.mp4", ADMIN)
+        await endpoints.json("PUT /v1/files/in/named?version=1", ADMIN, body)
+    await endpoints.json("PUT /v1/series/in/value", ADMIN, b"1")
+    await endpoints.json("POST /in?in=1h", ADMIN, BYTES)
+    await endpoints.json("DELETE /v1/records/in/gone", ADMIN)
+    begun = await endpoints.ask("POST /v1/uploads", poster, b"", *TUS, "Upload-Length: 9")
+    job = await endpoints.json("GET /v1/videos/in/film.mp4", ADMIN)
     return {"upload": begun.headers["location"], "job": job["key"]}
 
 
@@ -214,8 +214,8 @@ async def test_each_route_has_a_row_and_declares_its_right():
     assert set(sockets.by_path) <= {path.partition("?")[0] for _, path, _ in SOCKETS}
 
 
-async def http_faults(doors, tokens):
-    places, faults = await fill(doors, tokens["post"]["right"]), []
+async def http_faults(endpoints, tokens):
+    places, faults = await fill(endpoints, tokens["post"]["right"]), []
     for row in ROWS:
         line = row.line.format(**places)
         also_head = (
@@ -223,13 +223,13 @@ async def http_faults(doors, tokens):
         )
         for asked in (line, line.replace("GET", "HEAD", 1))[: 1 + also_head]:
             for case, token in tokens[row.right].items():
-                before = held_inside(doors.node)
-                answer = await doors.ask(asked, token, row.body, *row.headers, head_only=row.endless)
+                before = held_inside(endpoints.node)
+                answer = await endpoints.ask(asked, token, row.body, *row.headers, head_only=row.endless)
                 if answer.status != expected(row, case):
                     faults.append(f"{asked}, {case}: {answer.status} {answer.body[:150]}")
                 leaks = b"SECRET" in answer.body or (answer.status == 200 and b'"in/' in answer.body)
                 is_refused = case != "right" and row.right in RIGHTS
-                if is_refused and ((leaks and row.right == "read") or held_inside(doors.node) != before):
+                if is_refused and ((leaks and row.right == "read") or held_inside(endpoints.node) != before):
                     faults.append(f"{asked}, {case}: showed or changed a record")
     return faults
 
@@ -244,9 +244,9 @@ SOCKETS = (
 )
 
 
-async def socket_status(doors, path, message, token):
+async def socket_status(endpoints, path, message, token):
     """Return 200 if the socket serves the request, or else the status of its refusal."""
-    client, headers = await doors.server.client(), bearer(token)
+    client, headers = await endpoints.server.client(), bearer(token)
     if path.endswith("auth="):
         path, headers = path + urlsafe_b64encode(f"Bearer {token}".encode()).decode() * bool(token), ()
     async with client.stream:
@@ -260,16 +260,16 @@ async def socket_status(doors, path, message, token):
         if path.startswith("/websocket"):  # a publisher gets no record before the answer to its ping
             await client.say(frame(b"", 9) + frame(b"", 9))
             await client.until(b"\x8a\x00")
-            return 200 if doors.feeds.statistics.open["raw"] else 403
+            return 200 if endpoints.feeds.statistics.open["raw"] else 403
         return 200
 
 
-async def socket_faults(doors, tokens):
+async def socket_faults(endpoints, tokens):
     faults = []
     for right, path, message in SOCKETS:
         for case, token in tokens[right].items():
-            status = await socket_status(doors, path, message, token)
-            await eventually(lambda: not any(doors.feeds.statistics.open.values()))
+            status = await socket_status(endpoints, path, message, token)
+            await eventually(lambda: not any(endpoints.feeds.statistics.open.values()))
             if status != expected(Row(right, path), case):
                 faults.append(f"{path} {message}, {case}: {status}")
     return faults
@@ -285,13 +285,13 @@ REDIS = (
 )
 
 
-async def redis_faults(doors, tokens):
+async def redis_faults(endpoints, tokens):
     faults, codes = [], {"prefix": "-NOPERM", "lacking": "-NOPERM", "none": "-NOAUTH"}
     for right, commands, ok in REDIS:
         for case, token in tokens[right].items():
             for login in (("AUTH", token), ("AUTH", "anybody", token), ("HELLO", "2", "AUTH", "me", token)):
-                before = held_inside(doors.node)
-                async with doors.redis() as client:
+                before = held_inside(endpoints.node)
+                async with endpoints.redis() as client:
                     replies = [await command(client, *login)] if token else []
                     if replies == ["*14"]:
                         await client.until(b"modules\r\n*0\r\n")
@@ -301,15 +301,15 @@ async def redis_faults(doors, tokens):
                     is_good = not errors and replies[-1].startswith(ok)
                 else:
                     is_good = errors[:1] == [codes.get(case, "-WRONGPASS")] and replies[-1].startswith("-")
-                    is_good &= held_inside(doors.node) == before
+                    is_good &= held_inside(endpoints.node) == before
                 if not is_good:
                     faults.append(f"{login[0]} {commands}, {case}: {replies}")
     return faults
 
 
 @pytest.mark.heavy
-async def test_each_door_refuses_all_but_the_right_token():
-    async with private_node() as doors:
-        tokens = await tokens_by_right(doors)
-        faults = [await each(doors, tokens) for each in (http_faults, socket_faults, redis_faults)]
+async def test_each_endpoint_refuses_all_but_the_right_token():
+    async with private_node() as endpoints:
+        tokens = await tokens_by_right(endpoints)
+        faults = [await each(endpoints, tokens) for each in (http_faults, socket_faults, redis_faults)]
     assert not any(faults), "\n".join(fault for some in faults for fault in some)

@@ -18,7 +18,7 @@ def ended() -> Problem:
     return Problem("auth-required", detail, {"www-authenticate": CHALLENGE})
 
 
-class Ties:
+class GrantWatcher:
     """The HTTP server runs `run`, and ties each request and WebSocket. Other servers call `tie`."""
 
     def __init__(self) -> None:

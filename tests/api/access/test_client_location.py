@@ -2,7 +2,7 @@
 
 import pytest
 
-from api.access.visitor import Visitor
+from api.access.client_location import ClientLocation
 from cluster.client_url import linked_peer
 from cluster.protocol.messages import Hello
 
@@ -13,25 +13,25 @@ def peer(seen, http="http://[::]:8080", *, local=None, public_url="", dialled_po
     return linked_peer(hello, f"{seen}:{dialled_port}", f"{seen}:40000")
 
 
-def visitor(client, server, host, public_url="", **headers):
+def location(client, server, host, public_url="", **headers):
     pairs = [(k.replace("_", "-").encode(), v.encode()) for k, v in {"host": host, **headers}.items()]
     scope = {"client": (client, 1), "server": (server, 8080), "scheme": "http", "headers": pairs}
-    return Visitor.of(scope, public_url)
+    return ClientLocation.of(scope, public_url)
 
 
 VISITORS = {
-    "local": visitor("127.0.0.1", "127.0.0.1", "localhost:8080"),
-    "lan": visitor("192.168.1.9", "192.168.1.1", "desk:8080"),
-    "lan6": visitor("2001:db8::9", "2001:db8::1", "desk:8080"),
-    "routed": visitor("10.0.0.9", "192.168.1.1", "192.168.1.1:8080"),
-    "vpn": visitor("100.64.0.9", "100.64.0.1", "100.64.0.1:8080"),
-    "outside": visitor("203.0.113.9", "192.168.1.1", "home.example:8080"),
-    "published": visitor("172.17.0.1", "172.17.0.2", "127.0.0.1:18080"),
-    "proxied": visitor("192.168.1.2", "192.168.1.1", "a.example", x_forwarded_for="203.0.113.9"),
-    "https": visitor(
+    "local": location("127.0.0.1", "127.0.0.1", "localhost:8080"),
+    "lan": location("192.168.1.9", "192.168.1.1", "desk:8080"),
+    "lan6": location("2001:db8::9", "2001:db8::1", "desk:8080"),
+    "routed": location("10.0.0.9", "192.168.1.1", "192.168.1.1:8080"),
+    "vpn": location("100.64.0.9", "100.64.0.1", "100.64.0.1:8080"),
+    "outside": location("203.0.113.9", "192.168.1.1", "home.example:8080"),
+    "published": location("172.17.0.1", "172.17.0.2", "127.0.0.1:18080"),
+    "proxied": location("192.168.1.2", "192.168.1.1", "a.example", x_forwarded_for="203.0.113.9"),
+    "https": location(
         "192.168.1.9", "127.0.0.1", "a", x_forwarded_for="192.168.1.9", x_forwarded_proto="https"
     ),
-    "bare-https": visitor("127.0.0.1", "127.0.0.1", "a.example", "https://a.example"),
+    "bare-https": location("127.0.0.1", "127.0.0.1", "a.example", "https://a.example"),
 }
 PLAIN = "local lan lan6 routed vpn outside published proxied"
 

@@ -45,7 +45,7 @@ class Timers:
         return None
 
 
-class Ledger:
+class PlanIndex:
     """Independent of the store, so it also holds plans that have expired there or did not fit.
 
     Attributes:

@@ -38,7 +38,7 @@ class Reader:
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
 
-class Passage:
+class UploadTee:
     """
     Attributes:
         path: returns where the first `spooled` bytes are, or raises TargetError. None once they are deleted.

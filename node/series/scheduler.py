@@ -1,4 +1,4 @@
-"""Keep the ledger up to date, copy its plans, fire them, withdraw false alarms, and erase retracted texts.
+"""Keep the index up to date, copy its plans, fire them, withdraw false alarms, and erase retracted texts.
 
 No I/O and no clock. A driver calls `tick` when `wait_s` has passed or `on_change` is called, and passes the
 result to the engine.
@@ -13,8 +13,8 @@ from eventbus import Event, EventBus, RecordStored
 from node.admission import Admission, PostResult, Submission
 from node.series import firing, order
 from node.series.carriers import Carrier, Carriers
-from node.series.ledger import Ledger, size_of
 from node.series.plan import LIFE_MS_MIN, Lifetimes, Plan, draft_of, message_of, read_plan
+from node.series.plan_index import PlanIndex, size_of
 from node.series.values import Values
 from storage import Store, candidates_of
 from validator import ExtendedRecord, Record
@@ -35,7 +35,7 @@ RETRY_MS = 5_000
 _LOAD_RECORDS = 10_000
 
 
-class Keeper:
+class Scheduler:
     """Hooks itself into `admission` and `bus`.
 
     Args:
@@ -56,7 +56,7 @@ class Keeper:
         wall_ms: Callable[[], int],
         expired: Iterable[Record] = (),
     ) -> None:
-        self.ledger = Ledger()
+        self.index = PlanIndex()
         self.carriers = Carriers(ttl_ms)
         self.lifetimes = Lifetimes(ttl_ms)
         self.totals = dict.fromkeys(("fired", "withdrawn", "missed"), 0)
@@ -68,17 +68,17 @@ class Keeper:
         self._false: list[Record] = []  # stored messages that are to be withdrawn
         limits = store.statistics()
         self._names_max, self._size_max = limits.records_max, limits.bytes_max
-        self._is_crowded = False  # `screen` has had to leave out a plan
+        self._is_crowded = False  # `filter_incoming` has had to leave out a plan
         self._held_s = inf
         self._wake_ms = inf  # when the driver calls `tick` anyway
         self._load(expired)
         bus.listen(self._on_events)
-        admission.screen = self.screen
+        admission.filter_incoming = self.filter_incoming
         admission.series_order.sources.append(self._newest_ms)
 
     # --- records ----------------------------------------------------------------------------------------
 
-    def screen(self, records: list[Record], wall_ms: int) -> list[Record]:
+    def filter_incoming(self, records: list[Record], wall_ms: int) -> list[Record]:
         """Note what a peer sent, even if the store is full. Return it without the false alarms."""
         others = [
             r for r in records if type(r) is ExtendedRecord and not self._note_plan(r, wall_ms, offered=True)
@@ -86,7 +86,7 @@ class Keeper:
         false = [record for record in others if self.is_false(record)]
         for record in false:
             self._withdraw(record, wall_ms)
-        if self.ledger:
+        if self.index:
             for record in others:
                 self._note_other(record, wall_ms)
         return [record for record in records if record not in false] if false else records
@@ -97,7 +97,7 @@ class Keeper:
             return False
         name, planned = name_of(record), rank_of(record)[0]
         # After a failover, two nodes may have planned one message. The repeat is no renewal.
-        evidence, member = self.ledger.evidence(name), self._values.last_member(name)
+        evidence, member = self.index.evidence(name), self._values.last_member(name)
         if any(p.id != record.id and order.disproves(p, planned, record.time_stamp) for p in evidence):
             return True
         return (
@@ -108,9 +108,9 @@ class Keeper:
         for event in events:
             if type(event) is RecordStored and type(event.record) is ExtendedRecord:
                 if event.source and not self._is_crowded:
-                    continue  # `screen` has noted it
+                    continue  # `filter_incoming` has noted it
                 record = event.record
-                if (self.ledger or record.id[0] == ".") and not self._note_plan(record, self._wall_ms()):
+                if (self.index or record.id[0] == ".") and not self._note_plan(record, self._wall_ms()):
                     self._note_other(record, self._wall_ms())
 
     def _note_plan(self, record: Record, wall_ms: int, *, offered: bool = False) -> bool:
@@ -139,7 +139,7 @@ class Keeper:
         """
         if (message := self._store.get(plan.id, wall_ms)) is not None and message.is_tombstone:
             return True
-        newest, ttl_ms = self.ledger.get(plan.name), self.lifetimes.ttl_ms
+        newest, ttl_ms = self.index.get(plan.name), self.lifetimes.ttl_ms
         if newest is None or not follows_from_plan(record) or record.ends_at(ttl_ms) <= wall_ms:
             return False
         return newest.planned > plan.planned or (not newest.raw and plan.due_at + ttl_ms <= wall_ms)
@@ -149,20 +149,20 @@ class Keeper:
             self.on_change()
 
     def _has_room(self, plan: Plan) -> bool:
-        """Beyond the store's limits, the ledger grows only by plans that the store takes."""
-        old = self.ledger.get(plan.name)
+        """Beyond the store's limits, the index grows only by plans that the store takes."""
+        old = self.index.get(plan.name)
         if old is not None and size_of(plan) <= size_of(old):
             return True
-        return len(self.ledger) < self._names_max and self.ledger.size < self._size_max
+        return len(self.index) < self._names_max and self.index.size < self._size_max
 
     def _note_other(self, record: Record, wall_ms: int) -> None:
         if record.is_tombstone:
-            if plan := self.ledger.with_message(record.id):
+            if plan := self.index.with_message(record.id):
                 self._retracted(plan, wall_ms)
             self.carriers.retract(record.id)
             self._wake_to_erase()
             return
-        if not order.replaces_plans(record) or (plan := self.ledger.get(name_of(record))) is None:
+        if not order.replaces_plans(record) or (plan := self.index.get(name_of(record))) is None:
             return
         rank_ms = rank_of(record)[0]
         if record.id == plan.id and "planned" in record.attributes:
@@ -179,18 +179,18 @@ class Keeper:
     def _sent(self, plan: Plan, wall_ms: int) -> None:
         # The message gets a head start: a node that had only the empty plan would never fire.
         if self._adopt(order.sent(plan), wall_ms):
-            self.ledger.copies.set(plan.name, wall_ms + self.lifetimes.first_ms // 2)
+            self.index.copies.set(plan.name, wall_ms + self.lifetimes.first_ms // 2)
 
     def _adopt(self, plan: Plan, wall_ms: int, held_ms: int | None = None) -> bool:
         """Take the plan if it is the newest. `held_ms` is the stamp of the record that it came in."""
         if not plan.id:
             self.carriers.cancel(plan.name, plan.planned)
             self._wake_to_erase()
-        old = self.ledger.get(plan.name)
+        old = self.index.get(plan.name)
         if old is not None and not order.outranks(plan, old):
             return False
         copy_ms = wall_ms if held_ms is None else self._next_copy_ms(plan, held_ms)
-        self.ledger.put(plan, copy_ms)
+        self.index.put(plan, copy_ms)
         if old is not None and old.id and order.disproves(plan, old.planned, old.due_at):
             message = self._store.get(old.id, wall_ms)
             if message is not None and self.is_false(message):
@@ -200,7 +200,7 @@ class Keeper:
         return True
 
     def _newest_ms(self, name: str) -> int:
-        plan = self.ledger.get(name)
+        plan = self.index.get(name)
         return 0 if plan is None else plan.planned
 
     def _load(self, expired: Iterable[Record]) -> None:
@@ -217,7 +217,7 @@ class Keeper:
 
     def wait_s(self, now: Now) -> float:
         """Return when to call `tick` again; infinity without plans."""
-        due, copy = self.ledger.due.first(), self.ledger.copies.first()
+        due, copy = self.index.due.first(), self.index.copies.first()
         if copy is None:
             self._wake_ms = inf
             return inf
@@ -247,7 +247,7 @@ class Keeper:
         if plan is None:
             self._held_s = inf
         due_at = None if plan is None else plan.due_at
-        return firing.probe(contacts, now, due_at, min(self._held_s, now.s)) if self.ledger.due else None
+        return firing.probe(contacts, now, due_at, min(self._held_s, now.s)) if self.index.due else None
 
     def store(self, plan: Plan, wall_ms: int) -> Submission:
         """Store the record that carries the plan at this time."""
@@ -255,8 +255,8 @@ class Keeper:
         return self._admission.store_own(*draft_of(plan, number, self.lifetimes), wall_ms)
 
     def _first_due(self, by_ms: int) -> Plan | None:
-        first = self.ledger.due.first()
-        return None if first is None or first[0] > by_ms else self.ledger.get(first[1])
+        first = self.index.due.first()
+        return None if first is None or first[0] > by_ms else self.index.get(first[1])
 
     def _fire_due(self, horizon_ms: int, wall_ms: int) -> None:
         for _ in range(TICK_RECORDS):
@@ -268,7 +268,7 @@ class Keeper:
     def _fire(self, plan: Plan, wall_ms: int) -> None:
         submission = self._admission.store_own(*message_of(plan), wall_ms)
         if submission.result is PostResult.FULL:
-            self.ledger.due.set(plan.name, wall_ms + RETRY_MS)
+            self.index.due.set(plan.name, wall_ms + RETRY_MS)
             return
         self.totals["fired"] += submission.result is PostResult.STORED
         self.totals["missed"] += submission.result in (PostResult.REFUSED, PostResult.CONFLICT)
@@ -276,11 +276,11 @@ class Keeper:
 
     def _copy_due(self, wall_ms: int) -> None:
         for _ in range(TICK_RECORDS):
-            first = self.ledger.copies.first()
-            if first is None or first[0] > wall_ms or (plan := self.ledger.get(first[1])) is None:
+            first = self.index.copies.first()
+            if first is None or first[0] > wall_ms or (plan := self.index.get(first[1])) is None:
                 return
             if wall_ms >= self.lifetimes.end_ms(plan):
-                self.ledger.drop(plan.name)
+                self.index.drop(plan.name)
                 self.carriers.drop(plan.name)
             else:
                 self._copy(plan, wall_ms)
@@ -288,7 +288,7 @@ class Keeper:
     def _copy(self, plan: Plan, wall_ms: int) -> None:
         is_full = self.store(plan, wall_ms).result is PostResult.FULL
         next_ms = wall_ms + RETRY_MS if is_full else self._next_copy_ms(plan, wall_ms)
-        self.ledger.copies.set(plan.name, next_ms)
+        self.index.copies.set(plan.name, next_ms)
 
     def _next_copy_ms(self, plan: Plan, after_ms: int) -> int:
         lifetimes = self.lifetimes

@@ -32,7 +32,7 @@ _PRIVATE_NAMES: Final = (".local", ".lan", ".internal", ".home.arpa")
 
 
 @dataclass(frozen=True, slots=True)
-class Visitor:
+class ClientLocation:
     """Where a client stands, as far as its request shows.
 
     Attributes:

@@ -46,7 +46,7 @@ def request(line, token, body=b"", *headers, length=None):
 
 
 @dataclass
-class Doors(Live):
+class Endpoints(Live):
     app: object
     redis_port: int
 
@@ -82,7 +82,7 @@ async def command(client, *words):
 
 
 @asynccontextmanager
-async def private_node(**settings) -> AsyncGenerator[Doors]:
+async def private_node(**settings) -> AsyncGenerator[Endpoints]:
     key = ClusterKey(bytes(32)).line
     node = make_node(**{"key": key, "private": "true", "peer": "127.0.0.1:0", "encoders": "0"} | settings)
     feeds, limits, statistics = Feeds(node), HttpLimits(), ServerStatistics()
@@ -100,7 +100,7 @@ async def private_node(**settings) -> AsyncGenerator[Doors]:
             others.start_soon(feeds.run)
             state = ServerState(limits, statistics, access)
             port = await others.start(serve_redis, feeds, state, "127.0.0.1:0", None)
-            yield Doors(node, feeds, server, access, app, port)
+            yield Endpoints(node, feeds, server, access, app, port)
             feeds.close()
             others.cancel_scope.cancel()
         node.close()
