@@ -4,7 +4,6 @@ A thread does the writing, so that a full disk or pipe never blocks the node. Ne
 """
 
 import logging
-import math
 import os
 import re
 import shutil
@@ -18,6 +17,7 @@ from select import select
 from threading import Thread
 from typing import Any, TextIO, cast
 
+from cluster.pacing import LogLimit
 from node.inputs.names import UNSAFE
 from node.system import takes_colours
 
@@ -38,9 +38,6 @@ LAST_LINES_S = 1.0
 
 # For a log file, and again for its one predecessor.
 LOG_FILE_BYTES_MAX = 5 * 2**20
-
-# Without file descriptors, trio reports ten times a second that it cannot accept a peer.
-ACCEPT_LOG_EVERY_S = 60.0
 
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
@@ -174,11 +171,12 @@ def _fit_terminal(text: str) -> str:
 class _Forward(logging.Handler):
     """Routes `logging` records, such as trio's, through structlog."""
 
-    _quiet_until_s = -math.inf
+    def __init__(self) -> None:
+        super().__init__()
+        self._accept_errors = LogLimit()
 
     def emit(self, record: logging.LogRecord) -> None:
-        if record.name == "trio.serve_listeners":
-            if time.monotonic() < self._quiet_until_s:
-                return
-            self._quiet_until_s = time.monotonic() + ACCEPT_LOG_EVERY_S
+        # Without file descriptors, trio reports ten times a second that it cannot accept a peer.
+        if record.name == "trio.serve_listeners" and not self._accept_errors.allows(time.monotonic()):
+            return
         structlog.get_logger(record.name).log(record.levelno, record.getMessage(), exc_info=record.exc_info)

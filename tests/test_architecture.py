@@ -329,8 +329,10 @@ def test_what_is_allowed_passes(path: str, source: str) -> None:
 def test_bridges_are_only_clients() -> None:
     """A bridge uses no part of a running node, so it could live in another project."""
     allowed = (
+        "cluster.pacing.",
         "dayfly.bridges.",
         "node.client.",
+        "node.delivery.",
         "node.inputs.",
         "node.new_id.",
         "node.settings.values.",

@@ -11,7 +11,6 @@ A request passes through these modules:
 docs/decisions/0004 says why this replaces hypercorn's own server.
 """
 
-import math
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
@@ -24,13 +23,14 @@ import trio
 from hypercorn.app_wrappers import ASGIWrapper
 from hypercorn.typing import ASGIFramework
 
-from api.access.rules import LOG_EVERY_S, Access
+from api.access.rules import Access
 from api.http.connection import ClientConnection
 from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler
 from api.http.state import ServerState
 from api.statistics import ServerStatistics
 from cluster.links.transport import listening_socket
+from cluster.pacing import LogLimit
 from node.system import inherit_options, limit_unacknowledged, open_files_max
 
 # After a restart, all subscribers connect at once.
@@ -125,7 +125,7 @@ async def accept_clients(
         with trio.socket.from_stdlib_socket(connection) as wrapped:
             await serve_one(trio.SocketStream(wrapped))
 
-    logged_s = -math.inf
+    logged = LogLimit()
     while True:
         await trio.lowlevel.wait_readable(listener)
         try:
@@ -134,8 +134,7 @@ async def accept_clients(
         except (BlockingIOError, ConnectionError):
             pass
         except OSError as error:  # for example, too many files are open
-            if trio.current_time() >= logged_s + LOG_EVERY_S:
-                logged_s = trio.current_time()
+            if logged.allows(trio.current_time()):
                 _log.warning("cannot accept a client; trying again", reason=error.strerror)
             await trio.sleep(0.1)
 

@@ -1,6 +1,5 @@
 """ntfy subscriptions and polls, over HTTP and WebSocket."""
 
-import math
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from typing import Final, NamedTuple
@@ -12,7 +11,6 @@ from quart import Response
 
 from api.access.client_location import ClientLocation
 from api.access.grant import Need, current_grant, needs
-from api.access.rules import LOG_EVERY_S
 from api.access.topics import TopicPaths, is_name, reserved_name
 from api.errors import Problem
 from api.feeds.cursor import Position
@@ -28,6 +26,7 @@ from api.ntfy.resume import ResumeIndex
 from api.ntfy.series import Series
 from api.websockets.listen import send_feed
 from api.websockets.socket import Closed, Socket
+from cluster.pacing import LogLimit
 
 _log = structlog.get_logger("dayfly.ntfy")
 
@@ -67,7 +66,7 @@ class TopicFeeds:
         self._feeds = feeds
         self._resume = ResumeIndex(feeds.node)
         self._series = Series(feeds.node)
-        self._logged_s: dict[str, float] = {}  # by the name of a token, so the token table bounds it
+        self._logged = LogLimit()
 
     def check_topic(self, topic: str) -> str:
         """Return `topic`, or raise Problem if the name is invalid or reserved."""
@@ -96,8 +95,7 @@ class TopicFeeds:
         try:
             grant.require_read(f"{topic}/")
         except Problem as problem:
-            if (now_s := trio.current_time()) - self._logged_s.get(grant.name, -math.inf) >= LOG_EVERY_S:
-                self._logged_s[grant.name] = now_s
+            if self._logged.allows(trio.current_time(), grant.name):
                 _log.warning(
                     "refused a subscription; the client gets none of its topics",
                     token=grant.name or None,

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 import trio
-from cachetools import LRUCache, TTLCache
+from cachetools import LRUCache
 from msgspec.structs import replace
 
 from cluster.address import counted_address, format_address
@@ -15,6 +15,7 @@ from cluster.links.handshake import HANDSHAKE_TIMEOUT_S, Invited, Refused, shake
 from cluster.links.invitations import Invitations
 from cluster.links.link import Link
 from cluster.links.transport import LinkError, PortClosed, dial, remote_host, socket_ends
+from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import DialFailed
 from cluster.protocol.messages import Hello
 from cluster.protocol.replica import Replica
@@ -28,9 +29,6 @@ HANDSHAKES_MAX = 64
 HANDSHAKES_PER_ADDRESS_MAX = 32
 
 REFUSALS_MAX = 64
-
-# Between log lines for the same address and code, so that a stranger cannot fill the disk.
-LINK_LOG_INTERVAL_S = 60.0
 
 
 class Connector:
@@ -65,9 +63,7 @@ class Connector:
         self.refused_total = 0
         self.on_clock_refusal: Callable[[str, str, Hello | None, int | None, bool], None] = lambda *_: None
         self.refusals: LRUCache[str, tuple[str, str]] = LRUCache(REFUSALS_MAX)  # (code, reason) by address
-        self._logged: TTLCache[tuple[str, str], bool] = TTLCache(
-            REFUSALS_MAX, LINK_LOG_INTERVAL_S, timer=trio.current_time
-        )
+        self._logged = LogLimit(REFUSALS_MAX)
 
     async def dial(self, address: str, role: str = "") -> DialFailed | None:
         """Run a link until it ends, or return why none came up. A `role` makes it a data connection."""
@@ -156,7 +152,6 @@ class Connector:
         if refused.code in ("failed", "full"):
             return DialFailed(address, refused.reason)
         self.refusals[address] = refused.code, refused.reason
-        if (address, refused.code) not in self._logged and len(self._logged) < REFUSALS_MAX:
-            self._logged[address, refused.code] = True
+        if self._logged.allows(trio.current_time(), (address, refused.code)):
             _log.warning("link refused", address=address, code=refused.code, reason=refused.reason)
         return DialFailed(address, refused.reason, refused=True)

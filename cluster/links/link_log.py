@@ -2,11 +2,10 @@
 
 import structlog
 import trio
-from cachetools import TTLCache
 
-from cluster.links.connector import LINK_LOG_INTERVAL_S
 from cluster.links.link import Link
 from cluster.membership.peers import LINKS_MAX
+from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import ReportReady
 
 _log = structlog.get_logger("dayfly.cluster")
@@ -33,23 +32,22 @@ def log_gaps(effect: ReportReady, waited_s: float) -> None:
 
 class LinkLog:
     def __init__(self) -> None:
-        self._logged = TTLCache[object, bool](LINKS_LOGGED_MAX, LINK_LOG_INTERVAL_S, timer=trio.current_time)
+        self._logged = LogLimit(LINKS_LOGGED_MAX)
         self._unlogged = 0
         self._warned = False
-        self._quiet_until_s = 0.0
+        self._isolations = LogLimit()
 
     def isolation(self, *, isolated: bool) -> None:
         """Warn once for each isolation, and at most once a minute. The next `peer up` marks the end."""
         self._warned &= isolated
-        if isolated and not self._warned and trio.current_time() >= self._quiet_until_s:
-            self._warned, self._quiet_until_s = True, trio.current_time() + LINK_LOG_INTERVAL_S
+        if isolated and not self._warned and self._isolations.allows(trio.current_time()):
+            self._warned = True
             _log.warning("this node should have peers and has none, so posts stay here; run `dayfly doctor`")
 
     def write(self, what: str, link: Link, **more: object) -> None:
-        if len(self._logged) >= LINKS_LOGGED_MAX:
+        if not self._logged.allows(trio.current_time(), key=object()):  # only the total is limited
             self._unlogged += 1
             return
-        self._logged[object()] = True
         if self._unlogged:
             more["unlogged"], self._unlogged = self._unlogged, 0
         _log.info(what, peer=link.peer.hex()[:8], name=link.hello.name, **more)

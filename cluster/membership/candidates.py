@@ -17,6 +17,7 @@ from cachetools import LRUCache
 from cluster.address import has_ip
 from cluster.membership.beacon_hints import Hints
 from cluster.membership.dial_limits import Candidate, may_dial
+from cluster.pacing import backoff_s
 from cluster.protocol.engine_io import DialFailed, DialPeer, Effect, Now, ResolveName
 from cluster.protocol.messages import Member
 from cluster.token_bucket import TokenBucket
@@ -410,6 +411,5 @@ class Candidates:
         return min(pause_s, JOINING_PAUSE_S_MAX) if self.joining else pause_s
 
     def _backoff_s(self, attempts: float, most_s: float = BACKOFF_S_MAX) -> float:
-        whole_s: float = min(BACKOFF_S_MIN * 2 ** min(attempts - 1, 12), most_s)
         # Jitter, against simultaneous dials.
-        return whole_s * self._rng.uniform(0.5, 1.0)
+        return backoff_s(attempts, BACKOFF_S_MIN, most_s) * self._rng.uniform(0.5, 1.0)

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from cluster.pacing import backoff_s
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.progress import RECONNECT_S
 from node.client.request import NDJSON
@@ -38,7 +39,7 @@ def post_with_retries(
     Raises:
         NodeRefused: the request itself is wrong, for example its credentials.
     """
-    (pause_s, longest_s), reported, done = RECONNECT_S, False, dict[int, LineReceipt]()
+    failures, reported, done = 0, False, dict[int, LineReceipt]()
     while records := {number: record for number, record in batch().items() if number not in done}:
         try:
             _post(client, records, done)
@@ -50,8 +51,8 @@ def post_with_retries(
                 if not reported:
                     report(f"waiting: {error}")
                 reported, client.addresses = True, [*client.addresses[1:], client.addresses[0]]
-            time.sleep(refused.pause_s or pause_s)
-            pause_s = min(2 * pause_s, longest_s)
+            failures += 1
+            time.sleep(refused.pause_s or backoff_s(failures, *RECONNECT_S))
         else:
             if reported:
                 report("a node takes records again")

@@ -18,6 +18,8 @@ from random import Random
 
 import msgspec
 
+from cluster.pacing import backoff_s
+
 # A node's default capacity; about 150 bytes each. Beyond it the oldest are forgotten, and can repeat after a
 # failover.
 SEEN_MAX = 1_000_000
@@ -255,7 +257,7 @@ class StreamPosition:
         # No pause until every node has failed once.
         if not rounds:
             return 0.0
-        return min(RECONNECT_S[0] * 2.0 ** min(rounds - 1, 10), RECONNECT_S[1]) * self._rng.uniform(0.5, 1.0)
+        return backoff_s(rounds, *RECONNECT_S) * self._rng.uniform(0.5, 1.0)
 
     def _arrive(self, record: ReceivedRecord | None, cursor: str) -> Delivery:
         node = self._nodes[self._at]
