@@ -3,7 +3,7 @@
 import json
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from random import Random
 from unittest.mock import patch
@@ -23,6 +23,7 @@ from tests.api.rawhttp import Answer, RawClient, eventually, running
 
 ADMIN = "the-administrator"
 ALL = ("",)
+PRIVATE = Credentials(private=True)
 TUS = ("Tus-Resumable: 1.0.0",)
 PATCH = (*TUS, "Content-Type: application/offset+octet-stream")
 FORM = "Content-Type: multipart/form-data; boundary=B"
@@ -82,11 +83,11 @@ async def command(client, *words):
 
 
 @asynccontextmanager
-async def private_node(**settings) -> AsyncGenerator[Endpoints]:
+async def private_node(flags=PRIVATE, **settings) -> AsyncGenerator[Endpoints]:
     key = ClusterKey(bytes(32)).line
     node = make_node(**{"key": key, "private": "true", "peer": "127.0.0.1:0", "encoders": "0"} | settings)
     feeds, limits, statistics = Feeds(node), HttpLimits(), ServerStatistics()
-    access = Access(credentials=Credentials(admin_token=sha256(ADMIN.encode()).digest(), private=True))
+    access = Access(credentials=replace(flags, admin_token=sha256(ADMIN.encode()).digest()))
     app = create_app(feeds, limits, statistics, access)
     async with trio.open_nursery() as nursery:
         node.serving(["http://127.0.0.1:1"])

@@ -1,11 +1,16 @@
 """Every route and protocol against no token, a wrong prefix, the wrong right, an expired and a revoked token.
 
 The right token is the control. It has only the row's right, and only under `in/`.
+
+`answers.txt` records what each route answers to each other kind of credential. After an intended change, run
+this file with `DAYFLY_RECORD=1`, and review the difference.
 """
 
 import json
-from base64 import urlsafe_b64encode
+import os
+from base64 import b64encode, urlsafe_b64encode
 from hashlib import md5, sha256
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -13,7 +18,9 @@ from werkzeug.exceptions import HTTPException
 
 from api import Feeds, HttpLimits, ServerStatistics, create_app
 from api.access.grant import needs_of
-from api.access.rules import ADMIN_PATHS_PREFIX
+from api.access.rules import ADMIN_PATHS_PREFIX, Credentials
+from api.access.sessions import Term
+from cluster.tokens.entry import Entry, key_of
 from tests.api.access.endpoints import ADMIN, ALL, FORM, PATCH, TUS, bearer, command, form, private_node
 from tests.api.live import handshake, make_node
 from tests.api.rawhttp import eventually, frame
@@ -244,13 +251,13 @@ SOCKETS = (
 )
 
 
-async def socket_status(endpoints, path, message, token):
+async def socket_status(endpoints, path, message, token, *others):
     """Return 200 if the socket serves the request, or else the status of its refusal."""
     client, headers = await endpoints.server.client(), bearer(token)
     if path.endswith("auth="):
         path, headers = path + urlsafe_b64encode(f"Bearer {token}".encode()).decode() * bool(token), ()
     async with client.stream:
-        await client.say(handshake(path, *headers))
+        await client.say(handshake(path, *headers, *others))
         if (status := (await client.answer(head_only=True)).status) != 101:
             return status
         if message:
@@ -307,9 +314,116 @@ async def redis_faults(endpoints, tokens):
     return faults
 
 
-@pytest.mark.heavy
 async def test_each_endpoint_refuses_all_but_the_right_token():
     async with private_node() as endpoints:
         tokens = await tokens_by_right(endpoints)
         faults = [await each(endpoints, tokens) for each in (http_faults, socket_faults, redis_faults)]
     assert not any(faults), "\n".join(fault for some in faults for fault in some)
+
+
+ANSWERS = Path(__file__).with_name("answers.txt")
+REMOTE = "X-Forwarded-For: 192.0.2.1"
+FLAGS = Credentials("ann", key_of("word"), key_of("pen"), key_of("eye"), private=True)
+INSIDE = dict.fromkeys(RIGHTS, ("in/",))
+LOCAL = (
+    Entry(key_of("filed"), "filed", **INSIDE, encode=True),
+    Entry(key_of("account"), "account", ALL, ALL, password_hash="unused"),
+)
+PUBLIC = (Entry(key_of("public"), "public", ("in/",), ("in/",), anonymous=True),)
+
+# A node's flags, its tokens file and its clients. The weak come first, so that they still find the records.
+NODES = {
+    "private": (FLAGS, LOCAL, "none account eye eye-cookie filed-cookie filed pen password admin"),
+    "public": (FLAGS, PUBLIC, "none eye"),
+    "writers": (Credentials(write_token=key_of("pen")), (), "none"),
+    "readers": (Credentials(read_token=key_of("eye")), (), "remote none eye"),
+    "open": (Credentials(), LOCAL, "remote filed-remote none"),
+}
+
+
+def is_miss(row):
+    return row.ok == 409 or row.line.endswith(("/none", "/gone"))
+
+
+# Where the rules decide by the path alone, before any route is found.
+STRAYS = (
+    *(f"GET {path}" for path in ("/v1/none", "/v1/admin/none", "/static/a/b", "/in", "//in/trigger")),
+    *(f"POST {path}" for path in ("/healthz", "/testpage", "/user", "/user/ann", "/upABCDEFGHIJKL")),
+    *(f"PUT {path}" for path in ("/v1/session", "/listAllRecentData")),
+    *(f"DELETE {path}" for path in ("/v1/none", "/v1/uploads/a/b", "/in")),
+    *(f"OPTIONS {path}" for path in ("/", "/v1/session", "/v1/uploads")),
+)
+RECORDED = (
+    *(Row("any", line) for line in STRAYS),
+    Row("any", "GET /in", headers=("Accept: text/html",)),
+    Row("any", "GET /in/auth?auth=" + urlsafe_b64encode(b"Bearer eye").decode()),
+    Row("any", "GET /testpage", body=b"x" * 5000),
+    Row("any", "POST /upload/clip", body=form("a"), headers=(FORM,)),
+    # One row for each method and path. The others vary what the route does, not whom it serves.
+    *{row.line.partition("?")[0]: row for row in ROWS if not is_miss(row)}.values(),
+)
+
+
+def headers_of(endpoints, client):
+    sessions, secret = endpoints.access.session_grant.__self__, client.partition("-")[0]
+    if client.endswith("cookie"):
+        session = sessions.begin(Term.BROWSER, sessions.subject_of(secret.encode()))
+        # The name has the port of the header `Host`, which only a handshake may send.
+        names = ("dayfly", f"dayfly-{endpoints.server.port}")
+        return ("Cookie: " + "; ".join(f"{name}={sessions.sign(session)}" for name in names),)
+    if client == "account":
+        return (f"X-Session-Id: {sessions.sign(sessions.begin(Term.VIDEO_SITE, key_of(secret).hex()))}",)
+    if client == "password":
+        return (f"Authorization: Basic {b64encode(b'ann:word').decode()}",)
+    token = {"none": "", "remote": "", "admin": ADMIN}.get(secret, secret)
+    return (*bearer(token), *[REMOTE] * client.endswith("remote"))
+
+
+def cell(answer):
+    return f"{answer.status}{'L' * (b'on its own machine' in answer.body)}"
+
+
+async def redis_cell(endpoints, commands, client):
+    login = {"password": ("ann", "word"), "admin": (ADMIN,), "none": ()}.get(client, (client,))
+    if "-" in client or client in ("account", "remote"):
+        return "."
+    async with endpoints.redis() as connection:
+        replies = [await command(connection, *words) for words in [("AUTH", *login)] * bool(login) + commands]
+    return next((reply.split()[0][1:] for reply in replies if reply.startswith("-")), "ok")
+
+
+async def answers_of(endpoints, clients):
+    """Yield each request with its answers, one for each client."""
+    places = await fill(endpoints, ADMIN)
+    sent = [headers_of(endpoints, client) for client in clients]
+    for row in RECORDED:
+        line, ask = row.line.format(**places), endpoints.ask
+        answers = [await ask(line, "", row.body, *row.headers, *own, head_only=row.endless) for own in sent]
+        yield " ".join((row.line, *row.headers[-1:])), [cell(answer) for answer in answers]
+    for _, path, message in SOCKETS[:-1]:
+        statuses = []
+        for own in sent:
+            await eventually(lambda: not any(endpoints.feeds.statistics.open.values()))
+            statuses.append(str(await socket_status(endpoints, path, message, "", *own)))
+        yield f"WebSocket {path} {message['op'] if message else ''}", statuses
+    for _, commands, _ in REDIS:
+        name = " ".join(word for words in commands for word in words)
+        yield f"Redis {name}", [await redis_cell(endpoints, commands, client) for client in clients]
+
+
+async def test_each_kind_of_credential_gets_its_recorded_answers():
+    names, table = [], []
+    for flags, entries, clients in NODES.values():
+        async with private_node(flags) as endpoints:
+            endpoints.node.tokens.set_local(entries)
+            rows = [row async for row in answers_of(endpoints, clients.split())]
+        names = [name.strip() for name, _ in rows]
+        table.append([" ".join(cells) for _, cells in rows])
+    lines = [
+        "# Columns: " + " | ".join(f"{name}: {clients}" for name, (_, _, clients) in NODES.items()),
+        "# `pen` is --write-token, `eye` --read-token, and `filed` in --tokens-file. L is `local-only`.",
+        *(" | ".join(cells) for cells in zip(*table, names, strict=True)),
+    ]
+    if os.environ.get("DAYFLY_RECORD"):
+        ANSWERS.write_text("\n".join(lines) + "\n")
+    assert lines == ANSWERS.read_text().splitlines()
