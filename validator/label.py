@@ -8,23 +8,13 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-# The attributes that routes also take as a parameter, or beside `raw` in JSON.
-LABEL_NAMES: Final = (
-    "title",
-    "priority",
-    "tags",
-    "click",
-    "icon",
-    "actions",
-    "series",
-    "ends",
-    "type",
-    "ttl",
-)
+from validator.attributes import ATTRIBUTES, Place, accepted_in
 
-# What clients may set. Peers may send other names, since a later release may add some. The last two are not
-# in `LABEL_NAMES`, because programs may already send a field `filename` that means something else.
-ATTRIBUTE_NAMES: Final = (*LABEL_NAMES, "attach", "filename")
+# The attributes that routes also take as a parameter, or beside `raw` in JSON.
+LABEL_NAMES: Final = accepted_in(Place.FIELD)
+
+# All that clients may set.
+ATTRIBUTE_NAMES: Final = tuple(ATTRIBUTES)
 
 # In UTF-8. One value may fill all of it.
 LABEL_BYTES_MAX: Final = 2_048

@@ -3,10 +3,14 @@
 The name of a member is its id with the attribute `series` in place of the last part: `home/IYGCnSJObD2Z` with
 `series: temp` is a value of `home/temp`. A name that cannot be written so stands whole in the attribute,
 percent-encoded after `WHOLE`.
+
+The functions that take a `Record` run for every record, so they search its label instead of parsing it. That
+is exact, because no value of an attribute contains a line break.
 """
 
 import re
-from typing import Final
+from collections.abc import Mapping
+from typing import Final, Literal
 from urllib.parse import unquote
 
 from validator.record import Record
@@ -14,6 +18,10 @@ from validator.size_and_time import ID_BYTES_MAX
 
 # Unix milliseconds, then the digest.
 Rank = tuple[int, bytes]
+
+# The values of `ends` that nodes act on. A clear dismisses a notification and leaves the series as it is. A
+# delete leaves the series without a current value. Neither is a value itself, so no later value outdates it.
+Ending = Literal["clear", "delete"]
 
 WHOLE: Final = "//"
 
@@ -24,6 +32,7 @@ PLAN_PREFIX: Final = ".later/plan-v1/"
 # expire before a daily job runs again.
 FAILED_TAG: Final = "command-failed"
 
+_ENDINGS: Final[dict[str, Ending]] = {"clear": "clear", "delete": "delete"}
 _TOKEN_BYTES_MAX: Final = 32
 _NTFY_NAME: Final = re.compile(r"[-_A-Za-z0-9]{1,64}/[-_A-Za-z0-9]{1,64}")
 _PLANNED: Final = re.compile(r"(?:^|\n)planned: ([0-9]{1,18})\n")
@@ -40,7 +49,31 @@ def name_in(id: str, series: str) -> str:
 
 
 def name_of(record: Record) -> str:
-    return name_in(record.id, record.attributes.get("series", ""))
+    label = record.label
+    return name_in(record.id, _value_after("\nseries: ", label)) if "series: " in label else record.id
+
+
+def is_member(record: Record) -> bool:
+    """Whether the record has the attribute `series`. A record whose id is the name is no member."""
+    label = record.label
+    return "series: " in label and ("\nseries: " in label or label.startswith("series: "))
+
+
+def is_planned(record: Record) -> bool:
+    """Whether the record is the message of a plan, which nodes mark with the attribute `planned`."""
+    label = record.label
+    return "planned: " in label and ("\nplanned: " in label or label.startswith("planned: "))
+
+
+def ending_in(attributes: Mapping[str, str]) -> Ending | None:
+    """Like `ending_of`, for the views and clients that have a record's attributes but not its label."""
+    return _ENDINGS.get(attributes["ends"]) if "ends" in attributes else None
+
+
+def ending_of(record: Record) -> Ending | None:
+    """Return whether the record is a clear or a delete. With any other `ends`, it is an ordinary value."""
+    label = record.label
+    return _ENDINGS.get(_value_after("\nends: ", label)) if "ends: " in label else None
 
 
 def rank_of(record: Record) -> Rank:
@@ -69,6 +102,10 @@ def member(name: str, token: str) -> tuple[str, str]:
     if last and last == last.strip(" ") and head.startswith(topic + slash):
         return f"{head}~{token}", last
     return f"{head}~{token}", WHOLE + name.replace("%", "%25").replace(" ", "%20")
+
+
+def _value_after(start: str, label: str) -> str:
+    return f"\n{label}".partition(start)[2].partition("\n")[0]
 
 
 def _head(name: str, token: str) -> str:

@@ -32,6 +32,7 @@ from api.feeds.watches import Watch
 from eventbus import Event, PeerDown, PeerUp, RecordExpired, RecordSuperseded
 from node.node import Node
 from validator import Record
+from validator.series import ending_of
 
 # About 1 ms of encoding before other tasks run.
 CHUNK_RECORDS = 250
@@ -220,7 +221,7 @@ class ChunkCache:
             if start_ms and backlog.predates(start_ms, seq, record):
                 continue
             cursor = f"{node.boot}.{seq}.{time}"
-            if record.is_tombstone or "ends: " in record.label:
+            if record.is_tombstone or (record.label and ending_of(record)):
                 valid_until_ms = 0  # whether a phone gets this depends on messages that are yet to come
             if record.is_tombstone:
                 if seq > quiet_until:

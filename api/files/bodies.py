@@ -14,6 +14,7 @@ from api.http.exchange import Exchange
 from api.routes.misplaced import ignore
 from node.inputs.names import decode_name
 from node.inputs.text import NotText, charset_of, decode
+from validator.attributes import Place, accepted_in
 from validator.manifest import CHUNK_BYTES
 
 # Returns the next bytes, or `b""` at the end.
@@ -27,7 +28,7 @@ FORM_TEXT_BYTES_MAX: Final = 64 * 1024
 
 # The fields that apply to a form's files. In other programs' forms, `id` and `name` often mean something
 # else.
-FORM_FIELDS: Final = ("ttl", "encode", "title", "priority", "tags", "click")
+FORM_FIELDS: Final = ("encode", *accepted_in(Place.UPLOAD))
 
 _BLANK_LINE = b"\r\n\r\n"
 # Browsers and curl send a backslash as it is, Go and older curl double it. Werkzeug would drop a single one.

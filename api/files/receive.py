@@ -48,6 +48,7 @@ from node.media.views import video_path
 from node.new_id import new_id
 from node.node import Node
 from node.reach import Reach
+from validator.attributes import Place, accepted_in
 from validator.label import CONTROL
 from validator.manifest import CHARSET, FILE_NAME_BYTES_MAX, MEDIA_TYPE, parse_manifest
 from validator.series import member, name_in
@@ -61,7 +62,8 @@ FILE_TIMEOUT_DEFAULT: Final = "60s"
 UPLOAD_PROBLEMS: Final = (*EXTENDED_RECORD, "bad-digest", "coded", "no-room", "files-off")
 VERSION_PROBLEMS: Final = (*UPLOAD_PROBLEMS, "catching-up")
 
-_QUERY_ATTRIBUTES = ("ttl", "title", "priority", "tags", "click", "icon")
+# `ttl` comes first, so that it is not the one to be ignored when the label is full.
+_QUERY_ATTRIBUTES = sorted(accepted_in(Place.UPLOAD), key=lambda name: name != "ttl")
 
 # What clients send when they do not know the type.
 _NO_TYPES = (OCTETS, "application/x-www-form-urlencoded")

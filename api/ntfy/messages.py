@@ -24,6 +24,7 @@ from api.ntfy.series import Series
 from node.inputs.priority import priority_level
 from node.json_lines import UNICODE_BREAKS, encode_line
 from validator.manifest import FILE_TYPE, parse_manifest
+from validator.series import ending_in
 
 Form = Literal["json", "sse", "raw", "ws"]
 
@@ -102,11 +103,11 @@ def message_of(record: RecordView, base_url: Callable[[], str] = str) -> Message
     topic, _, last = record.id.rpartition("/")
     attributes = record.attributes
     id = id_of(record.id, record.time_stamp, record.digest)
-    ends = _ENDS.get(attributes.get("ends", ""))
+    ends = ending_in(attributes)
     # With a name, the notification disappears from phones when the record is retracted.
     series = attributes.get("series") or (_name_of(last) if last != id else "")
     if ends is not None:
-        return Message(id, record.time_stamp // 1000, ends, topic, record.expires_at // 1000, series)
+        return Message(id, record.time_stamp // 1000, _ENDS[ends], topic, record.expires_at // 1000, series)
     priority, kind = attributes.get("priority", ""), attributes.get("type", "")
     message = Message(
         id,

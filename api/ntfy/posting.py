@@ -23,6 +23,7 @@ from node.inputs.names import base_name, safe_name
 from node.inputs.priority import PRIORITIES, required_level
 from node.inputs.text import NotText, charset_of, decode
 from validator import RAW_BYTES_MAX
+from validator.attributes import ATTRIBUTES
 from validator.label import LABEL_BYTES_MAX
 from validator.manifest import FILE_NAME_BYTES_MAX, FILE_TYPE, MESSAGE_CHARS_MAX
 
@@ -58,15 +59,8 @@ _TRAFFIC_PRIORITY: Final = re.compile(r"(u=[0-7]|i)(\s*,\s*(u=[0-7]|i))*")
 
 # The header and query aliases of each field.
 _NAMES: Final = {
-    "title": ("x-title", "title", "t", "dayfly-title"),
+    **{name: attribute.ntfy for name, attribute in ATTRIBUTES.items() if attribute.ntfy},
     "message": ("x-message", "message", "m"),
-    "priority": ("x-priority", "priority", "prio", "p", "dayfly-priority"),
-    "tags": ("x-tags", "tags", "tag", "ta", "dayfly-tags"),
-    "click": ("x-click", "click", "dayfly-click"),
-    "icon": ("x-icon", "icon", "dayfly-icon"),
-    "actions": ("x-actions", "actions", "action", "dayfly-actions"),
-    "attach": ("x-attach", "attach", "a"),
-    "filename": ("x-filename", "filename", "file", "f"),
     "markdown": ("x-markdown", "markdown", "md"),
     "delay": ("x-delay", "delay", "x-at", "at", "x-in", "in", "dayfly-delay", "dayfly-at", "dayfly-in"),
     "email": ("x-email", "x-e-mail", "email", "e-mail", "mail", "e"),
@@ -77,6 +71,11 @@ _NAMES: Final = {
     "sequence_id": ("x-sequence-id", "sequence-id", "sid"),
     "up": ("x-unifiedpush", "unifiedpush", "up"),
 }
+
+# The attributes that `record_of` takes as text. The other three have parsers of their own.
+_TEXTS: Final = tuple(
+    name for name in _NAMES if name in ATTRIBUTES and name not in ("priority", "actions", "filename")
+)
 
 FIELD_BY_NAME: Final = {name: field for field, names in _NAMES.items() for name in names}
 
@@ -208,20 +207,19 @@ def record_of(
     raw, kind = _text(params, body, content_type)
     if not kind and (params.is_set("markdown") or media_type(content_type) == "text/markdown"):
         kind = "text/markdown"
-    for name in ("title", "tags", "click", "icon", "attach"):
-        if len(text := params.value(name)) > _CLEANED_CHARS_MAX:
+    attributes: dict[str, str] = {}
+    for name in _TEXTS:
+        attributes[name] = text = params.value(name)
+        if len(text) > _CLEANED_CHARS_MAX:
             _check_size({name: text})
     actions, priority = parse_actions(params.value("actions")), params.value("priority")
-    attributes = {
-        "title": params.value("title"),
+    attributes |= {
         "priority": "" if priority in ("", "0") else PRIORITIES[priority_of(priority) - 1],
-        "tags": ",".join(filter(None, [tag.strip() for tag in params.value("tags").split(",")])),
-        "click": params.value("click"),
-        "icon": _icon(params.value("icon")),
+        "tags": ",".join(filter(None, [tag.strip() for tag in attributes["tags"].split(",")])),
+        "icon": _icon(attributes["icon"]),
         "actions": write_actions(actions),
         "series": series,
         "type": kind,
-        "attach": attach,
         "filename": attach and _file_name(params.value("filename")),
     }
     ttl = UNCACHED_S if params.forbids_cache() else None

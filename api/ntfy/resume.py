@@ -14,9 +14,8 @@ from api.feeds.cursor import UNTIL_READY, Position
 from api.ntfy.message_id import CHOSEN_MS_MAX, id_of, time_of, tombstone_id
 from api.ntfy.posting import is_uncached
 from node.node import Node
-from node.series.values import is_ending
 from validator import FUTURE_MS_MAX, Record
-from validator.series import name_in, name_of
+from validator.series import ending_of, name_in, name_of
 
 # How far before the client's last message to resend.
 MARGIN_MS: Final = 10_000
@@ -74,7 +73,7 @@ class ResumeIndex:
             if record.is_tombstone:
                 if series := self._node.retracted_series(record.id):
                     name, time_stamp = name_in(record.id, series.series), series.time_stamp
-            elif seq <= last_seen and not is_ending(record):
+            elif seq <= last_seen and not ending_of(record):
                 repeated.append((name, time_stamp, seq))
             if seq <= last_seen or name in latest:
                 latest[name] = max(latest.get(name, (0, 0)), (time_stamp, seq))

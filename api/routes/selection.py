@@ -13,10 +13,9 @@ from api.access.grant import ALL, Prefixes, minimal
 from api.feeds.backlog import Backlog
 from api.feeds.cursor import Position
 from node.node import Node
-from node.series.values import is_ending
 from validator import Record
 from validator.manifest import manifest_of
-from validator.series import name_of
+from validator.series import ending_of, name_of
 
 PIECE_RECORDS = 500
 
@@ -148,7 +147,7 @@ def covering_names(prefixes: Prefixes) -> Prefixes:
 
 
 def _is_outdated(record: Record, newest_of: Callable[[str], Record | None]) -> bool:
-    if is_ending(record):
+    if ending_of(record):
         return False
     newest = newest_of(name_of(record))
     return newest is None or newest.digest != record.digest

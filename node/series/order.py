@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from node.series.plan import Plan
 from validator import Record
+from validator.series import ending_of, is_member, is_planned
 
 
 def outranks(new: Plan, old: Plan) -> bool:
@@ -15,8 +16,7 @@ def outranks(new: Plan, old: Plan) -> bool:
 
 def replaces_plans(record: Record) -> bool:
     """A value or a delete does. A clear does not, nor does a post whose id is the name."""
-    attributes = record.attributes
-    return "planned" in attributes or ("series" in attributes and attributes.get("ends") != "clear")
+    return is_planned(record) or (is_member(record) and ending_of(record) != "clear")
 
 
 def continuity(previous: Plan | None, planned: int) -> tuple[int, int]:

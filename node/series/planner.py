@@ -16,7 +16,7 @@ from storage import Store
 from validator import ID_BYTES_MAX, Outcome, Record, Verdict
 from validator.label import CONTROL, label_error
 from validator.manifest import FILE_TYPE
-from validator.series import FAILED_TAG, member, name_of, rank_of
+from validator.series import FAILED_TAG, is_planned, member, name_of, rank_of
 
 CLAIM_PREFIX = ".later/claim-v1/"
 
@@ -165,7 +165,7 @@ class Planner:
         id, raw = (report_id, failure) if failure else (posted.id, posted.raw)
         if id is None or (held := self._store.get(id, wall_ms)) is None:
             return None
-        if (held.raw, name_of(held), "planned" in held.attributes) != (raw, name, not failure):
+        if (held.raw, name_of(held), is_planned(held)) != (raw, name, not failure):
             return self._admission.refuse(_ID_TAKEN)
         if not failure:
             planned = rank_of(held)[0]
@@ -199,7 +199,7 @@ class Planner:
         for line in previous.label.split("\n") if previous else ():
             if line.startswith("tags: ") and FAILED_TAG in line.removeprefix("tags: ").split(","):
                 return True
-        return newest is not None and "planned" in newest.attributes
+        return newest is not None and is_planned(newest)
 
     def _time_error(self, due_ms: int, wall_ms: int) -> Verdict | None:
         delay_ms, most_ms = due_ms - wall_ms, self.scheduler.lifetimes.delay_ms_max

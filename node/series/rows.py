@@ -8,11 +8,10 @@ text outlives its record here.
 from collections.abc import Iterable
 
 from node.node import Node
-from node.series.values import is_ending
 from storage import Index
 from storage.sums import TIME_BYTES
 from validator import Record
-from validator.series import name_of
+from validator.series import ending_of, is_member, name_of
 
 
 class TopicRows:
@@ -46,7 +45,7 @@ class TopicRows:
                 continue
             if node.series.is_shared(record):
                 names[name := name_of(record)] = None
-                if is_ending(record) and self._may_read(record, name):
+                if ending_of(record) and self._may_read(record, name):
                     rows.append(record)
             elif record.id.startswith(allowed):
                 rows.append(record)
@@ -76,7 +75,7 @@ class TopicRows:
                 self._discard(before)
         if newest is not None and self._may_read(newest, name):
             self._add([newest])
-            if "series" in newest.attributes:
+            if is_member(newest):
                 self._values[name] = newest
 
     def _add(self, records: Iterable[Record]) -> None:

@@ -18,7 +18,7 @@ from node.series.plan_index import PlanIndex, size_of
 from node.series.values import Values
 from storage import Store, candidates_of
 from validator import ExtendedRecord, Record
-from validator.series import PLAN_PREFIX, follows_from_plan, name_of, rank_of
+from validator.series import PLAN_PREFIX, follows_from_plan, is_planned, name_of, rank_of
 
 # Records stored in one tick: a few milliseconds.
 TICK_RECORDS = 100
@@ -93,7 +93,7 @@ class Scheduler:
 
     def is_false(self, record: Record) -> bool:
         """Whether this is a message whose plan was surely replaced before it was due."""
-        if "planned: " not in record.label or "planned" not in record.attributes:
+        if not is_planned(record):
             return False
         name, planned = name_of(record), rank_of(record)[0]
         # After a failover, two nodes may have planned one message. The repeat is no renewal.
@@ -165,7 +165,7 @@ class Scheduler:
         if not order.replaces_plans(record) or (plan := self.index.get(name_of(record))) is None:
             return
         rank_ms = rank_of(record)[0]
-        if record.id == plan.id and "planned" in record.attributes:
+        if record.id == plan.id and is_planned(record):
             self._sent(plan, wall_ms)
         elif rank_ms >= plan.planned and plan.id:
             self._replaced(plan, rank_ms, wall_ms)

@@ -14,7 +14,7 @@ from eventbus import Event, EventBus, RecordExpired, RecordStored, RecordSuperse
 from node.admission import Admission, is_hidden
 from storage import Store, candidates_of
 from validator import Record
-from validator.series import Rank, name_in, name_of, rank_of
+from validator.series import Rank, ending_of, is_member, name_of, rank_of
 
 __all__ = ["Values", "name_of", "rank_of"]
 
@@ -22,11 +22,6 @@ _LOAD_RECORDS = 10_000
 
 # Lowest rank first. No list is empty.
 _Members = dict[str, list[Record]]
-
-
-def is_ending(record: Record) -> bool:
-    """A clear or a delete is no value, so nothing outdates it."""
-    return "ends: " in record.label and record.attributes.get("ends") in ("clear", "delete")
 
 
 class Values:
@@ -89,15 +84,16 @@ class Values:
 
     def is_shared(self, record: Record) -> bool:
         """False only if no other record has the same name. Much quicker than `newest`."""
-        return "series: " in record.label or record.id in self._values or record.id in self._deletes
+        if record.label and is_member(record):
+            return True
+        return record.id in self._values or record.id in self._deletes
 
     def plain(self, name: str) -> Record | None:
         """Return the value whose id is the name."""
         record = self._store.get(name, self._wall_ms())
         if record is None or is_hidden(record):
             return None
-        attributes = record.attributes
-        return None if "series" in attributes or attributes.get("ends") in ("clear", "delete") else record
+        return None if record.label and (is_member(record) or ending_of(record)) else record
 
     def _lives(self, record: Record) -> bool:
         return self._store.by_digest(record.digest, self._wall_ms()) is not None
@@ -151,13 +147,9 @@ class Values:
             self._discard(record)
 
     def _place(self, record: Record) -> tuple[_Members, str] | None:
-        if "series: " not in record.label or is_hidden(record):
+        if not is_member(record) or is_hidden(record) or (ending := ending_of(record)) == "clear":
             return None
-        attributes = record.attributes
-        if "series" not in attributes or attributes.get("ends") == "clear":
-            return None
-        members = self._deletes if attributes.get("ends") == "delete" else self._values
-        return members, name_in(record.id, attributes["series"])
+        return self._deletes if ending == "delete" else self._values, name_of(record)
 
     def _add(self, record: Record) -> None:
         # A later record of the same frame may have replaced it already.

@@ -16,7 +16,7 @@ from storage.memory.by_topic import SeqList, TopicIndex
 from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE
-from validator.series import follows_from_plan
+from validator.series import follows_from_plan, is_member
 
 # Tombstones may exceed the limits by 1/16. Otherwise a full node would forget retractions. So may
 # what follows from an accepted plan, or it would stay silent when an alarm is due.
@@ -307,8 +307,10 @@ def _kinds(record: Record) -> tuple[Kind, ...]:
     """May name too many, as it does not parse the label."""
     if not record.raw:
         return ("tombstone",)
+    if not record.label:
+        return ()
     kinds: tuple[Kind, ...] = ("file",) if FILE_TYPE in record.label else ()
-    return (*kinds, "series") if "series: " in record.label else kinds
+    return (*kinds, "series") if is_member(record) else kinds
 
 
 def _stays(held: Record, offered: Record) -> bool:

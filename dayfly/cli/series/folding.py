@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from node.client import ReceivedRecord
-from validator.series import name_in
+from validator.series import ending_in, name_in
 
 # How many records the default listing reads to fill the screen. A day of one value a minute has 1,440.
 READ_RECORDS_MAX = 20_000
@@ -14,7 +14,7 @@ def fold(newest_first: Iterable[ReceivedRecord], rows_max: int) -> tuple[dict[st
     newest: dict[str, ReceivedRecord] = {}
     deleted, more = 0, False
     for record in newest_first:
-        if record.attributes.get("ends") == "clear":
+        if ending_in(record.attributes) == "clear":
             continue
         name = name_in(record.id, record.attributes.get("series", ""))
         other = newest.get(name)
@@ -28,7 +28,7 @@ def fold(newest_first: Iterable[ReceivedRecord], rows_max: int) -> tuple[dict[st
 
 
 def _deletes(record: ReceivedRecord) -> bool:
-    return record.attributes.get("ends") == "delete"
+    return ending_in(record.attributes) == "delete"
 
 
 def _rank(record: ReceivedRecord) -> tuple[int, str]:

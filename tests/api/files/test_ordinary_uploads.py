@@ -106,6 +106,14 @@ def test_other_fields_of_a_form(node, curl):
     assert "`ttl` was ignored" in warned["warning"]
 
 
+def test_a_form_takes_the_same_attributes_as_the_query(node, curl):
+    given = {"title": "a", "priority": "high", "tags": "b", "click": "https://c", "icon": "https://d"}
+    pairs = [f"{name}={text}" for name, text in given.items()]
+    for options, query in (([f"-F{pair}" for pair in pairs], ""), ([], "&".join(pairs))):
+        (file,) = curl(*options, "-Ffile=@a.txt", f"{node.url}/v1/files?{query}")
+        assert node.get(f"/v1/records/{file['id']}")["attributes"].items() >= given.items()
+
+
 def test_attributes_stand_where_they_do_for_a_text(node, curl):
     query = "?tags=a&TTL=10m&type=image&raw=1"  # the last two mean nothing for a file
     (file,) = curl("-Ta.txt", "-HTitle: Tür", "-HPriority: high", f"{node.url}/v1/files/labelled.txt{query}")
