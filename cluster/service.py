@@ -56,6 +56,7 @@ from eventbus.wakeup import Wakeup
 
 _log = structlog.get_logger("dayfly.cluster")
 
+# This text is part of the protocol: by it, nodes of every release tell a stopped peer from a lost one.
 LEAVING = "the node is shutting down"
 # For a stopping node to drain its links and send `Bye`.
 GOODBYE_S_MAX = 2.0

@@ -24,6 +24,8 @@ _OTHER_CLUSTER = (
     "the peer has our cluster key but another cluster name; give both nodes the same --cluster",
 )
 _CLOCK = "the clock of one of the two nodes is wrong, so set it"
+# The verify codes and OpenSSL reasons below that mean a certificate which is not valid at this time.
+_CLOCK_CAUSES = (9, 10, "CERTIFICATE_EXPIRED", "BAD_CERTIFICATE")
 _OLD_TLS = ("version", "the peer does not support TLS 1.3, so it is probably not a Dayfly node")
 
 # By verify code of OpenSSL's x509_vfy.h: 7 is a bad signature, 9 not yet valid, 10 expired, 18 to 21 an
@@ -56,12 +58,16 @@ def blames_clock(reason: str) -> bool:
 
 
 class TlsError(LinkError):
-    """A TLS failure, with a `code` for programs and a `reason` for people."""
+    """A TLS failure, with a `code` for programs and a `reason` for people.
 
-    def __init__(self, code: str, reason: str) -> None:
+    `blames_clock` is whether a certificate was not valid at this time, so that one of the clocks is wrong.
+    """
+
+    def __init__(self, code: str, reason: str, *, blames_clock: bool = False) -> None:
         super().__init__(reason)
         self.code = code
         self.reason = reason
+        self.blames_clock = blames_clock
 
 
 class TlsChannel:
@@ -135,10 +141,11 @@ def _explained(error: ssl.SSLError) -> TlsError:
             "certificate",
             f"the peer is probably not a Dayfly node: its certificate is wrong ({error.verify_message})",
         )
-        return TlsError(*_REFUSED_BY_US.get(error.verify_code, unknown))
+        code, reason = _REFUSED_BY_US.get(error.verify_code, unknown)
+        return TlsError(code, reason, blames_clock=error.verify_code in _CLOCK_CAUSES)
     for ending, (code, reason) in _REFUSED_BY_PEER.items():
         if (error.reason or "").endswith(ending):
-            return TlsError(code, reason)
+            return TlsError(code, reason, blames_clock=ending in _CLOCK_CAUSES)
     return TlsError(
         "failed",
         f"cannot encrypt the link to the peer: {(error.reason or str(error)).replace('_', ' ').lower()}",

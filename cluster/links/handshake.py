@@ -13,7 +13,7 @@ from typing import TypeVar
 
 import trio
 
-from cluster.links.encryption import TlsChannel, TlsError, blames_clock
+from cluster.links.encryption import TlsChannel, TlsError
 from cluster.links.frames import FrameStream
 from cluster.links.transport import LinkError
 from cluster.protocol.codec import EncryptedError, FrameError, encode
@@ -47,7 +47,10 @@ Kind = TypeVar("Kind", Hello, Ready)
 
 
 class Refused(Exception):
-    """A failed handshake. `theirs`, `node_id` and `wall_ms` describe the peer, as far as it is known."""
+    """A failed handshake. `theirs`, `node_id` and `wall_ms` describe the peer, as far as it is known.
+
+    `blames_clock` is whether one of the two clocks is wrong, as the TLS handshake or the `Hello` showed.
+    """
 
     def __init__(
         self,
@@ -56,8 +59,11 @@ class Refused(Exception):
         theirs: Hello | None = None,
         node_id: bytes | None = None,
         wall_ms: int | None = None,
+        *,
+        blames_clock: bool = False,
     ) -> None:
         super().__init__(reason)
+        self.blames_clock = blames_clock or code == "clock"
         self.code = code
         self.reason = reason
         self.theirs = theirs
@@ -118,11 +124,13 @@ async def shake_hands(
         raise Refused("failed", f"no handshake within {HANDSHAKE_TIMEOUT_S:.0f} s", theirs) from None
     except TlsError as error:
         wall_ms = None
-        if blames_clock(error.reason) and dialled:
+        if error.blames_clock and dialled:
             wall_ms = await _read_time(connection)
-        elif blames_clock(error.reason):
+        elif error.blames_clock:
             await _send_last(connection, _TIME_MARK + ours.wall_ms.to_bytes(8, "big"))
-        raise Refused(error.code, error.reason, theirs, wall_ms=wall_ms) from error
+        raise Refused(
+            error.code, error.reason, theirs, wall_ms=wall_ms, blames_clock=error.blames_clock
+        ) from error
     except EncryptedError as error:
         await _send_last(connection, encode(WE_ARE_OPEN))
         reason = "the peer encrypts its links and this node has no key; start both with the same key file"

@@ -16,7 +16,7 @@ import trio
 
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
 from cluster.keys.invitation import Invitation, InvitationBook
-from cluster.links.encryption import TlsChannel, TlsError, blames_clock, make_context
+from cluster.links.encryption import TlsChannel, TlsError, make_context
 from cluster.links.frames import FrameStream
 from cluster.links.handshake import HANDSHAKE_TIMEOUT_S, INVITE_SUFFIX, Invited
 from cluster.links.transport import LinkError, dial
@@ -225,7 +225,7 @@ async def _reach(
 
 def _failure(errors: dict[str, LinkError]) -> Exception:
     for address, error in errors.items():
-        if blames_clock(str(error)):
+        if isinstance(error, TlsError) and error.blames_clock:
             return InvitationRefused(f"this machine's clock and that of {address} differ by a day; set them")
     for address, error in errors.items():
         if isinstance(error, TlsError) and error.code in ("invitation", "key"):
