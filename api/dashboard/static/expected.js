@@ -85,6 +85,8 @@ export class Expected {
     const rows = this.entries.map((entry) => [entry, ...stateOf(entry, now, !doubt)]);
     rows.sort((a, b) => STATES.indexOf(a[1]) - STATES.indexOf(b[1])); // stable: by name within a state
     const counts = STATES.map((state) => [rows.filter((row) => row[1] === state).length, state]).filter(([n]) => n);
+    const late = rows.filter((row) => row[1] === "late").length;
+    $("expected-count").dataset.late = late ? `${count(late)} late` : ""; // views.js shows this on the view's button
     put($("expected-count"), counts.map(([n, state]) => `${count(n)} ${state}`).join(" · "));
     put($("expected-doubt"), doubt || (this.more ? `Only the first ${count(rows.length)} names are checked.` : ""));
     put($("expected-more"), rows.length > ROWS_MAX ? `${count(rows.length - ROWS_MAX)} more: dayfly list --waiting` : "");

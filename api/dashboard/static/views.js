@@ -16,9 +16,9 @@ export function offerViews() {
       button.hidden = view !== "cluster" && !document.querySelector(`[data-in="${view}"]:not([hidden])`);
     }
     if (buttons.some(({ hidden, dataset }) => hidden && dataset.view === document.body.dataset.view)) show(buttons.find(({ hidden }) => !hidden).dataset.view);
-    const [expected, late] = [$("views").querySelector('[data-view="expected"]'), $("expected-count").textContent.match(/^\S+ late/)?.[0]];
+    const [expected, late] = [$("views").querySelector('[data-view="expected"]'), $("expected-count").dataset.late];
     expected.classList.toggle("late", Boolean(late));
-    expected.lastChild.textContent = late ?? "Expected";
+    expected.lastChild.textContent = late || "Expected";
     expected.ariaLabel = late ? `Expected: ${late}` : null;
     buttons.at(-1).lastChild.textContent = $("cluster").hidden ? "Node" : "Cluster";
   };
