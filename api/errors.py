@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from node.files.files import FileError
+from node.subcodes import Subcode
 
 Rendered = tuple[int, str, bytes]  # status, content type, body
 
@@ -87,7 +88,8 @@ class ProblemView(msgspec.Struct, frozen=True, omit_defaults=True):
     """An error, in the format of RFC 9457. `code` is for programs, and never changes its meaning. `detail`
     tells people what is wrong and what to do. Only the error `retracted` has `expires_at`: the time from
     which the id can be used again, in Unix milliseconds. `stored` has the ids of the files of a form that
-    were stored before the error, in the order of the form."""
+    were stored before the error, in the order of the form. `subcode` tells cases of one code apart:
+    `no-route` (of `not-found`), `files-max` (of `too-large`) and `unchanged` (of `not-durable`)."""
 
     type: str
     title: str
@@ -96,6 +98,7 @@ class ProblemView(msgspec.Struct, frozen=True, omit_defaults=True):
     detail: str
     expires_at: int = 0
     stored: tuple[str, ...] = ()
+    subcode: str = ""
 
 
 class NtfyProblemView(msgspec.Struct, frozen=True):
@@ -116,6 +119,7 @@ class Problem(Exception):
         expires_at: for `retracted`, when the id is free again, in Unix milliseconds.
         ntfy: ntfy's error number. Forces ntfy's format.
         stored: the ids that the request stored in spite of the error.
+        subcode: the case of `code`, where clients must tell its cases apart.
     """
 
     def __init__(
@@ -126,6 +130,7 @@ class Problem(Exception):
         *,
         expires_at: int = 0,
         ntfy: int = 0,
+        subcode: Subcode = "",
     ) -> None:
         super().__init__(f"{code}: {detail}")
         self.code = code
@@ -133,6 +138,7 @@ class Problem(Exception):
         self.headers = headers or {}
         self.expires_at = expires_at
         self.ntfy = ntfy
+        self.subcode = subcode
         self.stored: tuple[str, ...] = ()
 
     @property
@@ -154,9 +160,17 @@ class SiteProblem(Problem):
         return self.status, "application/json", body
 
 
+def refusal_problem(
+    code: str, detail: str, headers: dict[str, str] | None = None, *, expires_at: int = 0
+) -> Problem:
+    """Return the error for a change that the node refused before it stored anything."""
+    subcode: Subcode = "unchanged" if code == "not-durable" else ""
+    return Problem(code, detail, headers, expires_at=expires_at, subcode=subcode)
+
+
 def file_problem(error: FileError) -> Problem:
     headers = {"retry-after": "5"} if error.code in ("no-source", "busy") else {}
-    return Problem(error.code, error.detail, headers)
+    return refusal_problem(error.code, error.detail, headers)
 
 
 def internal(error: Exception) -> Problem:
@@ -175,4 +189,5 @@ def render_ntfy(problem: Problem, path: str) -> Rendered:
 def problem_json(problem: Problem) -> bytes:
     title = TITLE_BY_CODE[problem.code]
     view = ProblemView("about:blank", title, problem.status, problem.code, problem.detail, problem.expires_at)
-    return msgspec.json.encode(msgspec.structs.replace(view, stored=problem.stored)) + b"\n"
+    view = msgspec.structs.replace(view, stored=problem.stored, subcode=problem.subcode)
+    return msgspec.json.encode(view) + b"\n"

@@ -20,23 +20,24 @@ from cluster.address import is_loopback
 from node.client.connection import basic_auth, http_connection
 from node.settings.certificates import trusting
 from node.settings.values import secret_text
+from node.subcodes import infer_subcode
 
 PORT_DEFAULT = 8080
 NODE_DEFAULT = f"http://127.0.0.1:{PORT_DEFAULT}"
 
-# For each read. A post with `wait` can take 60 s.
+# The limit for each read from the socket. A node can take 60 s to answer a post with `wait`.
 RESPONSE_TIMEOUT_S = 75.0
 
 # The largest page that a node sends.
 LISTING_LIMIT = 1000
 
-# Between two rounds over all nodes.
+# The pause after every node has been tried, before the next round begins.
 PAUSE_S = 0.5
 
 CATCHING_UP = "catching-up"
 
-# The state or the settings of one node cause these. Refusals of the request or of its credentials are left
-# out, and so are `old-peer` and `no-encoder`, which describe the cluster.
+# The state or the settings of one node cause these error codes. Refusals of the request or of its
+# credentials are left out, and so are `old-peer` and `no-encoder`, which describe the cluster.
 _OF_ONE_NODE = frozenset(
     (
         CATCHING_UP,
@@ -82,14 +83,17 @@ class NodeRefused(Exception):
         status: int, the HTTP status.
         code: str, the error code of the HTTP API; empty if the response did not come from a Dayfly node.
         pause_s: how many seconds the node asks the client to wait; 0 if it does not say.
+        subcode: str, the case of `code`, as in the HTTP API; usually empty.
     """
 
-    def __init__(self, status: int, code: str = "", detail: str = "", pause_s: float = 0.0) -> None:
+    def __init__(
+        self, status: int, code: str = "", detail: str = "", pause_s: float = 0.0, *, subcode: str = ""
+    ) -> None:
         super().__init__(f"refused ({code}): {detail}" if code else f"refused with HTTP status {status}")
         self.status = status
         self.code = code
         self.pause_s = pause_s
-        self._detail = detail
+        self.subcode = subcode or infer_subcode(code, detail)
 
     @property
     def is_local_trouble(self) -> bool:
@@ -99,8 +103,8 @@ class NodeRefused(Exception):
     @property
     def is_uncertain(self) -> bool:
         """Whether the node failed midway, and may hold the change. Repeat it only with the same id."""
-        if self.code == "not-durable":  # in every release, only the text tells the two cases apart
-            return "; nothing was " not in self._detail
+        if self.code == "not-durable":
+            return self.subcode != "unchanged"
         return self.code in ("internal", "timeout") or (not self.code and self.status >= 500)
 
 
@@ -323,7 +327,8 @@ def _date_s(text: str) -> float:
 def _refusal(response: http.client.HTTPResponse) -> NodeRefused:
     try:
         problem = json.loads(response.read(65536))
-        return NodeRefused(response.status, problem["code"], problem["detail"], asked_pause_s(response))
+        code, detail, subcode = problem["code"], problem["detail"], problem.get("subcode", "")
+        return NodeRefused(response.status, code, detail, asked_pause_s(response), subcode=subcode)
     except (ValueError, KeyError, TypeError, RecursionError):
         return NodeRefused(response.status)
 

@@ -170,8 +170,8 @@ class SeriesRequests:
 
 
 def is_from_old_node(refused: NodeRefused) -> bool:
-    """`refused` answers a request under `/v1/series`."""
-    return refused.code == "not-found" and "no such route; /" in str(refused)
+    """Whether the node predates series. `refused` must be its answer to a request under `/v1/series`."""
+    return refused.subcode == "no-route"
 
 
 def due_query(delay: str | float | None, at: datetime | None) -> dict[str, object]:

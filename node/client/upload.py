@@ -363,7 +363,7 @@ class FileSender:
         try:
             tus.begin(path, self.file.manifest.name, self.file.manifest.type, headers)
         except NodeRefused as refused:
-            if refused.code != "too-large" or "--files-max" not in str(refused):
+            if refused.subcode != "files-max":
                 raise
             # tus wants 413 for a file that can never fit. Callers of `Client.send` rely on `no-room`.
             raise NodeRefused(507, "no-room", str(refused).partition(": ")[2]) from None

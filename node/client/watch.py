@@ -29,7 +29,7 @@ from node.client.request import (
     send,
 )
 
-# Then the watch fails over. A healthy node sends a line at least every 15 s.
+# After this long without a line, the watch fails over. A healthy node sends a line at least every 15 s.
 SILENCE_S = 35.0
 
 # Clocks may be 60 s apart, so a new record can be stamped that far back. A watch from `now` marks the
@@ -72,6 +72,11 @@ class Watch(Iterator[ReceivedRecord]):
         self._closed = threading.Event()
         self._socket: socket.socket | None = None
         self._lock = threading.Lock()
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether no node answers any more. It changes just before each call of `report`."""
+        return self._silent
 
     def __next__(self) -> ReceivedRecord:
         while True:

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from cluster.pacing import backoff_s
 from dayfly.cli.folders.inbox_folder import InboxFolder, Placed
 from dayfly.cli.folders.inbox_place import FolderAwayError, InboxPlace
 from dayfly.cli.folders.inbox_rules import Version, version_in
@@ -176,7 +177,7 @@ class InboxRun:
 
     def _stream(self) -> None:
         watch = self._watch = self._client.watch(since="all", prefix=self._prefix)
-        watch.report = lambda sentence: self._set_link(sentence if sentence.startswith("no node") else "")
+        watch.report = lambda sentence: self._set_link(sentence if watch.is_silent else "")
         while batch := watch.wait_for_batch():
             self._set_link("")
             for record in (each.record for each in batch if each.record is not None):
@@ -228,7 +229,7 @@ class InboxRun:
                 is_done = next_lane is None
             except (_NotYetError, _GoneError, NodeRefused, NodeUnreachable, OSError, sqlite3.Error) as error:
                 job.tries += 1
-                pause_s = min(RETRY_S[0] * 2 ** min(job.tries - 1, 10), RETRY_S[1])
+                pause_s = backoff_s(job.tries, *RETRY_S)
                 is_done = self._failed(job, version, error)
             with self._changed:
                 if is_done:

@@ -1,0 +1,19 @@
+"""The `subcode` of an HTTP error, which tells apart cases that share one released `code`."""
+
+from typing import Literal
+
+Subcode = Literal["", "no-route", "files-max", "unchanged"]
+
+# Nodes up to 0.2.0 send no subcode. Their messages can no longer change, so these fragments identify the
+# cases. This table is the only place where a client reads a node's wording.
+_OLD_WORDING: dict[str, tuple[str, Subcode]] = {
+    "not-found": ("no such route; /", "no-route"),
+    "too-large": ("--files-max", "files-max"),
+    "not-durable": ("; nothing was ", "unchanged"),
+}
+
+
+def infer_subcode(code: str, detail: str) -> Subcode:
+    """Return the subcode that an older node's error would have today."""
+    fragment, subcode = _OLD_WORDING.get(code, ("", ""))
+    return subcode if fragment in str(detail) else ""  # a proxy's JSON can have any type in `detail`
