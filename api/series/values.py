@@ -107,18 +107,18 @@ async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int,
     check_name(name)
     current_grant().require_retract(name)
     await require_ready(node)  # or values that have not arrived yet would stay
-    values, carriers = (
+    values, plan_ids = (
         [v.id for v in node.series.history(name)[::-1]],
-        node.plans.scheduler.carriers.ids(name),
+        node.plans.scheduler.plan_records.ids(name),
     )
     has_plan, stored = node.plans.get(name) is not None, list[Record]()
-    with begin_wait(node, len(values) + len(carriers) + 1, wait) as waiter:
+    with begin_wait(node, len(values) + len(plan_ids) + 1, wait) as waiter:
         if (cancelled := node.plans.cancel(name)) is not None:
             if cancelled.verdict is not None and cancelled.verdict.code == "store-full":
                 await _retract_all(node, values)  # their tombstones need no room
             stored.append(accepted(node, cancelled)[0])
             # The scheduler would erase them too, but the answer must wait for the disk and the peers.
-            stored += await _retract_all(node, carriers, own=True)
+            stored += await _retract_all(node, plan_ids, own=True)
         stored += await _retract_all(node, values)
         if waiter is not None:
             waiter.ask([record.digest for record in stored])

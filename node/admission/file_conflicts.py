@@ -39,7 +39,7 @@ class _Admission(Protocol):
         self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int
     ) -> Record | Submission: ...
     def store_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Submission: ...
-    def withdraw(self, text: Record, wall_ms: int) -> bool: ...
+    def store_tombstone(self, text: Record, wall_ms: int) -> bool: ...
 
 
 def as_version(loser: Record) -> tuple[str, str]:
@@ -69,7 +69,7 @@ class FileConflicts:
         get, left_out = self._store.get, list[Record]()
         for record in records:
             if record.label and _is_file(record) and get(_veto_of(record.id), wall_ms) is not None:
-                self._admission.withdraw(record, wall_ms)
+                self._admission.store_tombstone(record, wall_ms)
             held = get(record.id, wall_ms)
             if held is not None and self._is_lost(held, record) and not self._save(held, wall_ms):
                 left_out.append(record)  # anti-entropy offers it again

@@ -207,7 +207,7 @@ class Admission:
         self._bus.publish(RecordStored(answer.seq, record, ""))
         return Submission(PostResult.STORED, record)
 
-    def withdraw(self, text: Record, wall_ms: int) -> bool:
+    def store_tombstone(self, text: Record, wall_ms: int) -> bool:
         """Store a tombstone for a text that this node need not hold. Return whether it is the first."""
         held, signature = self._store.get(text.id, wall_ms), self._chain.sign(text.id, "", "")
         if (held is not None and held.is_tombstone) or not isinstance(signature, str):

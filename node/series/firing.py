@@ -4,16 +4,18 @@ from cluster.engine.contacts import WAKING_S, Contact, Contacts
 from cluster.engine.readiness import ALONE_GRACE_S
 from cluster.protocol.engine_io import Now, Probe
 
-# For a broken link to return, with what was lost on it.
+# After a link breaks, a node waits this long for it to return and bring the renewals that were lost on it.
 RELINK_S = 1.0
 
-# For a renewal from a node that is reached through others, and so cannot be pinged.
+# The extra wait for a renewal from a node that is reached through others, and so cannot be pinged.
 RELAY_MS = 500
 
-# Peers may differ for good, as when a store is full.
+# The longest wait for a peer's records to equal this node's. They may differ for good, as when a store is
+# full.
 DIFFERENCE_S_MAX = 5.0
 
-# Links that break again and again, or a copy that does not end, delay an alarm but do not silence it.
+# The longest wait for steady links and finished comparisons. Links that break again and again, or a transfer
+# that does not end, delay an alarm but do not silence it.
 HELD_S_MAX = 300.0
 
 
@@ -23,7 +25,10 @@ def horizon_ms(contacts: Contacts, now: Now) -> int:
 
 
 def is_informed(contacts: Contacts, now: Now, held_s: float) -> bool:
-    """`held_s`: since when a plan has been due without any firing."""
+    """Whether this node would have heard of a renewal by now, or has waited as long as it may.
+
+    `held_s` is the monotonic time since which a plan has been due without any firing.
+    """
     if not is_awake(contacts, now):
         return False
     return now.s >= held_s + HELD_S_MAX or (
@@ -33,7 +38,11 @@ def is_informed(contacts: Contacts, now: Now, held_s: float) -> bool:
 
 
 def is_awake(contacts: Contacts, now: Now) -> bool:
-    """After a start or pause, a node first looks for peers, and hears every node that it knows of."""
+    """Whether the node has caught up after its start or last pause.
+
+    It first looks for peers, and hears every node that it knows of. After `WAKING_S` it stops waiting for
+    those that stay silent.
+    """
     awake_s = now.s - contacts.awake_s
     return awake_s >= WAKING_S or (awake_s >= ALONE_GRACE_S and all_answered(contacts))
 
@@ -47,17 +56,26 @@ def links_are_steady(contacts: Contacts, now: Now) -> bool:
 
 
 def is_compared(peer: Contact, contacts: Contacts, now: Now) -> bool:
-    """On an older link, anti-entropy has had its turn."""
+    """Whether this node has fetched the records that it lacked when the link came up or the node woke.
+
+    A new link needs a finished comparison. On a link older than `WAKING_S`, the periodic anti-entropy has had
+    its turn, so it is enough that no comparison is running.
+    """
     is_old = now.s >= max(peer.up_s, contacts.awake_s) + WAKING_S
     return not peer.comparing and (is_old or peer.compared_s > contacts.awake_s)
 
 
 def agrees(peer: Contact, now: Now, held_s: float) -> bool:
-    """A pong overtakes queued records, but its fingerprint shows that they are missing."""
+    """Whether the peer seems to hold no renewal that this node lacks.
+
+    A pong alone does not show that, because it overtakes queued records. But its fingerprint then differs
+    from this node's, and the node waits for a comparison, or for `DIFFERENCE_S_MAX`.
+    """
     return peer.in_sync or peer.compared_s >= held_s or now.s >= held_s + DIFFERENCE_S_MAX
 
 
 def needs_ping(peer: Contact, contacts: Contacts, now: Now, due_at: int | None) -> bool:
+    """Whether the peer has yet to answer after a start or pause, or to show that the plan is due."""
     if not peer.answered and now.s < contacts.awake_s + WAKING_S:
         return True
     # A peer whose clock is behind is asked only when its answer can help.

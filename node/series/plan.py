@@ -1,8 +1,8 @@
 """The plan: a hidden record that holds a finished message and its due time (docs/decisions/0020).
 
 Its text is a JSON object, and its id holds the format's version and a hash of that text. The first record of
-a plan is short-lived, so that frequent renewals do not fill the store. Copies carry it on. Id, label and time
-stamp of each follow from the text, so all nodes make the same records.
+a plan is short-lived, so that frequent renewals do not fill the store. A plan that lasts longer is stored
+again as copies. Id, label and time stamp of each follow from the text, so all nodes make the same records.
 """
 
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ from validator.series import PLAN_PREFIX
 
 TEXT_BYTES_MAX: Final = 64 * 1024
 DELAY_MS_MIN: Final = 10_000
-# In multiples of `--ttl`.
+# The longest delay, in multiples of `--ttl`.
 DELAY_TTLS_MAX: Final = 7
 
 # A renewal or a message must still be alive on a node whose clock is as far ahead as a link allows.
@@ -84,11 +84,14 @@ class Lifetimes:
         return DELAY_TTLS_MAX * self.ttl_ms
 
     def end_ms(self, plan: Plan) -> int:
-        """From then on, neither this plan nor an older one can fire."""
+        """Return the time from which neither this plan nor an older one can fire, so it can be forgotten."""
         return plan.planned + self.delay_ms_max + self.ttl_ms
 
     def copy_ms(self, plan: Plan, number: int) -> int:
-        """The time stamp of a copy. Number 0 is the first record."""
+        """Return the time stamp of a copy. Number 0 is the first record.
+
+        Each copy is made when the record before it has lived half its life, so that the two overlap.
+        """
         return plan.planned + (number and self.first_ms // 2 + (number - 1) * self._period_ms)
 
     def copy_at(self, plan: Plan, wall_ms: int) -> int:
@@ -102,7 +105,8 @@ class Lifetimes:
 
 def draft_of(plan: Plan, number: int, lifetimes: Lifetimes) -> Draft:
     text = plan.text
-    # The store lets ids with a number into its reserve: all but those of new plans.
+    # A full store admits ids with a `~` into its reserve. Copies and empty plans get one, because they keep a
+    # promise that was made already. A new plan gets none, and is refused.
     suffix = f"~{number}" if number or not plan.raw else ""
     life_ms = lifetimes.ttl_ms if number else lifetimes.first_ms
     label = f"ttl: {max(-(-life_ms // 1000), TTL_S_MIN)}\n"
@@ -115,14 +119,17 @@ def message_of(plan: Plan) -> Draft:
 
 
 def read_plan(record: Record) -> Plan | None:
-    """Return None for other records. 39f914c let clients post under any id, but not with a label."""
+    """Return the plan in a record, or None if it holds no valid one.
+
+    The id alone does not make a plan: release 39f914c let clients post under any id, but not with a label.
+    """
     if not (record.label and record.id.startswith(PLAN_PREFIX)):
         return None
     try:
         plan = _decode(record.raw)
     except (ValueError, RecursionError):
         return None
-    # A rank from the future would block the name.
+    # A plan that ranks after its own record could outrank all later posts, and so block the name.
     is_sound = plan.planned <= record.time_stamp and not (
         plan.raw and (not plan.id or label_error(plan.label))
     )

@@ -8,7 +8,7 @@ from node.series.plan import Plan
 
 
 def size_of(plan: Plan) -> int:
-    """In characters, like the store's limit but without encoding."""
+    """Return the size in characters. That is near the bytes that the store counts, and needs no encoding."""
     return len(plan.name) + len(plan.id) + len(plan.raw) + len(plan.label)
 
 
@@ -33,6 +33,7 @@ class Timers:
         self._times.pop(name, None)
 
     def first(self) -> tuple[int, str] | None:
+        """Return the earliest time and its name. Outdated entries of the heap are dropped or moved here."""
         while self._heap:
             at_ms, name = self._heap[0]
             if self._times.get(name) == at_ms:
@@ -46,7 +47,9 @@ class Timers:
 
 
 class PlanIndex:
-    """Independent of the store, so it also holds plans that have expired there or did not fit.
+    """The newest plan of each name.
+
+    The index is independent of the store, so it also holds plans that have expired there or did not fit.
 
     Attributes:
         size: the sum of `size_of`.
@@ -70,7 +73,11 @@ class PlanIndex:
         return self._plans.get(name)
 
     def evidence(self, name: str) -> list[Plan]:
-        """Return the newest plan, and the last one from before its `since`, of which it says nothing."""
+        """Return the plans that can disprove an alarm of this name.
+
+        The newest plan sums up the posts only from its `since` on. So the last plan from before that time is
+        returned too: it can disprove the alarms of the run of reports before.
+        """
         return [plan for plans in (self._plans, self._earlier) if (plan := plans.get(name)) is not None]
 
     def with_message(self, id: str) -> Plan | None:

@@ -20,18 +20,25 @@ from validator.series import FAILED_TAG, is_planned, member, name_of, rank_of
 
 CLAIM_PREFIX = ".later/claim-v1/"
 
-# The caller computes the due time a moment before, and ntfy's times are whole seconds.
+# A delay may be this much too short: the caller computes the due time a moment before it is checked, and
+# ntfy's times are whole seconds.
 _SLACK_MS = 1_000
 
 
 class Scheduled(NamedTuple):
-    """Acknowledge a plan when `records` are safe. The last of them carries it; before it comes `back`."""
+    """A stored plan. Acknowledge it to the client only when all `records` are safe.
+
+    The last record holds the plan, or its message if that is sent already. Before it comes the text `back` or
+    `failure`, if one was posted. For a repeated failure, that text is the only record.
+    """
 
     plan: Plan
     records: tuple[Record, ...]
 
 
 class Planner:
+    """Turns the requests of clients into plans. The scheduler takes over once a plan is stored."""
+
     def __init__(
         self,
         scheduler: Scheduler,
@@ -116,8 +123,8 @@ class Planner:
         if submission.verdict is not None or submission.record is None:
             return submission
         if isinstance(value, Record):
-            # Last, so that a refused report never says that it is back. If the store has no room for it,
-            # the alarm stays the newest value, and the next report posts it.
+            # `back` is stored after the plan, so that a refused report never announces a recovery. If the
+            # store has no room for `back`, the alarm stays the newest value, and the next report posts it.
             said = self._admission.store_own(value.id, value.raw, value.label, planned - 1, wall_ms)
             if said.verdict is None and said.record is not None:
                 return Scheduled(plan, (said.record, submission.record))
@@ -149,7 +156,8 @@ class Planner:
     def claim(self, message: Record, task: str) -> bool:
         """Return whether this node is the first, as far as it knows, to do `task` for a plan's message.
 
-        False if the message has been retracted. True if the claim cannot be stored: twice beats never.
+        The result is False if the message has been retracted. It is True if the claim cannot be stored,
+        because a task that is done twice is better than one that is never done.
         """
         wall_ms = self._wall_ms()
         if self._store.by_digest(message.digest, wall_ms) is None:
@@ -161,7 +169,12 @@ class Planner:
     def _repeated(
         self, name: str, posted: PostedRecord, report_id: str | None, failure: str, wall_ms: int
     ) -> Scheduled | Submission | None:
-        """Return the result if the message or failure is posted already. A good report just renews again."""
+        """Return the result for a request that a client repeats, or None if it is to be carried out.
+
+        A request is a repeat if the store has its message or its failure under the same id. Another record
+        under that id is a conflict. A report of success is not looked up, because to repeat it only renews
+        the plan once more.
+        """
         id, raw = (report_id, failure) if failure else (posted.id, posted.raw)
         if id is None or (held := self._store.get(id, wall_ms)) is None:
             return None
@@ -190,9 +203,11 @@ class Planner:
         return Plan(name, planned, since, gap, due_ms, message.id, message.raw, label, expects)
 
     def _rank(self, name: str, wall_ms: int) -> int:
+        """Return `planned` for a new plan: now, or just after the name's last post if that is later."""
         return max(wall_ms, self._admission.series_order.newest_ms(name) + 1)
 
     def _is_back(self, name: str, planned: int) -> bool:
+        """Whether a report at `planned` ends an outage: it is late, or follows a failure or an alarm."""
         previous, newest = self._index.get(name), self._values.newest(name)
         if previous is not None and previous.id and previous.due_at <= planned:
             return True

@@ -15,7 +15,9 @@ from validator.series import ending_of, is_member, name_of
 
 
 class TopicRows:
-    """What a client that may read the prefixes `allowed` sees. The ids of all that begin with `under`.
+    """The rows for a client that may read the prefixes `allowed`.
+
+    Only arrivals whose ids begin with one of `under` are read, so those prefixes must cover all of its rows.
 
     Attributes:
         topics: by prefix, then by id, both with the latest arrival last. No topic is empty.

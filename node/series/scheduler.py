@@ -1,4 +1,4 @@
-"""Keep the index up to date, copy its plans, fire them, withdraw false alarms, and erase retracted texts.
+"""Keep the index up to date, copy its plans, fire them, retract false alarms, and erase retracted texts.
 
 No I/O and no clock. A driver calls `tick` when `wait_s` has passed or `on_change` is called, and passes the
 result to the engine.
@@ -12,38 +12,39 @@ from cluster.protocol.engine_io import Now, Probe
 from eventbus import Event, EventBus, RecordStored
 from node.admission import Admission, PostResult, Submission
 from node.series import firing, order
-from node.series.carriers import Carrier, Carriers
 from node.series.plan import LIFE_MS_MIN, Lifetimes, Plan, draft_of, message_of, read_plan
 from node.series.plan_index import PlanIndex, size_of
+from node.series.plan_records import PlanRecord, PlanRecords
 from node.series.values import Values
 from storage import Store, candidates_of
 from validator import ExtendedRecord, Record
 from validator.series import PLAN_PREFIX, follows_from_plan, is_planned, name_of, rank_of
 
-# Records stored in one tick: a few milliseconds.
+# Each step of a tick stores at most this many records, which takes a few milliseconds.
 TICK_RECORDS = 100
 
-# While a plan is due and peers are awaited.
+# The time between ticks while a plan is due but the node still waits for its peers.
 POLL_S = 0.1
 
-# Bounds the delay when the wall clock jumps forward.
+# The longest sleep while there are plans. It bounds the delay when the wall clock jumps forward.
 WAIT_S_MAX = 5.0
 
-# After the store has refused a record.
+# The time until the next attempt, after a full store has refused a message or a copy.
 RETRY_MS = 5_000
 
 _LOAD_RECORDS = 10_000
 
 
 class Scheduler:
-    """Hooks itself into `admission` and `bus`.
+    """Moves the plans of one node through their states. It hooks itself into `admission` and `bus`.
 
     Args:
         expired: plans from the journal that the store no longer holds.
 
     Attributes:
-        totals: messages since the start: `fired` here, `withdrawn` as false, and `missed` because their life
-            was over when they could first be stored.
+        totals: counts of messages since the start, by the label of their metric. `fired` were stored by this
+            node, `withdrawn` were retracted as false alarms, and `missed` could not be stored because their
+            TTL had run out or their id was taken.
     """
 
     def __init__(
@@ -57,7 +58,7 @@ class Scheduler:
         expired: Iterable[Record] = (),
     ) -> None:
         self.index = PlanIndex()
-        self.carriers = Carriers(ttl_ms)
+        self.plan_records = PlanRecords(ttl_ms)
         self.lifetimes = Lifetimes(ttl_ms)
         self.totals = dict.fromkeys(("fired", "withdrawn", "missed"), 0)
         self.on_change: Callable[[], None] = lambda: None
@@ -65,11 +66,11 @@ class Scheduler:
         self._admission = admission
         self._values = values
         self._wall_ms = wall_ms
-        self._false: list[Record] = []  # stored messages that are to be withdrawn
+        self._false: list[Record] = []  # stored messages that are to be retracted
         limits = store.statistics()
         self._names_max, self._size_max = limits.records_max, limits.bytes_max
         self._is_crowded = False  # `filter_incoming` has had to leave out a plan
-        self._held_s = inf
+        self._held_s = inf  # since when a plan has been due without any firing; infinity if none is
         self._wake_ms = inf  # when the driver calls `tick` anyway
         self._load(expired)
         bus.listen(self._on_events)
@@ -79,13 +80,13 @@ class Scheduler:
     # --- records ----------------------------------------------------------------------------------------
 
     def filter_incoming(self, records: list[Record], wall_ms: int) -> list[Record]:
-        """Note what a peer sent, even if the store is full. Return it without the false alarms."""
+        """Note a peer's records, even if the store is full. Return them without the false alarms."""
         others = [
             r for r in records if type(r) is ExtendedRecord and not self._note_plan(r, wall_ms, offered=True)
         ]
         false = [record for record in others if self.is_false(record)]
         for record in false:
-            self._withdraw(record, wall_ms)
+            self._retract_false(record, wall_ms)
         if self.index:
             for record in others:
                 self._note_other(record, wall_ms)
@@ -96,7 +97,8 @@ class Scheduler:
         if not is_planned(record):
             return False
         name, planned = name_of(record), rank_of(record)[0]
-        # After a failover, two nodes may have planned one message. The repeat is no renewal.
+        # After a failover, two nodes may have planned the same message. The second plan is no renewal of the
+        # first, so evidence with the message's own id does not count.
         evidence, member = self.index.evidence(name), self._values.last_member(name)
         if any(p.id != record.id and order.disproves(p, planned, record.time_stamp) for p in evidence):
             return True
@@ -114,7 +116,11 @@ class Scheduler:
                     self._note_other(record, self._wall_ms())
 
     def _note_plan(self, record: Record, wall_ms: int, *, offered: bool = False) -> bool:
-        """Return whether the record is a plan. One that is only `offered` may not fit into the store."""
+        """Note the plan in a record, and return whether there is one.
+
+        An `offered` record comes from a peer and is not stored yet. If the index has no room for it, it is
+        noted only when the store has taken it.
+        """
         plan = read_plan(record)
         if plan is None:
             return False
@@ -122,17 +128,17 @@ class Scheduler:
             self._is_crowded = True
             return True
         if self._adopt(plan, wall_ms, held_ms=record.time_stamp) and plan.raw:
-            # What ends a plan can arrive before it.
+            # The message, its tombstone or a newer value may have arrived before the plan that it ends.
             for other in (self._store.get(plan.id, wall_ms), self._values.last_member(plan.name)):
                 if other is not None:
                     self._note_other(other, wall_ms)
         if plan.raw:
-            self.carriers.add(record, plan, wall_ms, is_doomed=self._is_leftover(record, plan, wall_ms))
+            self.plan_records.add(record, plan, wall_ms, is_leftover=self._is_leftover(record, plan, wall_ms))
             self._wake_to_erase()
         return True
 
     def _is_leftover(self, record: Record, plan: Plan, wall_ms: int) -> bool:
-        """Whether a carrier arrives after its message was retracted, or may have been.
+        """Whether a plan's record arrives after its message was retracted, or may have been.
 
         A node that was away copies its plan before it hears the news. By then the tombstones may have
         expired, and a new plan may have replaced the cancel. So no copy of a finished plan is kept.
@@ -145,21 +151,26 @@ class Scheduler:
         return newest.planned > plan.planned or (not newest.raw and plan.due_at + ttl_ms <= wall_ms)
 
     def _wake_to_erase(self) -> None:
-        if self.carriers.doomed:
+        if self.plan_records.to_erase:
             self.on_change()
 
     def _has_room(self, plan: Plan) -> bool:
-        """Beyond the store's limits, the index grows only by plans that the store takes."""
+        """Whether the index may take a plan that is only offered.
+
+        The index has the limits of the store. Beyond them it grows only by plans that the store takes, so
+        peers cannot make it grow without bound.
+        """
         old = self.index.get(plan.name)
         if old is not None and size_of(plan) <= size_of(old):
             return True
         return len(self.index) < self._names_max and self.index.size < self._size_max
 
     def _note_other(self, record: Record, wall_ms: int) -> None:
+        """End the plan, if any, that this tombstone, message, value or delete affects."""
         if record.is_tombstone:
             if plan := self.index.with_message(record.id):
                 self._retracted(plan, wall_ms)
-            self.carriers.retract(record.id)
+            self.plan_records.retract(record.id)
             self._wake_to_erase()
             return
         if not order.replaces_plans(record) or (plan := self.index.get(name_of(record))) is None:
@@ -177,14 +188,19 @@ class Scheduler:
         self._adopt(order.replaced(plan.name, plan, rank_ms), wall_ms)
 
     def _sent(self, plan: Plan, wall_ms: int) -> None:
-        # The message gets a head start: a node that had only the empty plan would never fire.
+        # The empty plan is stored later, so that the message spreads first. A node that got only the empty
+        # plan would neither have the message nor fire it.
         if self._adopt(order.sent(plan), wall_ms):
             self.index.copies.set(plan.name, wall_ms + self.lifetimes.first_ms // 2)
 
     def _adopt(self, plan: Plan, wall_ms: int, held_ms: int | None = None) -> bool:
-        """Take the plan if it is the newest. `held_ms` is the stamp of the record that it came in."""
+        """Make the plan that of its name if it outranks the present one. Return whether it did.
+
+        `held_ms` is the time stamp of the record that the plan came in. It is None if this node has derived
+        the plan, which then has no record yet and is due to be stored.
+        """
         if not plan.id:
-            self.carriers.cancel(plan.name, plan.planned)
+            self.plan_records.cancel(plan.name, plan.planned)
             self._wake_to_erase()
         old = self.index.get(plan.name)
         if old is not None and not order.outranks(plan, old):
@@ -205,7 +221,7 @@ class Scheduler:
 
     def _load(self, expired: Iterable[Record]) -> None:
         candidates, seq, wall_ms = candidates_of(self._store), 0, self._wall_ms()
-        # At time 0 nothing has expired.
+        # Asking for time 0 also yields the records that have expired but are still in the store.
         while arrived := candidates(seq, 0, _LOAD_RECORDS, prefixes=(PLAN_PREFIX,)):
             for _, record in arrived:
                 self._note_plan(record, wall_ms)
@@ -221,7 +237,7 @@ class Scheduler:
         if copy is None:
             self._wake_ms = inf
             return inf
-        is_busy = self._false or self.carriers.doomed
+        is_busy = self._false or self.plan_records.to_erase
         wait_s = 0.0 if is_busy else min(max(copy[0] - now.wall_ms, 0) / 1000, WAIT_S_MAX)
         if due is not None:
             is_held = self._held_s < inf
@@ -232,13 +248,14 @@ class Scheduler:
         return wait_s
 
     def tick(self, contacts: Contacts, now: Now) -> Probe | None:
+        """Retract, copy, erase and fire what is due. Return what to ask the peers, if anything."""
         if self._admission.clock_error(now.wall_ms):
             return None
         while self._false:
-            self._withdraw(self._false.pop(), now.wall_ms)
+            self._retract_false(self._false.pop(), now.wall_ms)
         self._copy_due(now.wall_ms)  # first, so that an empty plan is saved before the old ones are erased
-        for _ in range(min(len(self.carriers.doomed), TICK_RECORDS)):
-            self._erase(self.carriers.doomed.popleft(), now.wall_ms)
+        for _ in range(min(len(self.plan_records.to_erase), TICK_RECORDS)):
+            self._erase(self.plan_records.to_erase.popleft(), now.wall_ms)
         if self._first_due(now.wall_ms) is not None:
             self._held_s = max(min(self._held_s, now.s), contacts.awake_s)
             if firing.is_informed(contacts, now, self._held_s):
@@ -250,7 +267,7 @@ class Scheduler:
         return firing.probe(contacts, now, due_at, min(self._held_s, now.s)) if self.index.due else None
 
     def store(self, plan: Plan, wall_ms: int) -> Submission:
-        """Store the record that carries the plan at this time."""
+        """Store the plan's first record, or the copy that is due at this time."""
         number = self.lifetimes.copy_at(plan, wall_ms)
         return self._admission.store_own(*draft_of(plan, number, self.lifetimes), wall_ms)
 
@@ -281,7 +298,7 @@ class Scheduler:
                 return
             if wall_ms >= self.lifetimes.end_ms(plan):
                 self.index.drop(plan.name)
-                self.carriers.drop(plan.name)
+                self.plan_records.drop(plan.name)
             else:
                 self._copy(plan, wall_ms)
 
@@ -294,11 +311,15 @@ class Scheduler:
         lifetimes = self.lifetimes
         return min(lifetimes.copy_ms(plan, lifetimes.copy_at(plan, after_ms) + 1), lifetimes.end_ms(plan))
 
-    def _erase(self, carrier: Carrier, wall_ms: int) -> None:
-        """With the carrier's time stamp, all nodes make the same tombstone, and it ends when a copy would."""
-        tombstone = Record.of(carrier.id, "", "", carrier.time_stamp)
-        is_old = tombstone.ends_at(self.lifetimes.ttl_ms) < wall_ms + LIFE_MS_MIN
-        self._admission.withdraw(tombstone, wall_ms if is_old else min(carrier.time_stamp, wall_ms))
+    def _erase(self, held: PlanRecord, wall_ms: int) -> None:
+        """Replace a plan's record with a tombstone.
 
-    def _withdraw(self, message: Record, wall_ms: int) -> None:
-        self.totals["withdrawn"] += self._admission.withdraw(message, wall_ms)
+        The tombstone takes the record's time stamp, so all nodes make the same one, and it expires when a
+        copy would. If it would then expire too soon to reach every node, it takes the present time.
+        """
+        tombstone = Record.of(held.id, "", "", held.time_stamp)
+        is_old = tombstone.ends_at(self.lifetimes.ttl_ms) < wall_ms + LIFE_MS_MIN
+        self._admission.store_tombstone(tombstone, wall_ms if is_old else min(held.time_stamp, wall_ms))
+
+    def _retract_false(self, message: Record, wall_ms: int) -> None:
+        self.totals["withdrawn"] += self._admission.store_tombstone(message, wall_ms)

@@ -20,12 +20,12 @@ __all__ = ["Values", "name_of", "rank_of"]
 
 _LOAD_RECORDS = 10_000
 
-# Lowest rank first. No list is empty.
+# The records of each name, with the lowest rank first. No list is empty.
 _Members = dict[str, list[Record]]
 
 
 class Values:
-    """Make it before other listeners of the bus, so that they find it up to date."""
+    """The values of all series. Create it before other listeners of the bus, so they find it up to date."""
 
     def __init__(self, store: Store, bus: EventBus, admission: Admission, wall_ms: Callable[[], int]) -> None:
         self._store = store
@@ -68,7 +68,7 @@ class Values:
         return list(islice(found, count_max))
 
     def count(self, name: str) -> int:
-        """Expired values count until the sweep removes them."""
+        """Return the number of values. Expired ones count until the sweep removes them."""
         return len(self._values.get(name, ())) + (self.plain(name) is not None)
 
     def names(self, prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
@@ -83,7 +83,7 @@ class Values:
         return self._store.get(name, self._wall_ms()) is None and self.last_member(name) is None
 
     def is_shared(self, record: Record) -> bool:
-        """False only if no other record has the same name. Much quicker than `newest`."""
+        """Whether another record may have the same name. If not, callers can skip the slower `newest`."""
         if record.label and is_member(record):
             return True
         return record.id in self._values or record.id in self._deletes
@@ -106,7 +106,8 @@ class Values:
 
     def _load(self) -> None:
         candidates, seq = candidates_of(self._store), 0
-        # At time 0 nothing has expired. A clock that is set back can revive what the sweep has not removed.
+        # Asking for time 0 also yields the expired records that the sweep has not removed. The index needs
+        # them, because a clock that is set back revives them.
         while arrived := candidates(seq, 0, _LOAD_RECORDS, kinds=("series",)):
             for _, record in arrived:
                 if place := self._place(record):
@@ -147,6 +148,7 @@ class Values:
             self._discard(record)
 
     def _place(self, record: Record) -> tuple[_Members, str] | None:
+        """Return the table and the name under which a record is indexed, or None if it is not."""
         if not is_member(record) or is_hidden(record) or (ending := ending_of(record)) == "clear":
             return None
         return self._deletes if ending == "delete" else self._values, name_of(record)
