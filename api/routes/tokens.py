@@ -2,7 +2,6 @@
 
 import secrets
 from collections.abc import Awaitable
-from typing import Self
 
 import msgspec
 from quart import Blueprint, Response
@@ -16,6 +15,7 @@ from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
 from api.routes.posting import body_bytes
 from cluster.tokens.entry import Entry, format_prefix, holds_token, key_of, new_token
 from cluster.tokens.service import Confirmation, TableError
+from node.client.admin_messages import AddedTokenView, ConfirmationView, RevokedView, TokensView, TokenView
 from node.node import Node
 from node.settings.tokens_file import expiry_ms, make_entry
 
@@ -37,80 +37,6 @@ class NewToken(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     expires_in: str | int | None = None
     anonymous: bool = False
     unifiedpush: bool = False
-
-
-class TokenView(msgspec.Struct, frozen=True):
-    """`kind` is `token`, `account` or `anonymous`, and `state` is `valid`, `expired` or `revoked`. `local`
-    entries come from this node's `--tokens-file`. Times are Unix milliseconds."""
-
-    name: str
-    kind: str
-    state: str
-    read: list[str]
-    post: list[str]
-    retract: list[str]
-    encode: bool
-    expires_at: int | None
-    created_at: int
-    added_on: str
-    local: bool
-    unifiedpush: bool = False
-
-    @classmethod
-    def of(cls, entry: Entry, node: Node) -> Self:
-        return cls(
-            entry.name,
-            "anonymous" if entry.anonymous else "account" if entry.password_hash else "token",
-            "revoked" if entry.revoked else "expired" if entry.is_expired(node.wall_ms()) else "valid",
-            [format_prefix(prefix) for prefix in entry.read],
-            [format_prefix(prefix) for prefix in entry.post],
-            [format_prefix(prefix) for prefix in entry.retract],
-            entry.encode,
-            entry.expires_ms,
-            entry.created_ms,
-            entry.added_on,
-            node.tokens.is_local(entry.key),
-            entry.is_unifiedpush,
-        )
-
-
-class ConfirmationView(msgspec.Struct, frozen=True):
-    """Names of nodes. The `unable` ones run a release without named tokens, and the `open` ones let clients
-    in without credentials. `saved` is whether a disk has the change."""
-
-    confirmed: list[str]
-    unconfirmed: list[str]
-    unable: list[str]
-    open: list[str]
-    saved: bool
-
-    @classmethod
-    def of(cls, c: Confirmation) -> Self:
-        return cls(list(c.confirmed), list(c.unconfirmed), list(c.unable), list(c.open), c.saved)
-
-
-class AddedTokenView(msgspec.Struct, frozen=True):
-    """`token` is shown only here, and is null for an anonymous entry. `namesakes` counts the other entries
-    of this name that are not revoked."""
-
-    token: str | None
-    entry: TokenView
-    confirmation: ConfirmationView
-    namesakes: int
-
-
-class TokensView(msgspec.Struct, frozen=True):
-    """While `ready` is false, the node may still lack changes."""
-
-    tokens: list[TokenView]
-    ready: bool
-
-
-class RevokedView(msgspec.Struct, frozen=True):
-    """`revoked` counts the entries that this request ended; 0 if it is a repetition."""
-
-    revoked: int
-    confirmation: ConfirmationView
 
 
 _DECODER = msgspec.json.Decoder(NewToken)
@@ -135,7 +61,7 @@ def make_blueprint(node: Node) -> Blueprint:
     @operation(ResponseDoc(200, "The entries, by name.", {JSON: TokensView}))
     async def list_tokens() -> Response:
         """List the named tokens, also expired and revoked ones. Needs the administrator's token."""
-        views = [TokenView.of(entry, node) for entry in node.tokens.entries()]
+        views = [_token_view(entry, node) for entry in node.tokens.entries()]
         return json_response(TokensView(views, node.tokens.is_ready), _HEADERS)
 
     @blueprint.delete(f"{_PATH}/<any_id:name>")
@@ -155,6 +81,27 @@ def make_blueprint(node: Node) -> Blueprint:
     return blueprint
 
 
+def _token_view(entry: Entry, node: Node) -> TokenView:
+    return TokenView(
+        entry.name,
+        "anonymous" if entry.anonymous else "account" if entry.password_hash else "token",
+        "revoked" if entry.revoked else "expired" if entry.is_expired(node.wall_ms()) else "valid",
+        [format_prefix(prefix) for prefix in entry.read],
+        [format_prefix(prefix) for prefix in entry.post],
+        [format_prefix(prefix) for prefix in entry.retract],
+        entry.encode,
+        entry.expires_ms,
+        entry.created_ms,
+        entry.added_on,
+        node.tokens.is_local(entry.key),
+        entry.is_unifiedpush,
+    )
+
+
+def _confirmation_view(c: Confirmation) -> ConfirmationView:
+    return ConfirmationView(list(c.confirmed), list(c.unconfirmed), list(c.unable), list(c.open), c.saved)
+
+
 async def _add(node: Node, new: NewToken) -> AddedTokenView:
     token, now_ms = new_token(secrets.SystemRandom()), node.wall_ms()
     try:
@@ -172,9 +119,9 @@ async def _add(node: Node, new: NewToken) -> AddedTokenView:
     except ValueError as error:
         raise Problem("bad-request", str(error)) from None
     namesakes = len(node.tokens.named(entry.name))
-    confirmation = ConfirmationView.of(await _changed(node.tokens.add(entry)))
+    confirmation = _confirmation_view(await _changed(node.tokens.add(entry)))
     return AddedTokenView(
-        None if entry.anonymous else token, TokenView.of(entry, node), confirmation, namesakes
+        None if entry.anonymous else token, _token_view(entry, node), confirmation, namesakes
     )
 
 
@@ -192,7 +139,7 @@ async def _revoke(node: Node, name: str) -> RevokedView:
         fix = "`dayfly token list` shows the names" if tokens.is_ready else "it is starting, so try again"
         raise Problem("not-found", f"this node knows no token {shown}; {fix}")
     confirmation = await _changed(tokens.revoke(name))
-    return RevokedView(confirmation.count, ConfirmationView.of(confirmation))
+    return RevokedView(confirmation.count, _confirmation_view(confirmation))
 
 
 async def _changed(change: Awaitable[Confirmation]) -> Confirmation:

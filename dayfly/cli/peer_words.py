@@ -47,6 +47,17 @@ class Peer(msgspec.Struct):
         return f"{self.name}{where} was lost {_ago(self.left_s)}: {why}"
 
 
+class Peers(msgspec.Struct):
+    """The body of `/v1/peers`."""
+
+    peers: list[Peer]
+    links: str
+    # Older nodes do not send these.
+    other_clusters: list[str] = []
+    heard_in_vain: dict[str, str] = {}
+    isolated: bool = False
+
+
 def listed(names: Collection[str]) -> str:
     return ", ".join([*names][:NAMES_MAX]) + (", …" if len(names) > NAMES_MAX else "")
 

@@ -1,27 +1,23 @@
 """`dayfly peers` and `dayfly forget`."""
 
 import json
-from typing import Any
 from urllib.parse import quote
 
 import click
 import msgspec
 
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
-from dayfly.cli.peer_words import ISOLATED, Peer, open_peers, undialable, unknown_peers
+from dayfly.cli.peer_words import ISOLATED, Peer, Peers, open_peers, undialable, unknown_peers
 from dayfly.cli.table import print_table, wrapped
 from node.client import Client
 from node.inputs.names import plain
 from node.terminal import EXIT_USAGE, end
 
 
-class _Peers(msgspec.Struct):
-    peers: list[Peer]
-    links: str
-    # Older nodes do not send these.
-    other_clusters: list[str] = []
-    heard_in_vain: dict[str, str] = {}
-    isolated: bool = False
+class _PeersAsSent(msgspec.Struct):
+    """`--json` prints these entries, so that it keeps the fields that `Peer` lacks."""
+
+    peers: list[object]
 
 
 class _Forgotten(msgspec.Struct):
@@ -34,9 +30,9 @@ class _Forgotten(msgspec.Struct):
 def peers(client: Client, as_json: bool) -> None:
     """List the other nodes. If a node cannot be reached, show the reason."""
     with client.ask("GET", "/v1/peers") as response:
-        found, shown = response.decode(_Peers), response.decode(dict[str, Any])
+        found, shown = response.decode(Peers), response.decode(_PeersAsSent)
     if wants_json(as_json):
-        for peer in shown["peers"]:
+        for peer in shown.peers:
             click.echo(json.dumps(peer))
         return
     print_table(
@@ -87,7 +83,7 @@ def forget(name: str, client: Client, as_json: bool) -> None:
     if not name:
         end("NAME is empty; `dayfly peers` lists the names", EXIT_USAGE)
     with client.ask("DELETE", f"/v1/peers/{quote(name, safe='')}") as response:
-        found, shown = response.decode(_Forgotten), response.decode(dict[str, Any])
+        found, shown = response.decode(_Forgotten), response.decode(object)
     if wants_json(as_json):
         click.echo(json.dumps(shown))
         return

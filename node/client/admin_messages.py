@@ -1,4 +1,7 @@
-"""The bodies of `/v1/admin/invite` and `/v1/admin/rekey`, for the node and its commands."""
+"""The bodies of `/v1/admin/invite`, `/v1/admin/rekey` and `/v1/admin/tokens`, for the node and its commands.
+
+A command also decodes the responses of older nodes, so a new field of a response needs a default.
+"""
 
 from typing import Annotated
 
@@ -46,3 +49,56 @@ class RekeyView(msgspec.Struct):
     lines: list[str] = []
     unchanged: list[str] = []
     linked: list[str] = []
+
+
+class TokenView(msgspec.Struct, frozen=True):
+    """`kind` is `token`, `account` or `anonymous`, and `state` is `valid`, `expired` or `revoked`. `local`
+    entries come from this node's `--tokens-file`. Times are Unix milliseconds."""
+
+    name: str
+    kind: str
+    state: str
+    read: list[str]
+    post: list[str]
+    retract: list[str]
+    encode: bool
+    expires_at: int | None
+    created_at: int
+    added_on: str
+    local: bool
+    unifiedpush: bool = False
+
+
+class ConfirmationView(msgspec.Struct, frozen=True):
+    """Names of nodes. The `unable` ones run a release without named tokens, and the `open` ones let clients
+    in without credentials. `saved` is whether a disk has the change."""
+
+    confirmed: list[str]
+    unconfirmed: list[str]
+    unable: list[str]
+    open: list[str]
+    saved: bool
+
+
+class AddedTokenView(msgspec.Struct, frozen=True):
+    """`token` is shown only here, and is null for an anonymous entry. `namesakes` counts the other entries
+    of this name that are not revoked."""
+
+    token: str | None
+    entry: TokenView
+    confirmation: ConfirmationView
+    namesakes: int
+
+
+class TokensView(msgspec.Struct, frozen=True):
+    """While `ready` is false, the node may still lack changes."""
+
+    tokens: list[TokenView]
+    ready: bool
+
+
+class RevokedView(msgspec.Struct, frozen=True):
+    """`revoked` counts the entries that this request ended; 0 if it is a repetition."""
+
+    revoked: int
+    confirmation: ConfirmationView

@@ -43,7 +43,7 @@ from validator.series import member
 _POLL_S = 0.1
 # The most that a node accepts as `timeout`.
 _NODE_WAIT_S_MAX = 60.0
-# Unfinished uploads remembered on disk; the oldest go first.
+# At most this many unfinished uploads are remembered on disk. The oldest are forgotten first.
 _LOCATIONS_MAX = 100
 
 
@@ -149,7 +149,8 @@ class FileMetadata:
         self.id = prefix + name.lstrip(".") if id is None else id
         if not self.id.startswith(prefix):
             raise BadOption(f"--id: with this key, an id must begin with {prefix!r}")
-        # With it, `id` and the attribute `series` can change to those of a version.
+        # The name under which the file is versioned, or None if it is not. If there is such a name, `id` and
+        # the attribute `series` can later change to those of a version.
         self.series_name = self.id if version and "series" not in attributes else None
         self._unplaced = name.lstrip(".") if id is None else None
         self.renews = False  # whether the newest version's bytes also become a new version
@@ -217,7 +218,9 @@ class UploadLocations:
         """Return the location; empty if there is none."""
         if key not in self._locations and self._folder is not None:
             with suppress(OSError, ValueError), (self._folder / key).open(encoding="utf-8") as saved:
-                if re.fullmatch(r"/[!-~]{1,1024}", location := saved.read(2048)):  # or it is damaged
+                if re.fullmatch(
+                    r"/[!-~]{1,1024}", location := saved.read(2048)
+                ):  # any other text is a damaged file
                     self._locations[key] = quote(location)
         return self._locations.get(key, "")
 
@@ -305,7 +308,10 @@ class FileSender:
         return self._put()
 
     def _put_or_renew(self) -> FileView:
-        """Only the answer to an upload tells a token that may not read how old the newest version is."""
+        """Upload with a token that may not read, and upload again as a new version if the file is stale.
+
+        Such a token learns the age of the newest version only from the answer to an upload.
+        """
         began_ms, file = _now_ms(), self._put()
         if self.metadata.series_name is None or not is_stale(file, began_ms):
             return file
@@ -313,8 +319,9 @@ class FileSender:
         return self._put()
 
     def _put(self) -> FileView:
-        """The node chooses the version, waits, and describes the file, also to a token that may not read.
+        """Upload the file in one PUT request.
 
+        The node chooses the version, waits, and describes the file, also to a token that may not read.
         The answers of tus tell neither the times nor the reach, so this upload cannot resume.
         """
         manifest, query = self.file.manifest, {"name": self.file.manifest.name}
@@ -335,7 +342,10 @@ class FileSender:
         return replace(file, nodes=[own])
 
     def _choose_version(self) -> None:
-        """Only once: a later attempt would store the file again, after a newer version or a retraction."""
+        """Choose the id of the version to upload, and keep it for later attempts.
+
+        If a later attempt chose again, after a newer version or a retraction, it would store the file twice.
+        """
         if not self.metadata.series_name or self._has_chosen:
             return
         try:
@@ -418,14 +428,22 @@ class FileSender:
 
 
 def needs_upload(file: FileView, needs_others: bool) -> bool:
-    """Only an upload makes the node ask the others, or try an outside target again."""
+    """Whether a file that the node knows must be uploaded again.
+
+    Even a complete file may need that, because only an upload makes the node ask on-demand nodes to fetch
+    the file, or try an outside target again.
+    """
     must_ask = needs_others and any(node.state == "on-demand" for node in file.nodes)
     failed = any(target.status >= 300 for target in file.targets)
     return file.chunks_here != file.chunks or must_ask or failed
 
 
 def reach_of(file: FileView, seen: Counter[str], waited_ms: int = 0) -> Reach:
-    """`seen` has the names of the nodes that count even if they leave, and gets those that are there now."""
+    """Count the nodes that have the file, and those that should have it.
+
+    `seen` has the names of the nodes from earlier calls, which still count if they have left. This call adds
+    the nodes that are there now.
+    """
     states = [node.state for node in file.nodes if node.state != "off"]
     seen |= Counter(node.name for node in file.nodes if node.state != "off")
     left = seen - Counter(node.name for node in file.nodes)

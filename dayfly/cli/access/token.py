@@ -9,20 +9,26 @@ from typing import Any
 from urllib.parse import quote
 
 import click
+import msgspec
 
 from cluster.tokens.entry import Entry, is_token, key_of, new_token
-from dayfly.cli.connect.local import ask_as_admin
+from dayfly.cli.connect.local import admin_response
 from dayfly.cli.options import Command, json_option, text_to_send, wants_json
 from dayfly.cli.records import now_ms
 from dayfly.cli.reload import choose, own_node_option
 from dayfly.cli.table import print_table, wrapped
+from node.client.admin_messages import AddedTokenView, RevokedView, TokensView, TokenView
 from node.client.request import BadOption, secret_option
 from node.settings.tokens_file import RIGHTS, expiry_ms, format_line, make_entry
 from node.terminal import EXIT_PARTIAL
 
 _PATH = "/v1/admin/tokens"
 
-_Json = dict[str, Any]
+
+class _TokensAsSent(msgspec.Struct):
+    """`--json` prints these entries, so that it keeps the fields that a newer node adds."""
+
+    tokens: list[object]
 
 
 @click.group()
@@ -80,24 +86,25 @@ def add(name: str, expires: str | None, wanted: str, as_json: bool, **given: Any
     """
     _entry(key_of(""), name, expires, **given)  # a mistake is a usage error, also without a node
     body = {"name": name, "expires_in": expires, **given}
-    if not body["unifiedpush"]:  # a node of an earlier release refuses the field
+    if not given["unifiedpush"]:  # a node of an earlier release refuses the field
         del body["unifiedpush"]
-    added = ask_as_admin(choose(wanted), "POST", _PATH, _Json, body)
-    confirmation = added["confirmation"]
+    response = admin_response(choose(wanted), "POST", _PATH, body)
+    added = response.decode(AddedTokenView)
+    confirmation = added.confirmation
     if as_json:
-        click.echo(json.dumps(added))
-    elif added["token"]:
-        click.echo(added["token"])
-    if not as_json and (sys.stdout.isatty() or not added["token"]):
-        who = name if added["token"] else "anybody"
-        once = " Keep the token now: it is not shown again." if added["token"] else ""
-        _say(f"{who} may {_rights(added['entry'])}.{once}")
-    if added["namesakes"]:
+        click.echo(json.dumps(response.decode(object)))
+    elif added.token:
+        click.echo(added.token)
+    if not as_json and (sys.stdout.isatty() or not added.token):
+        who = name if added.token else "anybody"
+        once = " Keep the token now: it is not shown again." if added.token else ""
+        _say(f"{who} may {_rights(added.entry)}.{once}")
+    if added.namesakes:
         _say(f"warning: {name!r} already has a token, which stays; `dayfly token revoke` ends all of a name")
-    _name(confirmation["unconfirmed"], "not confirmed by {}; the token works there once they have linked")
-    _name(confirmation["unable"], "unable to check tokens, because the release is too old: {}; upgrade")
-    _name(confirmation["open"], "open to clients without a token: {}; use --private there")
-    if not confirmation["saved"]:
+    _name(confirmation.unconfirmed, "not confirmed by {}; the token works there once they have linked")
+    _name(confirmation.unable, "unable to check tokens, because the release is too old: {}; upgrade")
+    _name(confirmation.open, "open to clients without a token: {}; use --private there")
+    if not confirmation.saved:
         _say("warning: no disk has saved the token, so it ends when the last node stops; use --data-dir")
 
 
@@ -107,17 +114,19 @@ def add(name: str, expires: str | None, wanted: str, as_json: bool, **given: Any
 @json_option
 def list_tokens(everything: bool, wanted: str, as_json: bool) -> None:
     """List the tokens and their rights. The secrets are stored nowhere."""
-    found = ask_as_admin(choose(wanted), "GET", _PATH, _Json)
-    entries = [entry for entry in found["tokens"] if everything or entry["state"] != "revoked"]
-    if not found["ready"]:
+    response = admin_response(choose(wanted), "GET", _PATH)
+    found = response.decode(TokensView)
+    both = zip(found.tokens, response.decode(_TokensAsSent).tokens, strict=True)
+    entries = [(entry, as_sent) for entry, as_sent in both if everything or entry.state != "revoked"]
+    if not found.ready:
         _say("warning: the node is starting, and may lack changes")
     if wants_json(as_json):
-        for entry in entries:
-            click.echo(json.dumps(entry))
+        for _, as_sent in entries:
+            click.echo(json.dumps(as_sent))
         return
     rows = [
-        [e["name"], _end(e), "--tokens-file" if e["local"] else e["added_on"], _kind(e) + _rights(e)]
-        for e in entries
+        [e.name, _end(e), "--tokens-file" if e.local else e.added_on, _kind(e) + _rights(e)]
+        for e, _ in entries
     ]
     empty = "no tokens; make one with: dayfly token add NAME --post PREFIX"
     print_table(["name", "expires", "from", "may"], rows, spare=("from",), empty=empty)
@@ -138,25 +147,24 @@ def revoke(name: str, wanted: str, as_json: bool) -> None:
     """
     if not name:
         raise BadOption("NAME is empty; `dayfly token list` shows the names")
-    done = ask_as_admin(choose(wanted), "DELETE", f"{_PATH}/{quote(name, safe='')}", _Json)
-    confirmation, count = done["confirmation"], done["revoked"]
+    response = admin_response(choose(wanted), "DELETE", f"{_PATH}/{quote(name, safe='')}")
+    done = response.decode(RevokedView)
+    confirmation, count = done.confirmation, done.revoked
     if wants_json(as_json):
-        click.echo(json.dumps(done))
+        click.echo(json.dumps(response.decode(object)))
     else:
         several = f" ({count} tokens)" if count > 1 else ""
-        click.echo(
-            wrapped(f"{name}{several} is revoked on {', '.join(confirmation['confirmed']) or 'no node'}")
-        )
+        click.echo(wrapped(f"{name}{several} is revoked on {', '.join(confirmation.confirmed) or 'no node'}"))
         _say("Messages that it has scheduled are still sent; see: dayfly list --waiting")
-    _name(confirmation["unconfirmed"], "not confirmed by {}; the token may work there until they have linked")
-    _name(confirmation["unable"], "unable to check tokens, because the release is too old: {}; upgrade")
-    _name(confirmation["open"], "open to clients without a token: {}; use --private there")
-    if not confirmation["saved"]:
+    _name(confirmation.unconfirmed, "not confirmed by {}; the token may work there until they have linked")
+    _name(confirmation.unable, "unable to check tokens, because the release is too old: {}; upgrade")
+    _name(confirmation.open, "open to clients without a token: {}; use --private there")
+    if not confirmation.saved:
         _say(
             "warning: no disk has saved this, so the token can return from the disk of a stopped node; "
             "if no node has a --data-dir, it cannot"
         )
-    if confirmation["unconfirmed"] or not confirmation["saved"]:
+    if confirmation.unconfirmed or not confirmation.saved:
         sys.exit(EXIT_PARTIAL)
 
 
@@ -175,30 +183,32 @@ def hash_token(name: str, expires: str | None, secret: str | None, **given: Any)
     if secret is not None and public:
         raise BadOption(f"give --token or --{public}, not both")
     text = new_token(secrets.SystemRandom()) if secret is None else secret_option("--token", secret)
-    if not is_token(text):  # nodes do not limit guesses of these, and the hash is a fast one
+    # Only a random token is safe: nodes do not limit guesses of such tokens, and their hash is a fast one.
+    if not is_token(text):
         raise BadOption("--token: a token is tk_ and 29 random lower-case letters and digits")
     click.echo(format_line(_entry(key_of(text), name, expires, **given)))
     if secret is None and not public:
         click.echo(f"the token, shown this once: {text}", err=True)
 
 
-def _rights(entry: _Json) -> str:
-    if entry.get("unifiedpush"):
+def _rights(entry: TokenView) -> str:
+    if entry.unifiedpush:
         return "send small messages to the topics of UnifiedPush"
-    rights = [f"{right} {' '.join(entry[right])}" for right in RIGHTS if entry[right]]
-    return ", ".join(rights + ["encode"] * entry["encode"])
+    prefixes = {"read": entry.read, "post": entry.post, "retract": entry.retract}
+    rights = [f"{right} {' '.join(prefixes[right])}" for right in RIGHTS if prefixes[right]]
+    return ", ".join(rights + ["encode"] * entry.encode)
 
 
-def _kind(entry: _Json) -> str:
-    return "" if entry["kind"] == "token" else f"({entry['kind']}) "
+def _kind(entry: TokenView) -> str:
+    return "" if entry.kind == "token" else f"({entry.kind}) "
 
 
-def _end(entry: _Json) -> str:
-    if entry["state"] != "valid":
-        return str(entry["state"])
-    if entry["expires_at"] is None:
+def _end(entry: TokenView) -> str:
+    if entry.state != "valid":
+        return entry.state
+    if entry.expires_at is None:
         return "never"
-    return f"{datetime.fromtimestamp(entry['expires_at'] / 1000).astimezone():%Y-%m-%d %H:%M}"
+    return f"{datetime.fromtimestamp(entry.expires_at / 1000).astimezone():%Y-%m-%d %H:%M}"
 
 
 def _name(nodes: Sequence[str], sentence: str) -> None:

@@ -1,43 +1,30 @@
 """The findings on who may read and post: on this node, and on the others, which hold the same records."""
 
 from collections.abc import Iterator, Sequence
-from typing import Any
 from urllib.parse import urlsplit
-
-import msgspec
 
 from cluster.address import is_loopback
 from cluster.tokens.access import NodeAccess
 from dayfly.cli.checks.finding import Finding
+from dayfly.cli.checks.node_state import NodeState
 from dayfly.cli.peer_words import Peer, anonymous_rights, open_peers, unknown_peers
 
 _CLOSE = "start the node with --private, or set it up with `dayfly init`"
 
 
-class _Access(msgspec.Struct):
-    """`access` of `/v1/node`. Older nodes do not send all fields."""
-
-    writing: str = "open"
-    reading: str = "open"
-    https: bool = False
-    exposed: list[str] | None = None
-    anonymous: dict[str, list[str]] = {}
-    unencrypted: list[str] = []
-
-
 def access_findings(
-    node: dict[str, Any], peers: Sequence[Peer], url: str, *, open_meant: bool
+    node: NodeState, peers: Sequence[Peer], url: str, *, open_meant: bool
 ) -> Iterator[Finding]:
     """`url` is where the node answered, and `open_meant` whether `--open` was given."""
-    access = msgspec.convert(node.get("access", {}), _Access)
+    access = node.access
     own = NodeAccess(access.reading == "open", access.writing == "open")
     exposed = access.exposed
     if exposed is None:
-        exposed = ["HTTP port"] * any(map(_is_remote, node["http"]))
+        exposed = ["HTTP port"] * any(map(_is_remote, node.http))
     if not exposed and _is_remote(url):
         exposed = ["proxy"]
     # `--open` already lets everybody read and post through the peer port.
-    allowed = open_meant and node["links"] == "open"
+    allowed = open_meant and node.links == "open"
     yield _own(own, exposed, allowed=allowed)
     for right, under in access.anonymous.items():
         (found,) = anonymous_rights({right: under})

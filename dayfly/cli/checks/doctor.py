@@ -7,10 +7,10 @@ from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import asdict, replace
 from ipaddress import ip_address
-from typing import Any
 from urllib.parse import urlsplit
 
 import click
+import msgspec
 import trio
 
 from cluster.address import format_address, is_loopback, parse_address
@@ -19,8 +19,10 @@ from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery, own_addre
 from cluster.links.transport import LinkError, dial, listening_socket, resolve
 from dayfly.cli.checks.finding import Finding
 from dayfly.cli.checks.findings import Facts, Probe, Responses, exit_code, findings
+from dayfly.cli.checks.node_state import NodeState
 from dayfly.cli.connect.known import KnownAddress, any_certificate
 from dayfly.cli.health import WILDCARDS
+from dayfly.cli.peer_words import Peers
 from dayfly.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.request import NODE_DEFAULT
@@ -31,7 +33,7 @@ from node.settings.signing_keys import read_signature
 from node.system import guards_local_network
 from node.version import VERSION
 
-# A busy node responds slowly.
+# This limit is generous, because doctor must also be able to examine a busy node.
 HTTP_TIMEOUT_S = 5.0
 
 PROBE_TIMEOUT_S = 2.0
@@ -92,10 +94,10 @@ async def _gather_facts(config: Config, given: Collection[str], client: Client, 
         group="" if config.multicast is None else format_address(*config.multicast),
         responses=responses,
         permission_needed=guards_local_network() and is_here,
-        lan=(responses.node or {}).get("lan", config.lan),
+        lan=config.lan if responses.node is None or responses.node.lan is None else responses.node.lan,
         free=[_listen(*port) for port in (config.http, config.peer) if port[1]] if nobody else [],
     )
-    if responses.node is not None and responses.node.get("access", {}).get("https"):
+    if responses.node is not None and responses.node.access.https:
         facts = await trio.to_thread.run_sync(_with_certificate, facts, responses.node)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_send_beacon, config, facts)
@@ -103,10 +105,8 @@ async def _gather_facts(config: Config, given: Collection[str], client: Client, 
             nursery.start_soon(_resolve_and_connect, join, facts.joins.setdefault(join, []))
         # Behind a proxy, the node's own addresses need not be reachable from here.
         if responses.node is not None and (is_here or target.port is not None):
-            host, port = parse_address(responses.node["peer"])
-            for each in (
-                responses.node["announced_on"] or [LOOPBACK_INTERFACE] if host in WILDCARDS else [host]
-            ):
+            host, port = parse_address(responses.node.peer)
+            for each in responses.node.announced_on or [LOOPBACK_INTERFACE] if host in WILDCARDS else [host]:
                 if is_here or not is_loopback(each):
                     nursery.start_soon(_connect, format_address(each, port), facts.own)
     return facts
@@ -114,18 +114,23 @@ async def _gather_facts(config: Config, given: Collection[str], client: Client, 
 
 def _ask(client: Client, url: str) -> Responses:
     try:
-        node = client.show("/v1/node")
-        if "limits" in node:
-            peers, health, ready = (
-                client.show("/v1/peers"),
+        shown = client.show("/v1/node")
+        if "limits" in shown:
+            # The peers come first. A token that may not read everything gets too few fields for `NodeState`,
+            # and the refusal of this request tells the user why.
+            peers = msgspec.convert(client.show("/v1/peers"), Peers)
+            return Responses(
+                "",
+                msgspec.convert(shown, NodeState),
+                peers.peers,
                 _status(client, "/healthz"),
                 _status(client, "/readyz"),
-            )
-            others, heard = peers.get("other_clusters", []), peers.get("heard_in_vain", {})
-            return Responses(
-                "", node, peers["peers"], health, ready, other_clusters=others, heard_in_vain=heard
+                other_clusters=peers.other_clusters,
+                heard_in_vain=peers.heard_in_vain,
             )
         why = "other JSON"
+    except msgspec.ValidationError as error:
+        why = f"other JSON: {error}"
     except NodeRefused as refused:
         if refused.code:
             return Responses(str(refused), refused=refused.code)
@@ -135,16 +140,19 @@ def _ask(client: Client, url: str) -> Responses:
     return Responses(f"the program at {url} is not a dayfly node ({why})")
 
 
-def _with_certificate(facts: Facts, node: dict[str, Any]) -> Facts:
-    """Ask the port and not the file, because a renewed file is served only after a restart."""
-    target, listener = urlsplit(facts.url), urlsplit(node["http"][0])
+def _with_certificate(facts: Facts, node: NodeState) -> Facts:
+    """Add the certificate that the node serves, and the addresses that it should name.
+
+    The certificate comes from the port, because the node serves a renewed file only after a restart.
+    """
+    target, listener = urlsplit(facts.url), urlsplit(node.http[0])
     host, own, der = target.hostname or "", own_addresses(), b""
     port = target.port or (443 if target.scheme == "https" else 80)
     with suppress(NodeUnreachable):
         connection, der = any_certificate(f"https://{format_address(host, port)}", HTTP_TIMEOUT_S)
         connection.close()
     addresses: list[str] = []
-    with suppress(ValueError):  # a host name
+    with suppress(ValueError):  # `host` is a name, not an IP address
         addresses.append(str(ip_address(host)))
     is_here = host == "localhost" or is_loopback(host) or host in own
     if is_here and listener.hostname in WILDCARDS and listener.port == port:
@@ -183,7 +191,7 @@ async def _send_beacon(config: Config, facts: Facts) -> None:
     if config.multicast is None:
         return
     codec = BeaconCodec([secrets.token_bytes(32)])  # other nodes ignore it: they lack this key
-    announced_on: list[str] = (facts.responses.node or {}).get("announced_on", [])
+    announced_on = facts.responses.node.announced_on if facts.responses.node else []
     lan = config.lan or facts.lan or not all(map(is_loopback, announced_on))
     discovery = Discovery(*config.multicast, lan=lan, codec=codec)
     ours, all_back = secrets.token_bytes(16), trio.Event()

@@ -2,37 +2,37 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any
-
-import msgspec
 
 from cluster.address import is_loopback
 from dayfly.cli.checks.access import access_findings
 from dayfly.cli.checks.certificate import certificate_findings
 from dayfly.cli.checks.finding import Finding, Level
+from dayfly.cli.checks.node_state import NodeState, Upstream
 from dayfly.cli.peer_words import ISOLATED, Peer, listed, undialable
 from dayfly.cli.table import byte_size
+from node.files.views import FilesView, TargetView
+from node.media.views import MediaView
 from node.system import shell_line
 from node.terminal import EXIT_UNREACHABLE
 
-# Clock offset to a peer. At 60 s, nodes refuse to link.
+# Doctor warns if a peer's clock differs from the node's by more than this. At 60 s, nodes refuse to link.
 CLOCK_WARN_MS = 5_000
 
-# Share of a store's capacity.
+# A store counts as nearly full from this share of its capacity on.
 FULL_WARN = 0.9
 
-# Event loop lag. People notice the first; after 4 s, peers suspect the node.
+# The limits for event loop lag. People notice a lag of `LAG_WARN_MS`, and after 4 s peers suspect the node.
 LAG_WARN_MS, LAG_BAD_MS = 250.0, 2_000.0
 
-# Even a million records over a slow link take much less.
+# A node should have caught up within this time. Even a million records over a slow link take much less.
 CATCH_UP_MS = 60_000
 
-# Disconnects of one link in ten minutes.
+# Doctor warns if one link has ended this often in the last ten minutes.
 DROPS_WARN = 3
 
 _SET_CLOCK = "correct the clock of the machine that has the wrong time, for example with NTP"
 _SAME_KEY = "start both nodes with the same --key-file"
-# By the code with which a peer refused the link.
+# The advice for each code with which a peer can refuse a link.
 FIXES = {
     "cluster": "start both nodes with the same --cluster, or remove the --join that connects them",
     "rules": "start all nodes with the same --ttl and the same --validator",
@@ -45,7 +45,7 @@ FIXES = {
 }
 
 _LOG_IN = "run doctor on the node's machine as its user, or give a --token that may read everything"
-# By the error code of the HTTP API.
+# The advice for each error code with which the node can refuse doctor's requests.
 REFUSAL_FIXES = {
     "auth-required": _LOG_IN,
     "forbidden": _LOG_IN,
@@ -75,8 +75,8 @@ class Responses:
     """
 
     error: str
-    node: dict[str, Any] | None = None
-    peers: list[dict[str, Any]] = field(default_factory=list[dict[str, Any]])
+    node: NodeState | None = None
+    peers: list[Peer] = field(default_factory=list[Peer])
     health: int = 200
     ready: int = 200
     refused: str = ""
@@ -142,18 +142,18 @@ def findings(facts: Facts) -> Iterator[Finding]:
         yield from _other_clusters(facts)
         yield from _clocks(facts)
         yield _links(facts, node)
-        known = msgspec.convert(facts.responses.peers, list[Peer])
-        yield from access_findings(node, known, facts.url, open_meant=facts.open_meant)
+        yield from access_findings(node, facts.responses.peers, facts.url, open_meant=facts.open_meant)
         if facts.certificate is not None:
-            yield from certificate_findings(facts.certificate, facts.addresses, node["wall_ms"])
+            yield from certificate_findings(facts.certificate, facts.addresses, node.wall_ms)
         yield _store(node)
         yield _journal(node)
-        if "files" in node:  # nodes of release 0.1.0 know no files
-            yield from _files(node["files"])
-            yield from _file_barriers(node["files"])
-            yield from map(_target, node["targets"])
-            yield from _videos(node["media"])
-        if upstream := node.get("clients", {}).get("upstream"):
+        if node.files is not None:
+            yield from _files(node.files)
+            yield from _file_barriers(node.files)
+        yield from map(_target, node.targets)
+        if node.media is not None:
+            yield from _videos(node.media)
+        if upstream := node.clients.upstream:
             yield _upstream(upstream)
         yield _lag(node)
 
@@ -164,26 +164,26 @@ def exit_code(facts: Facts, found: list[Finding]) -> int:
     return int(any(finding.level == "bad" for finding in found))
 
 
-def _node(facts: Facts, node: dict[str, Any]) -> Iterator[Finding]:
-    yield Finding("node", "good", f"{node['name']} in cluster {node['cluster']!r} answers at {facts.url}")
-    if node["version"] != facts.version:
-        found = f"the node runs version {node['version']}, but version {facts.version} is installed"
+def _node(facts: Facts, node: NodeState) -> Iterator[Finding]:
+    yield Finding("node", "good", f"{node.name} in cluster {node.cluster!r} answers at {facts.url}")
+    if node.version != facts.version:
+        found = f"the node runs version {node.version}, but version {facts.version} is installed"
         yield Finding("version", "warning", found, "restart the node")
-    its_settings = {"cluster": node["cluster"], "ttl": f"{node['limits']['ttl_ms']} ms"}
+    its_settings = {"cluster": node.cluster, "ttl": f"{node.limits.ttl_ms} ms"}
     for name, here in facts.settings.items():
         if here != its_settings[name]:
             found = f"the node runs with --{name} {its_settings[name]}, but doctor was started with {here}"
             yield Finding("settings", "warning", found, "run doctor with the same settings as the node")
     if facts.responses.health != 200:
         yield Finding("health", "bad", f"/healthz answers {facts.responses.health}", "read the node's log")
-    if gaps := node.get("gaps"):
+    if gaps := node.gaps:
         found = "records may be missing: " + "; ".join(f"{name}: {why}" for name, why in gaps.items())
         yield Finding("ready", "warning", found, "stop no other node until `dayfly peers` shows them in sync")
         return
     if facts.responses.ready == 200:
         yield Finding("ready", "good", "the node has caught up with its cluster")
         return
-    late = node["wall_ms"] - node["started_at"] > CATCH_UP_MS
+    late = node.wall_ms - node.started_at > CATCH_UP_MS
     fix = "connect the node to another node; see the peers below" if late else "wait a moment"
     yield Finding(
         "ready", "bad" if late else "warning", "the node has not caught up with its cluster yet", fix
@@ -204,7 +204,7 @@ def _own_ports(facts: Facts) -> Iterator[Finding]:
         yield bad if error else Finding("peer port", "good", f"{address} answers")
 
 
-def _multicast(facts: Facts, node: dict[str, Any] | None) -> Iterator[Finding]:
+def _multicast(facts: Facts, node: NodeState | None) -> Iterator[Finding]:
     if not facts.group:
         yield Finding("multicast", "good", "multicast is off: nodes find each other only by --join")
         return
@@ -219,7 +219,7 @@ def _multicast(facts: Facts, node: dict[str, Any] | None) -> Iterator[Finding]:
         yield Finding("multicast", "warning", found, fix)
     elif facts.lan and all(map(is_loopback, facts.sent_on)):
         found = "multicast reaches only loopback: no other interface has an IPv4 address"
-        if any(not is_loopback(peer["address"]) for peer in _linked(facts.responses)):
+        if any(not is_loopback(peer.address) for peer in _linked(facts.responses)):
             yield Finding("multicast", "good", f"{found}; other machines are linked without it")
         else:
             fix = "connect to a network with IPv4, or name another node with --join"
@@ -227,8 +227,8 @@ def _multicast(facts: Facts, node: dict[str, Any] | None) -> Iterator[Finding]:
         return
     else:
         yield Finding("multicast", "good", f"multicast works on {', '.join(facts.heard_on)}")
-    if node is not None and node["announced_on"]:
-        found = f"other nodes can find this one on {', '.join(node['announced_on'])}, at {node['peer']}"
+    if node is not None and node.announced_on:
+        found = f"other nodes can find this one on {', '.join(node.announced_on)}, at {node.peer}"
         yield Finding("announced", "good", found)
     elif node is not None:
         yield Finding("announced", "warning", "other nodes cannot find this one by multicast", fix)
@@ -236,7 +236,7 @@ def _multicast(facts: Facts, node: dict[str, Any] | None) -> Iterator[Finding]:
 
 def _joins(facts: Facts) -> Iterator[Finding]:
     alone: Level = "warning" if _linked(facts.responses) else "bad"
-    stopped = {p["address"]: p["name"] for p in facts.responses.peers if p["state"] == "stopped"}
+    stopped = {p.address: p.name for p in facts.responses.peers if p.state == "stopped"}
     for join, probes in facts.joins.items():
         if answered := [probe.address for probe in probes if not probe.error]:
             yield Finding("join", "good", f"{join} answers at {', '.join(answered)}")
@@ -251,9 +251,13 @@ def _joins(facts: Facts) -> Iterator[Finding]:
 
 
 def _permission(facts: Facts) -> Iterator[Finding]:
-    """The node's own errors count too: a terminal may have the permission that a LaunchAgent lacks."""
+    """Look for signs that macOS keeps Dayfly off the local network.
+
+    The node's dial errors count as well as doctor's, because doctor's terminal may have the permission while
+    the node's LaunchAgent lacks it.
+    """
     errors = [probe.error for probes in (facts.own, *facts.joins.values()) for probe in probes]
-    errors += [*facts.responses.heard_in_vain.values(), *(peer["error"] for peer in facts.responses.peers)]
+    errors += [*facts.responses.heard_in_vain.values(), *(peer.error for peer in facts.responses.peers)]
     is_silent = any(on not in facts.heard_on and not is_loopback(on) for on in facts.sent_on)
     if facts.permission_needed and (is_silent or any("No route to host" in error for error in errors)):
         found = 'macOS may be keeping Dayfly off the network, for lack of the permission "Local Network"'
@@ -264,12 +268,12 @@ def _permission(facts: Facts) -> Iterator[Finding]:
         yield Finding("permission", "warning", found, fix)
 
 
-def _peers(facts: Facts, node: dict[str, Any]) -> Iterator[Finding]:
-    known, linked = msgspec.convert(facts.responses.peers, list[Peer]), _linked(facts.responses)
+def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
+    known, linked = facts.responses.peers, _linked(facts.responses)
     fault: Level = "warning" if linked else "bad"
     if linked:
-        yield Finding("peers", "good", _reached([p["name"] for p in linked], known))
-    elif node.get("isolated"):
+        yield Finding("peers", "good", _reached([p.name for p in linked], known))
+    elif node.isolated:
         fix = "check this machine's network, and start the other nodes; until then, posts stay on this node"
         yield Finding("peers", "bad", ISOLATED, fix)
     else:
@@ -289,8 +293,8 @@ def _peers(facts: Facts, node: dict[str, Any]) -> Iterator[Finding]:
             yield Finding(
                 "peer", fault, peer.departure, "start the node there, or allow this port in its firewall"
             )
-        # A large cluster replaces its links on purpose.
-        if peer.drops >= DROPS_WARN and peer.state != "stopped" and node["tier"] == "mesh":
+        # Only a mesh keeps its links. A larger cluster replaces them on purpose, so drops are normal there.
+        if peer.drops >= DROPS_WARN and peer.state != "stopped" and node.tier == "mesh":
             found = f"the link to {peer.name} has ended {peer.drops} times in the last 10 minutes"
             fix = (
                 "the log has each reason; if it ends whenever much is sent, the path drops large packets:"
@@ -298,7 +302,7 @@ def _peers(facts: Facts, node: dict[str, Any]) -> Iterator[Finding]:
             )
             yield Finding("link", "warning", found, fix)
     if heard := facts.responses.heard_in_vain:
-        port = node["peer"].rpartition(":")[2]
+        port = node.peer.rpartition(":")[2]
         fix = f"allow TCP to these ports on their machines, or to port {port} on this one"
         yield Finding("firewall", fault, undialable(heard), fix)
 
@@ -326,7 +330,7 @@ def _other_clusters(facts: Facts) -> Iterator[Finding]:
 
 
 def _clocks(facts: Facts) -> Iterator[Finding]:
-    offsets = [(p["name"], p["offset_ms"]) for p in _linked(facts.responses) if p["offset_ms"] is not None]
+    offsets = [(p.name, p.offset_ms) for p in _linked(facts.responses) if p.offset_ms is not None]
     far = [(name, ms) for name, ms in offsets if abs(ms) > CLOCK_WARN_MS]
     for name, ms in far:
         side = "ahead of" if ms > 0 else "behind"
@@ -337,25 +341,25 @@ def _clocks(facts: Facts) -> Iterator[Finding]:
         yield Finding("clock", "good", f"the clocks of all connected nodes are within {most} ms of ours")
 
 
-def _links(facts: Facts, node: dict[str, Any]) -> Finding:
-    if node["links"] != "open":
-        return Finding("links", "good", node["links"])
-    if all(is_loopback(on) for on in [*node["announced_on"], node["peer"]]):
+def _links(facts: Facts, node: NodeState) -> Finding:
+    if node.links != "open":
+        return Finding("links", "good", node.links)
+    if all(is_loopback(on) for on in [*node.announced_on, node.peer]):
         return Finding("links", "good", "open, but only programs on this machine can connect")
     if facts.open_meant:
         return Finding("links", "good", "open, as --open allows")
     found = "the cluster is open: anybody who can reach the peer port can read and post"
     fix = "create a key with `dayfly keygen` and start every node with --key-file, or allow this with --open"
-    if "protected" in node.get("access", {}).values():
+    if "protected" in (node.access.reading, node.access.writing):
         return Finding("links", "bad", f"{found}, without a token", fix)
     return Finding("links", "warning", found, fix)
 
 
-def _store(node: dict[str, Any]) -> Finding:
-    limits = node["limits"]
-    records, records_max = node["records"], limits["records_max"]
-    size, size_max = node["bytes"], limits["bytes_max"]
-    spare = min(limits["raw_bytes_max"], size_max // 100)  # one more large record must fit
+def _store(node: NodeState) -> Finding:
+    limits = node.limits
+    records, records_max = node.records, limits.records_max
+    size, size_max = node.bytes, limits.bytes_max
+    spare = min(limits.raw_bytes_max, size_max // 100)  # one more large record must fit
     found = f"{records} of {records_max} records, {size / 2**20:.1f} of {size_max / 2**20:.0f} MiB"
     fix = "start the node with a larger --records-max or --bytes-max, or wait until records expire"
     if records >= records_max or size + spare > size_max:
@@ -365,83 +369,81 @@ def _store(node: dict[str, Any]) -> Finding:
     return Finding("store", "good", found)
 
 
-def _journal(node: dict[str, Any]) -> Finding:
-    journal = node["journal"]
+def _journal(node: NodeState) -> Finding:
+    journal = node.journal
     if journal is None:
         return Finding("journal", "good", "there is no data directory: records are kept in memory only")
-    if journal["trouble"]:
-        fix = f"free space on the disk of {journal['path']}, or repair it"
-        return Finding("journal", "bad", journal["trouble"], fix)
-    if aside := journal["set_aside"]:
+    if journal.trouble:
+        fix = f"free space on the disk of {journal.path}, or repair it"
+        return Finding("journal", "bad", journal.trouble, fix)
+    if aside := journal.set_aside:
         found = f"saved records may be missing: the journal was damaged at the last start, and is now {aside}"
         fix = f"check the disk, then delete {aside} and, if it exists, {aside}-wal"
         return Finding("journal", "warning", found, fix)
-    return Finding(
-        "journal", "good", f"records are saved in {journal['path']}; {journal['waiting']} still wait"
-    )
+    return Finding("journal", "good", f"records are saved in {journal.path}; {journal.waiting} still wait")
 
 
-def _files(files: dict[str, Any]) -> Iterator[Finding]:
-    if files["trouble"]:
-        found = f"the node keeps no files: {files['trouble']}"
+def _files(files: FilesView) -> Iterator[Finding]:
+    if files.trouble:
+        found = f"the node keeps no files: {files.trouble}"
         yield Finding("files", "warning", found, "give the node a folder, or start it with --files off")
         return
-    if files["mode"] == "off":
+    if files.mode == "off":
         yield Finding("files", "good", "the node keeps no files, as --files off says")
         return
-    states, keeps_all = files["states"], files["mode"] == "all"
-    count, used = sum(states.values()), f"{byte_size(files['bytes'])} of {byte_size(files['bytes_max'])}"
+    states, keeps_all = files.states, files.mode == "all"
+    count, used = sum(states.values()), f"{byte_size(files.bytes)} of {byte_size(files.bytes_max)}"
     found = f"{states.get('complete', 0)} of {count} files are here, {used}"
     fix = "start the node with a larger --files-max, free space on its disk, or retract files"
     if left_out := states.get("no-room"):
         yield Finding("files", "warning", f"no room for {left_out} of {count} files; {used} are used", fix)
-    elif keeps_all and files["bytes"] >= FULL_WARN * files["bytes_max"]:  # on-demand nodes evict
+    elif keeps_all and files.bytes >= FULL_WARN * files.bytes_max:  # an on-demand node makes room by evicting
         yield Finding("files", "warning", f"nearly full: {found}", fix)
     else:
         yield Finding("files", "good", found if keeps_all else f"{found}; others are fetched on demand")
-    if files["no_source"] and not any(each["state"] == "off" for each in files.get("barriers", ())):
-        found = f"parts of {files['no_source']} of {count} files are on no connected node"
+    if files.no_source and not any(each.state == "off" for each in files.barriers):
+        found = f"parts of {files.no_source} of {count} files are on no connected node"
         yield Finding("files", "warning", found, "start the node that has them, or send the files again")
-    if damaged := files["totals"].get("damaged_chunks"):
+    if damaged := files.totals.get("damaged_chunks"):
         yield Finding("files", "warning", f"damaged chunks on the disk: {damaged}", "check the disk")
 
 
-def _file_barriers(files: dict[str, Any]) -> Iterator[Finding]:
-    for barrier in files.get("barriers", ()):
-        name, behind = barrier["name"], ", ".join(barrier["behind"])
-        if barrier["state"] == "off":
+def _file_barriers(files: FilesView) -> Iterator[Finding]:
+    for barrier in files.barriers:
+        name, behind = barrier.name, ", ".join(barrier.behind)
+        if barrier.state == "off":
             found = f"{name} keeps no files, so none get through it to or from {behind}"
-            if files["no_source"]:
-                found += f"; {files['no_source']} files have no source here"
+            if files.no_source:
+                found += f"; {files.no_source} files have no source here"
             fix = f"start {name} with --files on-demand or --data-dir, or link the nodes directly"
         else:
-            found = f"{name} has no room for {barrier['files']} of the files, so they do not reach {behind}"
+            found = f"{name} has no room for {barrier.files} of the files, so they do not reach {behind}"
             fix = f"start {name} with a larger --files-max, or free space on its disk"
         yield Finding("files", "warning", found, fix)
 
 
-def _target(latest: dict[str, Any]) -> Finding:
-    found = f"{latest['target']}: {latest['message']}"
-    if latest["status"] in (0, 200):
+def _target(latest: TargetView) -> Finding:
+    found = f"{latest.target}: {latest.message}"
+    if latest.status in (0, 200):
         return Finding("target", "good", found)
     return Finding("target", "warning", found, "check this server and --target, then send the file again")
 
 
-def _upstream(counts: dict[str, Any]) -> Finding:
-    found, lost = f"{counts['url']} took {counts['sent']} poll requests", counts["failed"] + counts["dropped"]
-    if counts["error"]:
+def _upstream(counts: Upstream) -> Finding:
+    found, lost = f"{counts.url} took {counts.sent} poll requests", counts.failed + counts.dropped
+    if counts.error:
         fix = "check --ntfy-upstream, --ntfy-upstream-token and that server's rate limit"
-        return Finding("upstream", "warning", f"{counts['url']} wakes no iPhones: {counts['error']}", fix)
+        return Finding("upstream", "warning", f"{counts.url} wakes no iPhones: {counts.error}", fix)
     if lost:
         fix = "look for the cause in the node's log; iPhones show these messages when the app is opened"
         return Finding("upstream", "warning", f"{found}, and {lost} were lost since the start", fix)
     return Finding("upstream", "good", found)
 
 
-def _videos(media: dict[str, Any]) -> Iterator[Finding]:
-    states, found = media["states"], f"this node takes no jobs: {media['trouble']}"
-    if not media["trouble"]:
-        yield Finding("videos", "good", f"this node encodes with {media['ffmpeg']}")
+def _videos(media: MediaView) -> Iterator[Finding]:
+    states, found = media.states, f"this node takes no jobs: {media.trouble}"
+    if not media.trouble:
+        yield Finding("videos", "good", f"this node encodes with {media.ffmpeg}")
     elif states.get("waiting") and not states.get("encoding"):
         yield Finding("videos", "warning", f"videos wait, and {found}", "let this node or another one encode")
     else:  # most nodes need no encoder
@@ -451,8 +453,8 @@ def _videos(media: dict[str, Any]) -> Iterator[Finding]:
         yield Finding("videos", "warning", found, "see the reasons with: dayfly jobs --state dead")
 
 
-def _lag(node: dict[str, Any]) -> Finding:
-    recent_ms = node["loop_lag"]["recent_ms"]
+def _lag(node: NodeState) -> Finding:
+    recent_ms = node.loop_lag.recent_ms
     found = f"in the last 20 s, the node needed at most {recent_ms:.0f} ms to react"
     if recent_ms < LAG_WARN_MS:
         return Finding("loop lag", "good", found)
@@ -460,5 +462,5 @@ def _lag(node: dict[str, Any]) -> Finding:
     return Finding("loop lag", "bad" if recent_ms >= LAG_BAD_MS else "warning", found, fix)
 
 
-def _linked(responses: Responses) -> list[dict[str, Any]]:
-    return [peer for peer in responses.peers if peer["state"] in ("up", "suspect")]
+def _linked(responses: Responses) -> list[Peer]:
+    return [peer for peer in responses.peers if peer.state in ("up", "suspect")]

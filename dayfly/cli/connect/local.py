@@ -208,11 +208,19 @@ def ask_as_admin(
     timeout_s: float = RESPONSE_S_MAX,
 ) -> _T:
     """Send `body` as JSON, and decode the response. Raises NodeRefused or NodeUnreachable."""
+    return admin_response(node, method, path, body, timeout_s).decode(type)
+
+
+def admin_response(
+    node: LocalNode, method: str, path: str, body: object = None, timeout_s: float = RESPONSE_S_MAX
+) -> NodeResponse:
+    """Like `ask_as_admin`, but return the complete response, which can be decoded more than once."""
     data, headers = (None, {}) if body is None else (msgspec.json.encode(body), {"content-type": JSON})
     address = NodeAddress(node.url, token=node.token)
     with closing(proved_connection(node, timeout_s)) as connection:
         response = NodeResponse(address, send(address, connection, method, path, data, headers))
-        return response.decode(type)
+        response.read()
+        return response
 
 
 def proved_connection(node: LocalNode, timeout_s: float = RESPONSE_S_MAX) -> http.client.HTTPConnection:

@@ -34,13 +34,14 @@ Lane = Literal["quick", "coming", "slow", "lost"]
 THREADS: dict[Lane, int] = {"quick": 3, "coming": 3, "slow": 4, "lost": 2}
 QUICK_BYTES_MAX = 16 << 20
 
-# First and longest pause before a file is tried again.
+# The first and the longest pause before a file is tried again.
 RETRY_S = (0.1, 15.0)
 
 # A file without a source is reported from this attempt on, after about 3 s.
 PATIENT_TRIES = 6
 
-# After the first answer. By then the stream has named the downloads that can be resumed.
+# Leftover partial downloads are deleted this long after a node's first answer. By then the stream has named
+# the downloads that can be resumed, and those are kept.
 SWEEP_AFTER_S = 5.0
 
 
@@ -60,8 +61,18 @@ class _GoneError(Exception):
 
 @dataclass
 class _Job:
-    versions: dict[Version, float] = field(default_factory=dict[Version, float])  # when each has expired
-    ticket: int = 0  # of its valid entry in a lane; 0 while a thread works on it
+    """The versions of one name that are still to be saved.
+
+    Attributes:
+        versions: for each version, the monotonic time by which it has certainly expired.
+        ticket: the number of the job's valid entry in a lane; its other entries are outdated. It is 0 while a
+            thread works on the job.
+        tries: how many attempts in a row have failed.
+        told: the cause of failure that was reported last, so that it is not repeated.
+    """
+
+    versions: dict[Version, float] = field(default_factory=dict[Version, float])
+    ticket: int = 0
     tries: int = 0
     told: str = ""
 
@@ -95,7 +106,11 @@ def opened(folder: Path, adopt: bool) -> Generator[tuple[InboxFolder, InboxPlace
 
 
 class InboxRun:
-    """With `patient`, it outwaits a node that refuses, or does not answer at the start."""
+    """A running inbox.
+
+    With `patient`, it keeps trying if the node refuses the stream or does not answer at the start. Without,
+    `events` raises that error.
+    """
 
     def __init__(
         self, client: Client, folder: InboxFolder, place: InboxPlace, prefix: str, patient: bool
@@ -111,8 +126,8 @@ class InboxRun:
         self._tickets = 0
         self._link: Link | None = None
         self._sweep_at_s = float("inf")
-        self._now_ms = 0  # by the nodes' clocks, which decide what has expired
-        self._prune_in = 1  # files
+        self._now_ms = 0  # the newest time stamp seen, because the nodes' clocks decide what has expired
+        self._prune_in = 1  # how many more files are placed before the state is pruned
 
     def events(self) -> Iterator[Placed | Link | str]:
         """Run for ever. A `str` is a problem to report. Raises NodeRefused or NodeUnreachable."""
@@ -122,7 +137,7 @@ class InboxRun:
                 self._start(partial(self._work, lane))
         while True:
             yield from self._find_folder()
-            with suppress(OSError, sqlite3.Error):  # the next file reports it
+            with suppress(OSError, sqlite3.Error):  # saving the next file reports such an error
                 self._tidy()
             with suppress(queue.Empty):
                 event = self._events.get(timeout=0.5)  # Windows does not interrupt a wait for Ctrl-C
@@ -142,7 +157,9 @@ class InboxRun:
         except (OSError, sqlite3.Error) as error:
             away = f"waiting: cannot use {self._folder.root}: {error}"
         if not away and self._watch is not None:
-            self._watch.close()  # the next one begins anew, and so names the files that this folder lacks
+            # The next watch reads the stream from its beginning, and so names the files that this folder
+            # lacks.
+            self._watch.close()
         if away != self._away:
             self._away = away
             if link := Link(away) if away else self._link:
@@ -154,7 +171,8 @@ class InboxRun:
             self._folder.discard_all_but(self._jobs)
         if self._prune_in <= 0:
             self._prune_in = 100
-            self._prune_in += self._folder.prune(self._now_ms)  # so its cost for each file is constant
+            # A larger state is pruned less often, so that the cost of pruning for each file is constant.
+            self._prune_in += self._folder.prune(self._now_ms)
 
     def _start(self, work: Callable[[], None]) -> None:
         def run() -> None:
@@ -252,7 +270,8 @@ class InboxRun:
         # Other nodes fetch a file only when a client waits for it.
         is_coming = any(node.state in ("fetching", "waiting") for node in file.nodes[:1])
         if file.chunks_lost and not is_here:
-            # The count can be too high until a client asks, and asking blocks for half a minute.
+            # `chunks_lost` can be too high until a client asks for the file. Such a request can block for
+            # half a minute, so it is made late, and in a lane of its own.
             if is_coming or tries < PATIENT_TRIES:
                 raise _NotYetError("no connected node has all of it")
             if lane != "lost":

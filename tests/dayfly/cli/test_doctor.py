@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from cluster.keys.cluster_key import ClusterKey
@@ -21,6 +22,8 @@ from dayfly.cli.checks.findings import (
     exit_code,
     findings,
 )
+from dayfly.cli.checks.node_state import NodeState
+from dayfly.cli.peer_words import Peer
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.commands import Result, answering, dayfly, on_terminal
@@ -223,7 +226,7 @@ def shown() -> Iterator[dict[str, Any]]:
 
 def facts(shown: dict[str, Any], *peers: dict[str, Any], **changed: Any) -> Facts:
     """Return the facts about a healthy node, with some of its values changed."""
-    responses = Responses("", shown | changed, list(peers))
+    responses = Responses("", msgspec.convert(shown | changed, NodeState), msgspec.convert(peers, list[Peer]))
     return Facts("http://x", responses, shown["version"], open_meant=False)
 
 
@@ -281,7 +284,7 @@ def test_another_cluster_is_no_problem_for_a_node_with_peers(shown: dict[str, An
 
 def test_a_node_that_cannot_encode_matters_only_if_videos_wait(shown: dict[str, Any]) -> None:
     def levels(**states: int) -> list[str]:
-        media = {"ffmpeg": "", "trouble": "ffmpeg is not installed", "states": states}
+        media = {"ffmpeg": "", "trouble": "ffmpeg is not installed", "encoding": 0, "states": states}
         return [level for level, _ in of("videos", facts(shown, media=media))]
 
     assert levels() == levels(waiting=3, encoding=1) == ["good"]

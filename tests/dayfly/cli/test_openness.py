@@ -1,6 +1,7 @@
 """The greeting, the log, `doctor`, `peers` and `/v1/node` say who may read and post."""
 
 import json
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -9,6 +10,7 @@ from cluster.keys.cluster_key import ClusterKey
 from cluster.tokens.access import anonymous_prefixes
 from cluster.tokens.entry import Entry
 from dayfly.cli.checks.access import access_findings
+from dayfly.cli.checks.node_state import Access
 from dayfly.cli.peer_words import Peer
 from dayfly.cli.running.greeting import greeting, start_warnings
 from tests.cluster.peer import config
@@ -51,7 +53,9 @@ def peer(reads=None, posts=None, **more):
     ],
 )
 def test_the_worst_finding(access, peers, level, words):
-    node = {"access": access, "http": ["http://[::]:8080"], "links": "encrypted"}
+    node = SimpleNamespace(
+        access=msgspec.convert(access, Access), http=["http://[::]:8080"], links="encrypted"
+    )
     found = list(access_findings(node, peers, "http://127.0.0.1:8080", open_meant=False))
     assert max((f.level for f in found), key=["good", "warning", "bad"].index) == level
     assert any(words in f.found for f in found if f.level == level), found
@@ -59,7 +63,7 @@ def test_the_worst_finding(access, peers, level, words):
 
 
 def test_a_node_that_answered_through_a_proxy_is_not_called_local():
-    node = {"access": {"exposed": []}, "links": "open"}
+    node = SimpleNamespace(access=Access(exposed=[]), links="open")
     (found,) = access_findings(node, [], "https://a.example", open_meant=False)
     assert (found.level, "proxy" in found.found) == ("warning", True)
 

@@ -1,0 +1,45 @@
+"""Today's commands decode the responses of every release, and of today's server."""
+
+import msgspec.inspect
+import pytest
+
+from api.routes.status import NodeView, PeersView
+from dayfly.cli.checks.node_state import NodeState
+from dayfly.cli.peer_words import Peers
+from tests.dayfly.commands import dayfly
+from tests.processes import cluster, wait_until
+from tests.releases.wheels import unpack
+
+
+def paths(info):
+    """Return the dotted names of all fields below a msgspec type."""
+    found = set()
+    for field in getattr(info, "fields", ()):
+        found |= {field.name, *(f"{field.name}.{path}" for path in paths(field.type))}
+    for inner in (*getattr(info, "types", ()), *filter(None, [getattr(info, "item_type", None)])):
+        found |= paths(inner)
+    return found
+
+
+@pytest.mark.parametrize(("read", "sent"), [(NodeState, NodeView), (Peers, PeersView)])
+def test_the_server_sends_every_field_that_a_command_reads(read, sent):
+    """Otherwise the default for older nodes would hide a renamed field."""
+    assert paths(msgspec.inspect.type_info(read)) - paths(msgspec.inspect.type_info(sent)) == set()
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("release", ["1ab1b01", "0.1.0", None])
+def test_commands_read_an_older_node(release, tmp_path):
+    with cluster() as c:
+        c.code = unpack(tmp_path / "code", release)
+        old = c.add("--name", "attic", "--data-dir", str(tmp_path / "data"), multicast=False).wait_ready()
+        c.add("--join", old.get("/v1/node")["peer"], multicast=False).wait_ready()
+        wait_until(lambda: old.get("/v1/peers")["peers"], "the nodes are linked")
+
+        found = dayfly("doctor", "--node", old.url, "--no-multicast").lines
+        levels = {finding["check"]: finding["level"] for finding in found}
+        assert [levels[check] for check in ("node", "peers", "store", "journal")] == ["good"] * 4
+        assert ("files" in levels) == ("videos" in levels) == (release != "0.1.0")
+
+        (peer,) = dayfly("peers", "--node", old.url, "--json").lines
+        assert peer.keys() == old.get("/v1/peers")["peers"][0].keys()
