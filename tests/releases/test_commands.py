@@ -1,9 +1,12 @@
 """Today's commands decode the responses of every release, and of today's server."""
 
+from functools import partial
+
 import msgspec.inspect
 import pytest
 
 from api.routes.status import NodeView, PeersView
+from cluster.keys.cluster_key import ClusterKey
 from dayfly.cli.checks.node_state import NodeState
 from dayfly.cli.peer_words import Peers
 from tests.dayfly.commands import dayfly
@@ -43,3 +46,20 @@ def test_commands_read_an_older_node(release, tmp_path):
 
         (peer,) = dayfly("peers", "--node", old.url, "--json").lines
         assert peer.keys() == old.get("/v1/peers")["peers"][0].keys()
+
+
+@pytest.mark.heavy
+def test_token_reads_the_last_release(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", state := str(tmp_path / "state"))
+    key = tmp_path / "cluster.key"
+    key.touch(0o600)
+    key.write_text(ClusterKey(b"k" * 32).line)
+    run = partial(dayfly, "token", XDG_STATE_HOME=state)
+    with cluster("--key-file", str(key)) as c:
+        c.code = unpack(tmp_path / "code")
+        c.add("--data-dir", str(tmp_path / "data"), multicast=False).wait_ready()
+        (added,) = run("add", "backup", "--post", "backups/", "--json").lines
+        assert added["entry"]["post"] == ["backups/"]
+        assert run("list", "--json").lines == [added["entry"]]
+        assert run("revoke", "backup", "--json").lines[0]["revoked"] == 1
+        assert run("list", "--json").lines == []
