@@ -1,7 +1,6 @@
 """`node.tokens`: look up, add and revoke named tokens. It drives the engine's `Exchange`."""
 
 import itertools
-import math
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -16,6 +15,7 @@ from cluster.config import ClusterConfig
 from cluster.engine.engine import Engine
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import POLL_KEYS_MAX, TokenAnswer
+from cluster.saving import Saver
 from cluster.status import PeerView
 from cluster.tokens.confirmation import Confirmation, is_complete, old_nodes, summarise
 from cluster.tokens.entry import Entry
@@ -74,9 +74,10 @@ class Tokens:
         self._anonymous: Sequence[Entry] | None = None
         self._listeners: list[Callable[[Sequence[Entry]], None]] = []
         self._disk: Disk | None = None
-        self._disk_error = ""
         self._writing, self._written = threading.Lock(), 0
-        self._save_wanted = Wakeup()
+        self._saver = Saver(
+            lambda why: _log.error("cannot save the tokens; a restart would undo changes", error=why)
+        )
         self._news = Wakeup()
         self._numbers = itertools.count()
         self._running = False
@@ -224,7 +225,7 @@ class Tokens:
             self._revoke_known(name)
         if self._disk is not None and self._table:
             self._table.version += 1
-            self._save_wanted.notify()
+            self._saver.changed.notify()
             with suppress(OSError):  # the saved table stays that of the old key, and is void under the new
                 self._write(self._disk, self._table.version, list(self._table), next_keys)
 
@@ -232,17 +233,14 @@ class Tokens:
         """Save the table again, since the disk notes the keys that it belongs to."""
         if self._table:
             self._table.version += 1
-            self._save_wanted.notify()
+            self._saver.changed.notify()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Save the table after each change, until cancelled."""
         self._running = True
         task_status.started()
         try:
-            while True:
-                with trio.move_on_after(SAVE_AGAIN_S if self._disk_error else math.inf):
-                    await self._save_wanted.take()
-                await self._save()
+            await self._saver.run(self._save, retry_s=SAVE_AGAIN_S)
         finally:
             self._running = False
             with trio.move_on_after(LAST_SAVE_S) as scope:
@@ -251,7 +249,7 @@ class Tokens:
 
     def carry_out(self, effect: io.SaveTokens | io.TokensChanged) -> None:
         if isinstance(effect, io.SaveTokens):
-            self._save_wanted.notify()
+            self._saver.changed.notify()
             return
         self._news.notify()
         if effect.entries:
@@ -262,16 +260,9 @@ class Tokens:
         version = self._table.version
         if self._disk is None or version == self._polls.saved_version:
             return
-        before, self._disk_error = self._disk_error, ""
-        try:
-            write = partial(self._write, self._disk, version, list(self._table))
-            await trio.to_thread.run_sync(write, abandon_on_cancel=True)
-        except OSError as error:
-            self._disk_error = error.strerror or str(error)
-            if self._disk_error != before:
-                _log.error("cannot save the tokens; a restart would undo changes", error=self._disk_error)
+        ok = await self._saver.write(partial(self._write, self._disk, version, list(self._table)))
         if report:
-            self._feed(io.TokensSaved(version, ok=not self._disk_error))
+            self._feed(io.TokensSaved(version, ok=ok))
 
     def _write(self, disk: Disk, version: int, entries: Sequence[Entry], keys: Sequence[str] = ()) -> None:
         with self._writing:  # an abandoned thread may still run, or even start after a later one

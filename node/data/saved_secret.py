@@ -1,6 +1,5 @@
 """The secret that signs sessions on a node without a cluster key."""
 
-import os
 import secrets
 from pathlib import Path
 
@@ -8,7 +7,7 @@ import structlog
 
 from node.settings.folders import state_folder
 from node.settings.key_files import KeyFileError, open_secret
-from storage import system
+from storage.data_dir import replace_file
 
 FILE_NAME = "session-secret-1"  # the number is the version of the format
 SECRET_BYTES = 32
@@ -28,8 +27,7 @@ def saved_secret(data_dir: Path | None) -> bytes:
                 if len(saved := file.read(SECRET_BYTES + 1)) == SECRET_BYTES:
                     return saved
         path.parent.mkdir(0o700, parents=True, exist_ok=True)
-        with open(system.open_file(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
-            file.write(new)
+        replace_file(path, new)
     except (OSError, RuntimeError, KeyFileError) as error:
         _log.warning("logins will end when the node stops", reason=str(error))
     return new

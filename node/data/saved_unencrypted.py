@@ -1,11 +1,12 @@
 """Remember which tokens have come unencrypted: a restart does not make them secret again."""
 
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
-import trio
 
+from cluster.saving import Saver
 from eventbus import Wakeup
 from storage.data_dir import replace_file
 
@@ -33,11 +34,10 @@ def read_unencrypted(data_dir: Path) -> set[bytes]:
 
 async def keep_unencrypted(data_dir: Path, keys: set[bytes], changed: Wakeup) -> None:
     """Save `keys` after each change, until cancelled."""
-    while True:
-        await changed.take()
+    saver = Saver(changed=changed)  # it logs nothing, because the journal reports a bad disk
+
+    async def save() -> None:
         data = msgspec.json.encode(_Saved(VERSION, sorted(keys)))
-        try:
-            await trio.to_thread.run_sync(replace_file, data_dir / FILE_NAME, data, abandon_on_cancel=True)
-        except OSError:  # the journal reports a bad disk
-            await trio.sleep(RETRY_S)
-            changed.notify()
+        await saver.write(partial(replace_file, data_dir / FILE_NAME, data))
+
+    await saver.run(save, retry_s=RETRY_S)

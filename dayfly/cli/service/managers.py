@@ -15,6 +15,7 @@ from dayfly.cli.service.presence import running_pid
 from dayfly.cli.service.texts import STOP_S, Service, ServiceError
 from node import system
 from node.settings.folders import config_folder, log_folder
+from storage.data_dir import replace_file
 
 POLL_S = 0.1
 
@@ -131,10 +132,8 @@ def _run(*command: str, check: bool = True) -> subprocess.CompletedProcess[str]:
 
 def _write(path: Path, text: str) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
-    part = path.with_name(f".{path.name}.part")
-    part.write_bytes(text.encode())
-    part.chmod(0o644)  # launchd refuses an agent that others can write
-    part.replace(path)
+    replace_file(path, text.encode())
+    path.chmod(0o644)  # launchd refuses an agent that others can write
 
 
 class Systemd(Manager):
