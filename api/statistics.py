@@ -2,18 +2,13 @@
 
 from dataclasses import dataclass
 
+from node.delivery.statistics import ChannelStatistics
+
 
 @dataclass(slots=True)
-class UpstreamStatistics:
+class UpstreamStatistics(ChannelStatistics):
     """The poll requests that wake iPhones through the ntfy server at `url`. `failed` ones were given up, and
     `dropped` ones found the queue full. `error` says why the last attempt failed, if it did."""
-
-    url: str = ""
-    waiting: int = 0
-    sent: int = 0
-    failed: int = 0
-    dropped: int = 0
-    error: str = ""
 
 
 @dataclass(slots=True)

@@ -8,12 +8,12 @@ from collections.abc import Hashable
 LOG_EVERY_S = 60.0
 
 # Any first pause has reached its longest by then, and a float cannot overflow.
-_DOUBLINGS_MAX = 64
+_STEPS_MAX = 64
 
 
-def backoff_s(failures: float, first_s: float, longest_s: float) -> float:
-    """Return the pause after so many failures in a row: `first_s` after one, and then twice as long each."""
-    return min(first_s * math.pow(2, min(failures - 1, _DOUBLINGS_MAX)), longest_s)
+def backoff_s(failures: float, first_s: float, longest_s: float, factor: float = 2.0) -> float:
+    """Return the pause after so many failures in a row: `first_s` after one, then `factor` times more."""
+    return min(first_s * math.pow(factor, min(failures - 1, _STEPS_MAX)), longest_s)
 
 
 class LogLimit:

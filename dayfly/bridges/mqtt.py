@@ -22,9 +22,10 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 
 from dayfly.bridges.mqtt_client import MqttClient
 from dayfly.bridges.mqtt_rules import Incoming, MqttRules, properties_of, topic_of, unshared
-from dayfly.bridges.sink import BridgeError, Failure
+from dayfly.bridges.sink import BridgeError
 from dayfly.bridges.source import NewRecord, Report, post_with_retries
 from node.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
+from node.delivery.sink import Failure
 from node.inputs.duration import DAY_S
 
 # MQTT's Receive Maximum.

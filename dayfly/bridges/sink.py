@@ -1,18 +1,16 @@
-"""Deliver records to an external system, with retries."""
+"""Run a sink for the records of a watch, and the sink that is a command."""
 
 import os
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple
+from functools import partial
 
 import trio
 
 from dayfly.bridges.scripts import as_script
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
+from node.delivery.sink import Failure, Sink
 from node.system import OWN_PROCESS_GROUP
-
-# First and longest backoff.
-SINK_RETRY_S = (1.0, 60.0)
 
 # Grace for deliveries in flight after Ctrl-C. A command then gets SIGTERM, and 5 s later SIGKILL.
 SINK_STOP_S = 5.0
@@ -22,43 +20,14 @@ class BridgeError(Exception):
     """Ends the bridge. The message is for the user."""
 
 
-class Failure(NamedTuple):
-    """A failed delivery.
-
-    Attributes:
-        final: a retry would not help.
-        away: the sink is unreachable or busy. This does not use up a retry.
-        pause_s: the delay that the sink asked for.
-    """
-
-    reason: str
-    final: bool = False
-    away: bool = False
-    pause_s: float = 0.0
-
-
-class Sink(NamedTuple):
-    """A command, a webhook or an MQTT broker.
-
-    Attributes:
-        send: may raise BridgeError.
-        parallel: concurrent deliveries. With 1, the order is kept.
-        retries: before a record is skipped.
-    """
-
-    send: Callable[[ReceivedRecord], Awaitable[Failure | None]]
-    parallel: int = 1
-    retries: int = 3
-
-
 class SinkRunner:
     """Calls `done` when a record is delivered or skipped, and `failed(record, reason, skipped)` at each
-    failure.
+    failure. The sink may raise BridgeError.
     """
 
     def __init__(
         self,
-        sink: Sink,
+        sink: Sink[ReceivedRecord],
         done: Callable[[Delivery], None],
         failed: Callable[[ReceivedRecord, str, bool], None],
     ) -> None:
@@ -90,21 +59,9 @@ class SinkRunner:
         scope.cancel()
 
     async def _process(self, delivery: Delivery, record: ReceivedRecord) -> None:
-        (pause_s, longest_s), retries = SINK_RETRY_S, self._sink.retries
         try:
-            while failure := await self._sink.send(record):
-                if self._stopping.is_set():
-                    return
-                retries -= not failure.away
-                skipped = failure.final or retries < 0
-                self._failed(record, failure.reason, skipped)
-                if skipped:
-                    break
-                with trio.move_on_after(failure.pause_s or pause_s):
-                    await self._stopping.wait()
-                    return
-                pause_s = min(2 * pause_s, longest_s)
-            self._done(delivery)
+            if await self._sink.deliver(record, partial(self._failed, record), self._stopping):
+                self._done(delivery)
         finally:
             self._free.release()
 

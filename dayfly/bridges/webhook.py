@@ -5,20 +5,21 @@ import http.client
 import ssl
 from base64 import b64decode, b64encode
 from collections.abc import Callable
-from contextlib import closing, suppress
-from functools import partial
+from contextlib import suppress
 from urllib.parse import quote, urlsplit
 
 import msgspec
-import trio
 
-from dayfly.bridges.sink import BridgeError, Failure
+from dayfly.bridges.sink import BridgeError
 from node.client import BadOption, ReceivedRecord
-from node.client.connection import http_connection, url_auth
-from node.client.request import JSON, asked_pause_s, secret_option
-from node.version import VERSION
+from node.client.request import JSON, secret_option
+from node.delivery.endpoint import Endpoint
+from node.delivery.sink import Failure
 
 WEBHOOK_TIMEOUT_S = 30.0
+
+# Concurrent requests, however large `--parallel` is.
+_THREADS = 40
 
 # The receiver or its proxy is temporarily unavailable.
 _AWAY = (408, 429, 502, 503, 504)
@@ -43,18 +44,11 @@ class Webhook:
         try:
             parts = urlsplit(url)
             self._host = (parts.hostname or "").encode("idna").decode()
-            if not self._host or parts.scheme not in ("http", "https"):
-                raise ValueError
-            _ = parts.port  # raises if it is invalid
             context = ssl.create_default_context() if parts.scheme == "https" else None
-            self._connect = partial(http_connection, parts, WEBHOOK_TIMEOUT_S, context)
+            self._endpoint = Endpoint(url, WEBHOOK_TIMEOUT_S, _THREADS, wall_ms, context)
         except ValueError:
             raise BadOption("--post: this is not a URL; write for example https://example.org/hook") from None
-        self._target = quote((parts.path or "/") + (parts.query and f"?{parts.query}"), "/?%&=+:@,;!$'()*")
-        self._headers = {"user-agent": f"dayfly/{VERSION}"}
-        self._headers["content-type"] = "text/plain; charset=utf-8" if plain else JSON
-        if parts.username or parts.password:
-            self._headers |= url_auth(parts)
+        self._endpoint.headers["content-type"] = "text/plain; charset=utf-8" if plain else JSON
         self._key = _key(secret) if secret else b""
         self._plain = plain
         self._wall_ms = wall_ms
@@ -66,31 +60,27 @@ class Webhook:
         """
         if record.expires_at <= self._wall_ms():
             return Failure("it has expired meanwhile", final=True)
+        body = record.raw.encode() if self._plain else msgspec.json.encode(record)
         try:
-            status, pause_s = await trio.to_thread.run_sync(self._post, record, abandon_on_cancel=True)
+            answer = await self._endpoint.post(body, self._headers(record, body))
         except (OSError, http.client.HTTPException) as error:
             why = getattr(error, "strerror", None) or error
             return Failure(f"{self._host} does not answer ({why})", away=True)
-        reason = f"{self._host} answered {status} {http.client.responses.get(status, '')}".strip()
+        status, pause_s = answer.status, answer.pause_s
+        reason = f"{self._host} answered {answer.words}"
         if status in _CLOSED or 300 <= status < 400:
             raise BridgeError(f"{reason}; check the URL and the secret")
         if status in _AWAY:
             return Failure(reason, away=True, pause_s=pause_s)
         return None if 200 <= status < 300 else Failure(reason, final=status < 500, pause_s=pause_s)
 
-    def _post(self, record: ReceivedRecord) -> tuple[int, float]:
-        body = record.raw.encode() if self._plain else msgspec.json.encode(record)
+    def _headers(self, record: ReceivedRecord, body: bytes) -> dict[str, str]:
         id, now = _event_id(record), str(self._wall_ms() // 1000)
-        headers = self._headers | {"webhook-id": id, "webhook-timestamp": now}
+        headers = {"webhook-id": id, "webhook-timestamp": now}
         if self._key:
             signature = hmac.digest(self._key, f"{id}.{now}.".encode() + body, "sha256")
             headers["webhook-signature"] = f"v1,{b64encode(signature).decode()}"
-        with closing(self._connect()) as connection:
-            connection.connect()
-            with suppress(ConnectionError):  # it may refuse a large body before it has read all
-                connection.request("POST", self._target, body, headers)
-            with connection.getresponse() as response:
-                return response.status, asked_pause_s(response, self._wall_ms())
+        return headers
 
 
 def _event_id(record: ReceivedRecord) -> str:

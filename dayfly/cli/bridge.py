@@ -90,8 +90,9 @@ def bridge(
     _check(topics, name)
     from dayfly.bridges.mqtt import MqttBridge
     from dayfly.bridges.mqtt_rules import MqttRules, feed_prefix
-    from dayfly.bridges.sink import BridgeError, Sink
+    from dayfly.bridges.sink import BridgeError
     from dayfly.cli.watch_run import run_watch
+    from node.delivery.sink import Sink
 
     receives, sends = only_in or not only_out, only_out or not only_in
     who = (

@@ -93,9 +93,10 @@ def watch(
         end("give a command or --post, not both", EXIT_USAGE)
     if url is None and (only_text or secret):
         end("--plain and --secret work only with --post", EXIT_USAGE)
-    from dayfly.bridges.sink import Sink, run_command
+    from dayfly.bridges.sink import run_command
     from dayfly.bridges.webhook import Webhook
     from dayfly.cli.watch_run import run_watch
+    from node.delivery.sink import Sink
 
     # By its path, because Windows finds only .exe files by their name, and no .cmd.
     sink = Sink(partial(run_command, (program, *command[1:])), parallel, retries) if program else None

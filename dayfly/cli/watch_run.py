@@ -15,13 +15,14 @@ import click
 import msgspec
 import trio
 
-from dayfly.bridges.sink import BridgeError, Sink, SinkRunner
+from dayfly.bridges.sink import BridgeError, SinkRunner
 from dayfly.cli.attributes import headline
 from eventbus.wakeup import Wakeup
 from node.client import Client, ReceivedRecord
 from node.client.progress import Delivery, Progress
 from node.client.state_file import StateFile
 from node.client.trio_client import TrioWatch
+from node.delivery.sink import Sink
 from node.inputs.names import plain
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
 from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, shown_json, tell
@@ -37,7 +38,7 @@ def run_watch(
     since: str,
     prefix: str,
     state: Path | None,
-    sink: Sink | None,
+    sink: Sink[ReceivedRecord] | None,
     *,
     as_json: bool = False,
     beside: Callable[[], None] | None = None,
@@ -75,7 +76,7 @@ class _WatchRun:
         self._save_error = ""
         self.stopped_by: int | None = None
 
-    async def follow(self, sink: Sink | None, beside: Callable[[], None] | None) -> None:
+    async def follow(self, sink: Sink[ReceivedRecord] | None, beside: Callable[[], None] | None) -> None:
         await self._save()
         if self._save_error:
             sys.exit(EXIT_REFUSED)

@@ -53,7 +53,8 @@ SOURCES = {
     "its result": "api.ntfy.templates:MESSAGE_BYTES_MAX api.ntfy.templates:TITLE_BYTES_MAX",
     "JSON for a named template": "api.ntfy.templates:WEBHOOK_BYTES_MAX",
     "text of a named template": "api.ntfy.alerts:ALERTS_SHOWN_MAX api.ntfy.alerts:TEXT_BYTES_MAX",
-    "waiting poll requests": "api.ntfy.upstream:TOPICS_WAITING_MAX api.ntfy.upstream:REQUESTS_PER_TOPIC_MAX",
+    "waiting poll requests": "node.delivery.channel:TOPICS_WAITING_MAX "
+    "node.delivery.channel:REQUESTS_PER_TOPIC_MAX",
     "headers of a form's field": "api.files.bodies:FORM_TEXT_BYTES_MAX",
     "command": "api.redis.resp:COMMAND_WORDS_MAX api.redis.resp:COMMAND_BYTES_MAX",
     "inline command": "api.redis.resp:RESP_LINE_BYTES_MAX",

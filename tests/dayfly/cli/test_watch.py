@@ -11,10 +11,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from dayfly.bridges.sink import Sink, SinkRunner, run_command
+from dayfly.bridges.sink import SinkRunner, run_command
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
 from node.client.state_file import STATE_BYTES_MAX
+from node.delivery.sink import Sink
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.dayfly.terminals import in_terminal

@@ -1,0 +1,65 @@
+"""Send one item to another system, with retries."""
+
+from collections.abc import Awaitable, Callable
+from itertools import count
+from typing import Generic, NamedTuple, TypeVar
+
+import trio
+
+from cluster.pacing import backoff_s
+
+_Item = TypeVar("_Item")
+
+
+class Failure(NamedTuple):
+    """A failed delivery.
+
+    Attributes:
+        final: a retry would not help.
+        away: the sink is unreachable or busy. This does not use up a retry.
+        pause_s: the delay that the sink asked for.
+    """
+
+    reason: str
+    final: bool = False
+    away: bool = False
+    pause_s: float = 0.0
+
+
+class Sink(NamedTuple, Generic[_Item]):
+    """A command, a webhook, an MQTT broker or an ntfy server.
+
+    Attributes:
+        send: returns None on success.
+        parallel: concurrent deliveries. With 1, the order is kept.
+        retries: before an item is skipped.
+        backoff: the first pause and the longest in seconds, and the factor from one to the next.
+    """
+
+    send: Callable[[_Item], Awaitable[Failure | None]]
+    parallel: int = 1
+    retries: int = 3
+    backoff: tuple[float, float, float] = (1.0, 60.0, 2.0)
+
+    async def deliver(
+        self, item: _Item, failed: Callable[[str, bool], None], stopping: trio.Event | None = None
+    ) -> bool:
+        """Return True when the item is delivered or skipped, and False if `stopping` came first.
+
+        Calls `failed(reason, skipped)` at each failure.
+        """
+        stopping = trio.Event() if stopping is None else stopping
+        retries, failures = self.retries, count(1)
+        while failure := await self.send(item):
+            if stopping.is_set():
+                return False
+            retries -= not failure.away
+            skipped = failure.final or retries < 0
+            failed(failure.reason, skipped)
+            if skipped:
+                break
+            pause_s = backoff_s(next(failures), *self.backoff)
+            with trio.move_on_after(failure.pause_s or pause_s):
+                await stopping.wait()
+                return False
+        return True
