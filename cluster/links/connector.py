@@ -9,7 +9,7 @@ from cachetools import LRUCache
 from msgspec.structs import replace
 
 from cluster.address import counted_address, format_address
-from cluster.links.encryption import LinkSecurity, blames_clock
+from cluster.links.encryption import LinkSecurity
 from cluster.links.frames import FrameStream
 from cluster.links.handshake import HANDSHAKE_TIMEOUT_S, Invited, Refused, shake_hands
 from cluster.links.invitations import Invitations
@@ -133,7 +133,7 @@ class Connector:
         except Refused as refused:
             if not dialled and refused.theirs is not None:
                 address = format_address(address, refused.theirs.port)
-            if refused.code == "clock" or blames_clock(refused.reason):
+            if refused.blames_clock:
                 self.on_clock_refusal(address, refused.reason, refused.theirs, refused.wall_ms, dialled)
             return self._refused(address, refused, ours)
         if not dialled:
