@@ -52,11 +52,6 @@ _REFUSED_BY_PEER = {
 }
 
 
-def blames_clock(reason: str) -> bool:
-    """Whether the reason of a `TlsError` is a certificate that is not valid at this time."""
-    return reason.endswith(_CLOCK)
-
-
 class TlsError(LinkError):
     """A TLS failure, with a `code` for programs and a `reason` for people.
 
