@@ -5,10 +5,13 @@ process, in order. Folders that share something expensive to start stay in one p
 folders start first, so that no process is left with a long file at the end.
 """
 
+import contextlib
 import fcntl
 import gc
 import os
 import signal
+import sys
+from collections.abc import Generator
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -105,9 +108,24 @@ def pytest_runtest_makereport():
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_make_collect_report():
-    _fail_if_skipped_in_ci(report := (yield))
+def pytest_make_collect_report(collector: pytest.Collector):
+    with _one_process_at_a_time(collector):
+        _fail_if_skipped_in_ci(report := (yield))
     return report
+
+
+@contextlib.contextmanager
+def _one_process_at_a_time(collector: pytest.Collector) -> Generator[None]:
+    """Let one process compile a file of tests, and the others load its bytecode.
+
+    Every process collects every file, all at about the same time. Compiling is two thirds of that work.
+    """
+    if not isinstance(collector, pytest.Module) or sys.dont_write_bytecode:
+        yield
+        return
+    with collector.path.open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -1,28 +1,76 @@
 """Start the command `dayfly` quickly, as a copy of a process that has already imported it.
 
-Imports take most of the time that a node needs to start, and the tests start hundreds of nodes. A copy is a
-real process with its own sockets, signals and exit code. Python's fork server makes it.
+Imports take most of the time that a node or a command needs to start, and the tests start hundreds of each.
+A copy is a real process with its own sockets, signals and exit code. Python's fork server makes it.
+
+A copy does not show what a command imports, nor how Python itself starts and ends: variables such as
+PYTHONPATH and LANG, `atexit`, and the last flush. Tests of those start a new interpreter.
 """
 
+import gc
 import multiprocessing
+import multiprocessing.forkserver
 import os
 import signal
 import subprocess
 import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, chdir, suppress
+from functools import cache
+from multiprocessing.connection import Connection
 from pathlib import Path
+from typing import IO, Any
 
 from dayfly.__main__ import main
 
+ROOT = Path(__file__).resolve().parent.parent
+
 _SERVER = multiprocessing.get_context("forkserver")
-_SERVER.set_forkserver_preload([__name__, "dayfly.cli.main", "dayfly.cli.running.serve"])
+_SERVER.set_forkserver_preload(
+    [__name__, "dayfly.cli.main", "dayfly.cli.running.serve", "dayfly.cli.checks.doctor"]
+)
+
+
+@cache
+def _start_server() -> None:
+    # The server imports from its current folder, and silently leaves out what it does not find there.
+    with chdir(ROOT):
+        multiprocessing.forkserver.ensure_running()
 
 
 class Forked:
-    """A process that runs `dayfly` and writes its output to `log`. Use it like `subprocess.Popen`."""
+    """A process that runs `dayfly`. Use it like `subprocess.Popen` with open files for its streams.
 
-    def __init__(self, arguments: list[str], folder: Path, environment: dict[str, str], log: Path) -> None:
-        self._process = _SERVER.Process(target=_run, args=(arguments, folder, environment, log), daemon=True)
-        self._process.start()
+    `alone_grace_s` replaces the time for which a starting node waits for peers.
+    """
+
+    stdin: IO[bytes] | None = None
+    """The other end of the pipe that the process reads, if the caller puts it here."""
+
+    def __init__(
+        self,
+        arguments: list[str],
+        *,
+        env: dict[str, str],
+        stdout: IO[Any],
+        stderr: IO[Any],
+        stdin: IO[Any] | None = None,
+        cwd: Path = ROOT,
+        process_group: int | None = None,
+        alone_grace_s: float | None = None,
+    ) -> None:
+        _start_server()
+        with Path(os.devnull).open("rb") as nothing, ExitStack() as copies:
+            # A `Connection` takes its file descriptor along to the new process.
+            files = (stdin or nothing, stdout, stderr)
+            streams = [copies.enter_context(Connection(os.dup(file.fileno()))) for file in files]
+            job = ([os.fspath(a) for a in arguments], os.path.abspath(cwd), env, streams)
+            self._process = _SERVER.Process(
+                target=_run, args=(*job, process_group, alone_grace_s), daemon=True
+            )
+            self._process.start()
         assert self._process.pid is not None
         self.pid = self._process.pid
 
@@ -41,7 +89,8 @@ class Forked:
     def send_signal(self, number: int) -> None:
         """Send the process a signal, unless it has ended."""
         if self.poll() is None:
-            os.kill(self.pid, number)
+            with suppress(ProcessLookupError):  # the server has reaped it, and not reported that yet
+                os.kill(self.pid, number)
 
     def terminate(self) -> None:
         """Ask the process to stop."""
@@ -52,12 +101,59 @@ class Forked:
         self.send_signal(signal.SIGKILL)
 
 
-def _run(arguments: list[str], folder: Path, environment: dict[str, str], log: Path) -> None:
-    with log.open("ab") as output, Path(os.devnull).open("rb") as nothing:
-        for number, file in enumerate((nothing, output, output)):
-            os.dup2(file.fileno(), number)
+def run_forked(
+    arguments: list[str], *, input: bytes, cwd: Path, env: dict[str, str], timeout: float
+) -> subprocess.CompletedProcess[bytes]:
+    """Run `dayfly` to its end, like `subprocess.run` with a pipe for each stream."""
+    (stdin, feed), (out, stdout), (err, stderr) = _pipe(), _pipe(), _pipe()
+    with feed, out, err, ThreadPoolExecutor(3) as threads:
+        with stdin, stdout, stderr:
+            process = Forked(arguments, env=env, cwd=cwd, stdin=stdin, stdout=stdout, stderr=stderr)
+        try:
+            threads.submit(_feed, feed, input)
+            outputs = [threads.submit(pipe.read) for pipe in (out, err)]
+            code = process.wait(timeout)
+        finally:
+            process.kill()
+        return subprocess.CompletedProcess(arguments, code, *(output.result() for output in outputs))
+
+
+def _pipe() -> tuple[IO[bytes], IO[bytes]]:
+    reading, writing = os.pipe()
+    return open(reading, "rb"), open(writing, "wb")
+
+
+def _feed(pipe: IO[bytes], data: bytes) -> None:
+    with suppress(BrokenPipeError), pipe:  # a command need not read its input
+        pipe.write(data)
+
+
+def _run(
+    arguments: list[str],
+    folder: str,
+    environment: dict[str, str],
+    streams: list[Connection],
+    process_group: int | None,
+    alone_grace_s: float | None,
+) -> None:
+    gc.freeze()  # a collection would write to every object of the server, and so copy all its memory
+    for number, stream in enumerate(streams):
+        with stream:
+            os.dup2(stream.fileno(), number)
+    # The server's stream objects remember properties of its own files, such as whether they can seek.
+    text = {"encoding": sys.stdout.encoding, "errors": sys.stdout.errors, "newline": "\n", "closefd": False}
+    sys.stdin, sys.stdout = open(0, **text), open(1, "w", **text)  # noqa: SIM115 - open until exit
+    sys.stderr = open(2, "w", buffering=1, **text | {"errors": "backslashreplace"})  # noqa: SIM115
+    if process_group is not None:
+        os.setpgid(0, process_group)
     os.chdir(folder)
     os.environ.clear()
     os.environ.update(environment)
+    time.tzset()
+    tempfile.tempdir = None
+    if alone_grace_s is not None:
+        from cluster.engine import readiness
+
+        readiness.ALONE_GRACE_S = alone_grace_s
     sys.argv[1:] = arguments
     main()

@@ -30,6 +30,9 @@ from tests.forked import Forked
 ROOT = Path(__file__).resolve().parent.parent
 START_TIMEOUT_S = 60.0
 
+ALONE_GRACE_S = 0.05
+"""How long a forked node waits for peers at its start, if its cluster has no other node."""
+
 PORTS = range(10_081, 18_000)
 """Ports for nodes. The system does not use this range for outgoing connections. Nor does it use the ports
 that are 10,000 higher, on which the nodes of a demo listen for peers. Browsers and `fetch` refuse
@@ -144,6 +147,9 @@ class NodeProcess:
 
     In tests, a node without these two starts as a copy of another process (see `tests.forked`). Set `forked`
     to False to test how Python itself starts or ends. Benchmarks never use copies.
+
+    `alone` tells at each start whether the node has no peer to wait for. A copy is then ready at once. All
+    other nodes wait as long as in production, because tests rely on a ready node having met its peers.
     """
 
     arguments: list[str]
@@ -153,6 +159,7 @@ class NodeProcess:
     process: subprocess.Popen[bytes] | Forked | None = None
     log: Path = field(default_factory=_log_file)
     forked: bool = field(default_factory=lambda: "pytest" in sys.modules and "PYTEST_VERSION" in os.environ)
+    alone: Callable[[], bool] = lambda: False
 
     @property
     def url(self) -> str:
@@ -170,7 +177,11 @@ class NodeProcess:
         environment = {k: v for k, v in os.environ.items() if not k.startswith("DAYFLY_")}
         environment["PYTHONPATH"] = str(self.code)
         if self.forked and not self.prefix and self.code == ROOT:
-            self.process = Forked(["up", *self.arguments], ROOT, environment, self.log)
+            grace_s = ALONE_GRACE_S if self.alone() else None
+            with self.log.open("ab") as log:
+                self.process = Forked(
+                    ["up", *self.arguments], env=environment, stdout=log, stderr=log, alone_grace_s=grace_s
+                )
             return self
         package = next(name for name in ("dayfly", "node") if (self.code / name / "__main__.py").exists())
         with self.log.open("ab") as log:
@@ -289,8 +300,11 @@ class Cluster:
         port = free_port()
         arguments = ["--http", f"127.0.0.1:{port}", "--cluster", self.name, "--log-format", "json"]
         arguments += ["--multicast", self.group if multicast else "off", *self.options, *options]
-        node = NodeProcess(arguments, port, code=self.code).start()
-        self.nodes.append(node)
+        node = NodeProcess(arguments, port, code=self.code)
+        # These flags name nodes that may be outside this object.
+        apart = {"--join", "--cluster", "--multicast"}.isdisjoint([*self.options, *options])
+        node.alone = lambda: apart and all(other is node for other in self.nodes)
+        self.nodes.append(node.start())
         return node
 
     def start(self, count: int) -> list[NodeProcess]:

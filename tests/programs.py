@@ -10,17 +10,20 @@ from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
-from typing import NamedTuple
+from typing import IO, NamedTuple
 
-from tests.dayfly.commands import ENVIRONMENT
+from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.foreign import need
+from tests.forked import Forked
 from tests.processes import wait_until
+
+Process = subprocess.Popen[bytes] | Forked
 
 
 class Program(NamedTuple):
     """A running program. `log` has all that it prints."""
 
-    process: subprocess.Popen[bytes]
+    process: Process
     log: Path
 
     def wait_for(self, text: str) -> None:
@@ -37,26 +40,38 @@ def running(*command: object, port: int = 0, **environment: str) -> Generator[Pr
     need(str(command[0]))
     with (
         tempfile.NamedTemporaryFile() as log,
-        subprocess.Popen(
-            [*map(str, command)],
-            stdin=subprocess.PIPE,
-            stdout=log,
-            stderr=log,
-            bufsize=0,
-            env=ENVIRONMENT | environment,
-            process_group=0,
-        ) as process,
+        _started([*map(str, command)], ENVIRONMENT | environment, log) as process,
     ):
         try:
             if port:
                 wait_for_port(port)
             yield Program(process, Path(log.name))
         finally:
+            process.kill()  # a forked process may not have its group yet
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             printed = Path(log.name).read_text(errors="replace")
             print(printed[-2000:])
         assert "Traceback" not in printed
+
+
+@contextmanager
+def _started(command: list[str], env: dict[str, str], log: IO[bytes]) -> Generator[Process]:
+    """Start a program in a process group of its own, with a pipe as `stdin`. Dayfly itself is forked."""
+    options = {"env": env, "stdout": log, "stderr": log, "process_group": 0}
+    if command[: len(COMMAND)] != COMMAND:
+        with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, **options) as process:
+            yield process
+        return
+    reading, writing = os.pipe()
+    with open(writing, "wb", buffering=0) as feed:
+        with open(reading, "rb") as stdin:
+            forked = Forked(command[len(COMMAND) :], stdin=stdin, **options)
+        forked.stdin = feed
+        try:
+            yield forked
+        finally:
+            forked.wait()
 
 
 def wait_for_port(port: int) -> None:

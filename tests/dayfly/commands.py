@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.dayfly.terminals import in_terminal
+from tests.forked import run_forked
 from tests.processes import ROOT, wait_until
 
 LEFT_OUT = ("DAYFLY_", "LINES", "COLUMNS")
@@ -42,18 +43,9 @@ class Result:
 
 
 def dayfly(*arguments: str, stdin: bytes = b"", cwd: Path | None = None, **environment: str) -> Result:
-    """Run the command with its output piped."""
-    return Result(
-        subprocess.run(
-            [*COMMAND, *arguments],
-            input=stdin,
-            capture_output=True,
-            cwd=cwd or ROOT,
-            env=ENVIRONMENT | environment,
-            timeout=30,
-            check=False,
-        )
-    )
+    """Run the command with its output piped, as a forked process (see `tests.forked`)."""
+    env = ENVIRONMENT | environment
+    return Result(run_forked(list(arguments), input=stdin, cwd=cwd or ROOT, env=env, timeout=30))
 
 
 def on_terminal(*arguments: str) -> str:

@@ -109,7 +109,7 @@ def nodes() -> Iterator[Cluster]:
         yield made
 
 
-def test_one_peer_that_floods_with_valid_records_does_not_stall_the_others(nodes: Cluster) -> None:
+def test_every_post_succeeds_while_a_member_floods_with_valid_records(nodes: Cluster) -> None:
     """The records are valid, so the node accepts them. It must still answer its clients meanwhile."""
     node = nodes.nodes[0]
     quiet_ms = posts_ms(node, FLOOD_S)
@@ -139,15 +139,15 @@ def costly(now_ms: int) -> dict[str, Message]:
     }
 
 
-def test_questions_that_cost_much_one_after_another_do_not_stall_the_others(nodes: Cluster) -> None:
-    """A member sends expensive requests as fast as it can. The node must still answer its clients
-    meanwhile."""
+def test_every_post_succeeds_while_a_member_repeats_costly_questions(nodes: Cluster) -> None:
+    """A member sends them as fast as it can. The next test limits how long they delay others."""
     node = nodes.nodes[0]
     quiet_ms = posts_ms(node, ASKING_S)
     frames = {what: encode(message) for what, message in costly(time.time_ns() // 1_000_000).items()}
     for what, frame in (frames | {"messages of an unknown type": bytes([0, 0, 0, 2, 200, 0])}).items():
         with Insider.to(node) as insider, insider.link().repeating(frame):
             asked_ms = posts_ms(node, ASKING_S)
+        assert asked_ms, what  # `posts_ms` has checked each answer
         print(f"\n{what}: a post {say(quiet_ms)} before, {say(asked_ms)} meanwhile")
 
 

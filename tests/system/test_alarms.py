@@ -8,11 +8,7 @@ import sys
 import time
 from http.client import HTTPConnection
 
-import pytest
-
 from tests.processes import cluster, wait_until
-
-pytestmark = pytest.mark.heavy
 
 REPORT = "/v1/series/jobs/backup?in=10s&back=again"
 

@@ -5,7 +5,6 @@ import json
 import os
 import random
 import shutil
-import subprocess
 import threading
 from contextlib import contextmanager
 from urllib.parse import quote
@@ -13,13 +12,12 @@ from urllib.parse import quote
 import pytest
 
 from node.client import Client
-from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
+from tests.dayfly.commands import ENVIRONMENT, dayfly
+from tests.forked import Forked
 from tests.mounts import mounted
 from tests.processes import cluster, wait_until
 from tests.relay import relay_to
 from validator.manifest import FILE_TYPE, Manifest
-
-pytestmark = pytest.mark.heavy
 
 
 @pytest.fixture(scope="module")
@@ -55,8 +53,8 @@ def inbox(tmp_path):
     def run(node, folder, *options):
         out, err = tmp_path / "out", tmp_path / "err"
         with out.open("w") as stdout, err.open("w") as stderr:
-            command = [*COMMAND, "inbox", str(folder), "--node", node.url, *options]
-            process = subprocess.Popen(command, env=ENVIRONMENT, stdout=stdout, stderr=stderr)
+            command = ["inbox", str(folder), "--node", node.url, *options]
+            process = Forked(command, env=ENVIRONMENT, stdout=stdout, stderr=stderr)
         try:
             yield Inbox(process, folder, out, err)
         finally:

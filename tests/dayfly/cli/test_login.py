@@ -18,8 +18,6 @@ from tests.dayfly.cli.test_reload import impostor
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.processes import ROOT, free_port, wait_until
 
-pytestmark = pytest.mark.heavy
-
 
 @pytest.fixture(autouse=True)
 def home(tmp_path, monkeypatch):
