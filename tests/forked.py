@@ -7,6 +7,7 @@ A copy does not show what a command imports, nor how Python itself starts and en
 PYTHONPATH and LANG, `atexit`, and the last flush. Tests of those start a new interpreter.
 """
 
+import fcntl
 import gc
 import multiprocessing
 import multiprocessing.forkserver
@@ -15,22 +16,28 @@ import signal
 import subprocess
 import sys
 import tempfile
+import termios
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, chdir, suppress
 from functools import cache
-from multiprocessing.connection import Connection
+from multiprocessing.connection import Connection, wait
 from pathlib import Path
 from typing import IO, Any
 
 from dayfly.__main__ import main
 
 ROOT = Path(__file__).resolve().parent.parent
+COMMAND = [sys.executable, "-m", "dayfly"]
 
 _SERVER = multiprocessing.get_context("forkserver")
 _SERVER.set_forkserver_preload(
     [__name__, "dayfly.cli.main", "dayfly.cli.running.serve", "dayfly.cli.checks.doctor"]
 )
+
+_STATUS = threading.Lock()
+"""An exit code can be read only once, and starting a process reads those of all others."""
 
 
 @cache
@@ -43,6 +50,7 @@ def _start_server() -> None:
 class Forked:
     """A process that runs `dayfly`. Use it like `subprocess.Popen` with open files for its streams.
 
+    `take_terminal` makes `stdin` its controlling terminal.
     `alone_grace_s` replaces the time for which a starting node waits for peers.
     """
 
@@ -59,16 +67,17 @@ class Forked:
         stdin: IO[Any] | None = None,
         cwd: Path = ROOT,
         process_group: int | None = None,
+        take_terminal: bool = False,
         alone_grace_s: float | None = None,
     ) -> None:
-        _start_server()
-        with Path(os.devnull).open("rb") as nothing, ExitStack() as copies:
+        with _STATUS, Path(os.devnull).open("rb") as nothing, ExitStack() as copies:
+            _start_server()
             # A `Connection` takes its file descriptor along to the new process.
             files = (stdin or nothing, stdout, stderr)
             streams = [copies.enter_context(Connection(os.dup(file.fileno()))) for file in files]
             job = ([os.fspath(a) for a in arguments], os.path.abspath(cwd), env, streams)
             self._process = _SERVER.Process(
-                target=_run, args=(*job, process_group, alone_grace_s), daemon=True
+                target=_run, args=(*job, process_group, take_terminal, alone_grace_s), daemon=True
             )
             self._process.start()
         assert self._process.pid is not None
@@ -76,11 +85,12 @@ class Forked:
 
     def poll(self) -> int | None:
         """Return the exit code, or None if the process still runs."""
-        return self._process.exitcode
+        with _STATUS:
+            return self._process.exitcode
 
     def wait(self, timeout: float | None = None) -> int:
         """Wait until the process has ended, and return its exit code."""
-        self._process.join(timeout)
+        wait([self._process.sentinel], timeout)
         code = self.poll()
         if code is None:
             raise subprocess.TimeoutExpired("dayfly", timeout or 0)
@@ -134,6 +144,7 @@ def _run(
     environment: dict[str, str],
     streams: list[Connection],
     process_group: int | None,
+    take_terminal: bool,
     alone_grace_s: float | None,
 ) -> None:
     gc.freeze()  # a collection would write to every object of the server, and so copy all its memory
@@ -146,6 +157,9 @@ def _run(
     sys.stderr = open(2, "w", buffering=1, **text | {"errors": "backslashreplace"})  # noqa: SIM115
     if process_group is not None:
         os.setpgid(0, process_group)
+    if take_terminal:
+        os.setsid()
+        fcntl.ioctl(0, termios.TIOCSCTTY, 0)
     os.chdir(folder)
     os.environ.clear()
     os.environ.update(environment)

@@ -5,7 +5,8 @@ import resource
 
 import pytest
 
-from tests.processes import NodeProcess, free_port
+from tests import processes
+from tests.processes import NodeProcess, cluster, free_port
 
 
 def test_creating_a_node_object_leaves_no_file_open() -> None:
@@ -26,3 +27,17 @@ def test_free_port_raises_an_error_when_no_file_can_be_opened() -> None:
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     assert free_port() != free_port()
+
+
+def test_only_a_node_without_possible_peers_skips_the_wait_for_them(monkeypatch) -> None:
+    """Any other node could report ready before it has met its peers, and tests would fail by chance."""
+    graces = []
+    monkeypatch.setattr(processes, "Forked", lambda *_, alone_grace_s, **__: graces.append(alone_grace_s))
+    with cluster() as c:
+        first = c.add().start()
+        assert graces == [processes.ALONE_GRACE_S] * 2
+        c.add()
+        first.start()
+    with cluster() as c:
+        c.add("--join", "127.0.0.1:1")
+    assert graces[2:] == [None] * 3

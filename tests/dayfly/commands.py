@@ -4,7 +4,6 @@ import json
 import os
 import socket
 import subprocess
-import sys
 import threading
 import unicodedata
 from collections.abc import Generator
@@ -13,15 +12,14 @@ from pathlib import Path
 from typing import Any
 
 from tests.dayfly.terminals import in_terminal
-from tests.forked import run_forked
-from tests.processes import ROOT, wait_until
+from tests.forked import COMMAND, run_forked
+from tests.processes import ROOT
 
 LEFT_OUT = ("DAYFLY_", "LINES", "COLUMNS")
 """The command must not see these variables of the environment: its settings, and a size of the terminal that
 parallel runs of pytest invent."""
 
 ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith(LEFT_OUT)} | {"PYTHONPATH": str(ROOT)}
-COMMAND = [sys.executable, "-m", "dayfly"]
 
 STYLES = {"\x1b[1m", "\x1b[0m"}
 """The only control sequences that a table contains. They switch bold on and off for its first line."""
@@ -53,13 +51,10 @@ def on_terminal(*arguments: str) -> str:
 
     Fail if the output has unexpected control characters.
     """
-    script = ["/bin/sh", "-c", '"$@"; echo "ends with $?"', "sh", *COMMAND, *arguments]
-    with in_terminal(script, ENVIRONMENT) as terminal:
-        # A terminal can deliver the end of a line apart from its text.
-        wait_until(lambda: "\n" in terminal.shown.partition("ends with ")[2], "the command ends")
-        shown = terminal.shown.replace("\r\n", "\n")
-    plain, _, code = shown.rpartition("ends with ")
-    assert code == "0\n", shown
+    with in_terminal([*COMMAND, *arguments], ENVIRONMENT) as terminal:
+        code = terminal.finish()
+        plain = terminal.shown.replace("\r\n", "\n")
+    assert code == 0, plain
     for style in STYLES:
         plain = plain.replace(style, "")
     assert [c for c in plain if _gives_orders(c)] == []

@@ -12,30 +12,34 @@ import threading
 from collections.abc import Generator
 from typing import Any
 
+from tests.forked import COMMAND, Forked
+from tests.processes import wait_until
+
 _TAKE_TERMINAL = (
     "import fcntl, os, sys, termios\n"
     "fcntl.ioctl(0, termios.TIOCSCTTY, 0)\n"
     "os.execv(sys.argv[1], sys.argv[1:])"
 )
+_END = b"<end of output>"
 ROWS, COLUMNS = 40, 160
 
 
 class Terminal:
-    """A program and the terminal that controls it."""
+    """A program and the terminal that controls it. Dayfly itself is forked."""
 
     def __init__(self, command: list[str], environment: dict[str, str]) -> None:
         self._ours, self._theirs = os.openpty()
         fcntl.ioctl(self._ours, termios.TIOCSWINSZ, struct.pack("HHHH", ROWS, COLUMNS, 0, 0))
         self.first_state = self.state  # read before the program can change it
         self._shown = bytearray()
-        self.process = subprocess.Popen(
-            [sys.executable, "-c", _TAKE_TERMINAL, *command],
-            env=environment | {"TERM": "xterm-256color"},
-            stdin=self._theirs,
-            stdout=self._theirs,
-            stderr=self._theirs,
-            start_new_session=True,
-        )
+        env = environment | {"TERM": "xterm-256color"}
+        with open(self._theirs, "rb", closefd=False) as theirs:
+            streams = {"stdin": theirs, "stdout": theirs, "stderr": theirs}
+            if command[: len(COMMAND)] == COMMAND:
+                self.process = Forked(command[len(COMMAND) :], env=env, take_terminal=True, **streams)
+            else:
+                taking = [sys.executable, "-c", _TAKE_TERMINAL, *command]
+                self.process = subprocess.Popen(taking, env=env, start_new_session=True, **streams)
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
 
@@ -62,6 +66,14 @@ class Terminal:
     def press(self, keys: str) -> None:
         """Press keys."""
         os.write(self._ours, keys.encode())
+
+    def finish(self) -> int:
+        """Wait until the program has ended and all its output is in `shown`. Return its exit code."""
+        code = self.process.wait(60)
+        os.write(self._theirs, _END)
+        wait_until(lambda: self._shown.endswith(_END), "the terminal has shown everything")
+        del self._shown[-len(_END) :]
+        return code
 
     def close(self) -> None:
         """End the program and close the terminal."""
