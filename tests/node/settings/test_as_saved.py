@@ -15,7 +15,7 @@ from node.settings.signing_keys import new_keys, read_keys
 from node.settings.sources import ConfigError, gather
 from tests.certificates import make_certificate
 
-TEXTS = Path(__file__).parent.parent / "cli" / "texts"
+TEXTS = Path(__file__).parents[2] / "dayfly" / "cli" / "texts"
 ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-16-le", "utf-32", "cp1252"]
 
 
