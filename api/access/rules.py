@@ -30,6 +30,7 @@ from api.access.topics import ACCOUNT_PATH, PUSH_PATH, credentials_in, is_name, 
 from api.access.unencrypted import Unencrypted
 from api.errors import Problem
 from api.statistics import ServerStatistics
+from cluster.pacing import LogLimit
 from cluster.tokens.entry import is_token
 
 # These need the administrator's token, even on an open node. Loopback is not enough: proxies run there.
@@ -51,9 +52,6 @@ POSTS_PER_S: Final = 5_000.0
 # Wrong credentials from one address. That is 17,000 a day, against 2 * 10^11 passwords of 8 random letters; a
 # person does not mistype ten times in a row.
 GUESSES_BURST, GUESSES_PER_S = 10, 0.2
-
-# For each kind of refusal, so that an attacker cannot fill the log.
-LOG_EVERY_S: Final = 60.0
 
 # The only path that takes batches.
 BATCH_ROUTE: Final = "/v1/records"
@@ -131,7 +129,7 @@ class Access:
         self._posts = None if math.isinf(rate) else AddressRates(rate, rate)
         self._guesses = AddressRates(GUESSES_PER_S, GUESSES_BURST)
         self._statistics = statistics or ServerStatistics()
-        self._logged_s: dict[str, float] = {}
+        self._logged = LogLimit()
 
     @property
     def credentials(self) -> Credentials:
@@ -442,8 +440,7 @@ class Access:
         return Problem("auth-required", detail, {"www-authenticate": self.credentials.challenge})
 
     def _log_rarely(self, event: str, now_s: float, **facts: object) -> None:
-        if now_s - self._logged_s.get(event, -math.inf) >= LOG_EVERY_S:
-            self._logged_s[event] = now_s
+        if self._logged.allows(now_s, event):
             _log.warning(event, **facts)
 
 
