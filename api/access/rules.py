@@ -143,22 +143,6 @@ class Access:
         self._is_open = reads and posts
         self._by_flags = Grant(ALL * reads, ALL * posts, encode=posts, is_anonymous=True)
 
-    def check(
-        self,
-        headers: Headers,
-        method: str,
-        path: str,
-        address: str,
-        now_s: float,
-        *,
-        is_websocket: bool,
-        query: bytes = b"",
-    ) -> Problem | None:
-        """Like `admit`, for a caller that checks no ids. So it refuses limited grants."""
-        return _unless_whole(
-            self.admit(headers, method, path, address, now_s, is_websocket=is_websocket, query=query)
-        )
-
     def admit(
         self,
         headers: Headers,
@@ -292,7 +276,7 @@ class Access:
         return self._credentials is known or (self._credentials.right_of(authorization) or 0) >= right
 
     def _identify(
-        self, headers: Headers, writes: bool, address: str, now_s: float, method: str = "", path: str = ""
+        self, headers: Headers, writes: bool, address: str, now_s: float, method: str, path: str
     ) -> Grant | Problem:
         given = [value for name, value in headers if name == b"authorization"]
         if self._is_open and len(given) != 1:
@@ -305,7 +289,7 @@ class Access:
             given = [value for value in given if value.lstrip().lower().startswith((b"basic", b"bearer"))]
         # Wrong credentials are refused even where none are needed, so that a user notices a typing error at
         # once.
-        if self.session_grant is not None and method and not self._is_open:
+        if self.session_grant is not None and not self._is_open:
             grant = self.session_grant(headers, method, path)  # first: browsers repeat old Basic credentials
             grant = grant and self.unencrypted.check(grant, "a login")
         if grant is None and given:
@@ -388,31 +372,13 @@ class Access:
             raise problem
         rates.charge(address, records, now_s)
 
-    def may_post(self, headers: Headers) -> bool:
-        """Return whether a client may post records over its WebSocket."""
-        # `check` does not decide this, because clients that may only read can open a WebSocket, too.
-        if not self.credentials.protect_writing:
-            return True
-        given = [value for name, value in headers if name == b"authorization"]
-        return len(given) == 1 and self.credentials.right_of(given[0]) is Right.WRITE
-
-    def may_read(self, headers: Headers) -> bool:
-        """Return whether the answer to a write request may describe what the node holds."""
-        if not self.credentials.protect_reading:
-            return True
-        given = [value for name, value in headers if name == b"authorization"]
-        return len(given) == 1 and self.credentials.right_of(given[0]) is not None
-
     def is_publisher(self, headers: Headers) -> bool:
-        """Return whether a client at `/websocket` publishes records. If not, it receives them."""
-        if self.credentials.protect_writing:
-            return self.may_post(headers)
+        """Return whether the flags make a client at `/websocket` publish records. If not, it gets them."""
+        known, given = self._credentials, [value for name, value in headers if name == b"authorization"]
+        if known.protect_writing:
+            return len(given) == 1 and known.right_of(given[0]) is Right.WRITE
         # The node needs no credentials. Then a client that sends some anyway wants to publish.
-        return not self.credentials.protect_reading and any(name == b"authorization" for name, _ in headers)
-
-    def check_credentials(self, headers: Headers, writes: bool, address: str, now_s: float) -> Problem | None:
-        """Like `check`, for the credentials alone."""
-        return _unless_whole(self._identify(headers, writes, address, now_s))
+        return not known.protect_reading and bool(given)
 
     def _check_admin(self, headers: Headers) -> Problem | None:
         if self.credentials.is_admin(headers):
@@ -446,12 +412,6 @@ class Access:
 
 def _too_many(detail: str, wait_s: float) -> Problem:
     return Problem("too-many", detail, {"retry-after": str(math.ceil(wait_s))})
-
-
-def _unless_whole(grant: Grant | Problem) -> Problem | None:
-    if isinstance(grant, Problem):
-        return grant
-    return grant.refusal("use this route") if grant.is_limited else None
 
 
 def _both(first: Callable[[], bool] | None, second: Callable[[], bool] | None) -> Callable[[], bool] | None:

@@ -49,8 +49,8 @@ def code(
     headers = [(b"host", b"127.0.0.1")]
     if given is not None:
         headers.append((b"authorization", given.encode("latin-1")))
-    problem = access.check(headers, method, path, address, now_s, is_websocket=is_websocket)
-    return problem.code if problem else None
+    problem = access.admit(headers, method, path, address, now_s, is_websocket=is_websocket)
+    return problem.code if isinstance(problem, Problem) else None
 
 
 @pytest.mark.parametrize(
@@ -156,9 +156,9 @@ def test_without_a_password_only_the_own_machine_takes_records_back(
     The error names the setting that allows it.
     """
     headers = [(b"host", b"127.0.0.1"), (header, b"x")]
-    problem = Access().check(headers, "DELETE", "/v1/records/x", address, 0.0, is_websocket=False)
-    assert (problem is None) == is_allowed
-    if problem is not None:
+    problem = Access().admit(headers, "DELETE", "/v1/records/x", address, 0.0, is_websocket=False)
+    assert isinstance(problem, Problem) != is_allowed
+    if isinstance(problem, Problem):
         assert (problem.code, problem.status) == ("local-only", 403)
         assert "--open-retract" in problem.detail
     assert Access(open_retract=True).check_retract(headers, address) is None
@@ -198,8 +198,8 @@ def test_credentials_are_ignored_if_the_node_has_none() -> None:
 def test_two_credentials_in_one_request_are_wrong() -> None:
     """A proxy may have checked the other header, so two Authorization headers are refused."""
     headers = [(b"host", b"127.0.0.1"), *[(b"authorization", b"Bearer pen")] * 2]
-    problem = Access(credentials=FULL).check(headers, "GET", "/v1/node", "10.0.0.9", 0.0, is_websocket=False)
-    assert problem is not None
+    problem = Access(credentials=FULL).admit(headers, "GET", "/v1/node", "10.0.0.9", 0.0, is_websocket=False)
+    assert isinstance(problem, Problem)
     assert problem.code == "auth-required"
 
 
