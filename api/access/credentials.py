@@ -4,18 +4,11 @@ import binascii
 import hmac
 from collections.abc import Sequence
 from dataclasses import dataclass
-from enum import IntEnum
 from hashlib import sha256
 
+from api.access.grant import EVERYTHING, READING, Grant
+
 Headers = Sequence[tuple[bytes, bytes]]
-
-
-class Right(IntEnum):
-    """WRITE includes READ."""
-
-    NONE = 0
-    READ = 1
-    WRITE = 2
 
 
 # Digests have one length, so the time of a comparison does not even leak the length of a secret.
@@ -44,7 +37,7 @@ class Credentials:
         bearer = self.private or self.write_token is not None or self.read_token is not None
         return ", ".join(['Basic realm="dayfly", charset="UTF-8"'] + ['Bearer realm="dayfly"'] * bearer)
 
-    def right_of(self, authorization: bytes) -> Right | None:
+    def right_of(self, authorization: bytes) -> Grant | None:
         """Return what an Authorization header allows, or None if its password or token is wrong."""
         scheme, _, given = authorization.strip().partition(b" ")
         if scheme.lower() not in (b"basic", b"bearer"):
@@ -59,8 +52,8 @@ class Credentials:
         may_write = is_user | _same(token, self.write_token) | _same(in_basic, self.write_token)
         may_read = _same(token, self.read_token) | _same(in_basic, self.read_token)
         if may_write or may_read:
-            return Right.WRITE if may_write else Right.READ
-        return Right.WRITE if _same(token or in_basic, self.admin_token) else None
+            return EVERYTHING if may_write else READING
+        return EVERYTHING if _same(token or in_basic, self.admin_token) else None
 
     def is_admin(self, headers: Headers) -> bool:
         given = [value.split() for name, value in headers if name == b"authorization"]

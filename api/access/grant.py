@@ -139,6 +139,7 @@ class Grant:
 
 NOBODY: Final = Grant(is_limited=True, is_anonymous=True)
 EVERYTHING: Final = Grant(ALL, ALL, ALL, encode=True)
+READING: Final = Grant(read=ALL)
 ADMIN: Final = replace(EVERYTHING, is_admin=True)
 
 # Set by the task that reads a connection, for each request. The request's own task inherits it.

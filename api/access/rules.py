@@ -18,9 +18,8 @@ import structlog
 from api.access.browser import CURRENT_HEADERS, LOGIN_BYTES_MAX, SESSION_PATH, has_small_body, is_page
 from api.access.credentials import Credentials as Credentials
 from api.access.credentials import Headers as Headers
-from api.access.credentials import Right as Right
 from api.access.credentials import secret_in
-from api.access.grant import ADMIN, ALL, Grant
+from api.access.grant import ADMIN, ALL, EVERYTHING, Grant
 from api.access.grant_watcher import GrantWatcher
 from api.access.named import NamedTokens, not_ready
 from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting_get, cors_headers
@@ -229,10 +228,10 @@ class Access:
             return self._by_flags
         if problem := self.check_guess(address, now_s):
             return problem
-        if (right := known.right_of(authorization)) is not None:
-            grant = self.grant_of_right(right, partial(self._still_has, authorization, known, right))
+        if (rights := known.right_of(authorization)) is not None:
+            grant = self.grant_of_flag(rights, partial(self._still_has, authorization, known, rights))
             flag = "--write-token" if key == known.write_token else "--auth-password"
-            return self.unencrypted.check(grant, flag if right is Right.WRITE else "--read-token")
+            return self.unencrypted.check(grant, flag if rights.post else "--read-token")
         if self.named is not None and not self.named.table.is_ready and is_token(secret.decode("latin-1")):
             return not_ready()
         return self.charge_guess(address, now_s)
@@ -265,15 +264,15 @@ class Access:
         grant = named.grant(entry, self.anonymous)
         return self._unauthorized(grant) if isinstance(grant, str) else grant
 
-    def grant_of_right(self, right: Right, is_valid: Callable[[], bool] | None = None) -> Grant:
-        """Return the grant of a secret from a flag."""
-        if right is Right.WRITE:
+    def grant_of_flag(self, rights: Grant, is_valid: Callable[[], bool]) -> Grant:
+        """Return the `rights` of a secret from a flag, `EVERYTHING` or `READING`, with the anonymous ones."""
+        if rights.post:
             return Grant(ALL, ALL, ALL, encode=True, is_valid=is_valid)
         public = self.anonymous
         return replace(public, read=ALL, is_anonymous=False, is_valid=_both(is_valid, public.is_valid))
 
-    def _still_has(self, authorization: bytes, known: Credentials, right: Right) -> bool:
-        return self._credentials is known or (self._credentials.right_of(authorization) or 0) >= right
+    def _still_has(self, authorization: bytes, known: Credentials, rights: Grant) -> bool:
+        return self._credentials is known or self._credentials.right_of(authorization) in (rights, EVERYTHING)
 
     def _identify(
         self, headers: Headers, writes: bool, address: str, now_s: float, method: str, path: str
@@ -376,7 +375,7 @@ class Access:
         """Return whether the flags make a client at `/websocket` publish records. If not, it gets them."""
         known, given = self._credentials, [value for name, value in headers if name == b"authorization"]
         if known.protect_writing:
-            return len(given) == 1 and known.right_of(given[0]) is Right.WRITE
+            return len(given) == 1 and known.right_of(given[0]) is EVERYTHING
         # The node needs no credentials. Then a client that sends some anyway wants to publish.
         return not known.protect_reading and bool(given)
 

@@ -13,8 +13,8 @@ from typing import Final, Literal, NamedTuple
 from itsdangerous import BadSignature, Signer
 
 from api.access.browser import cookie_in, may_use_cookie
-from api.access.credentials import Headers, Right
-from api.access.grant import Grant
+from api.access.credentials import Headers
+from api.access.grant import EVERYTHING, READING, Grant
 from api.access.named import not_ready
 from api.access.rules import Access, is_writing
 from api.errors import Problem, SiteProblem
@@ -168,8 +168,8 @@ class Sessions:
         if getattr(self.access.credentials, session.subject) is None:
             return "revoked"
         # Even the administrator's token gives a page no more than a write token.
-        right = Right.READ if session.subject == "read_token" else Right.WRITE
-        grant = self.access.grant_of_right(right, lambda: self._salt(session.subject) == salt)
+        rights = READING if session.subject == "read_token" else EVERYTHING
+        grant = self.access.grant_of_flag(rights, lambda: self._salt(session.subject) == salt)
         return Login(session, self._until(session, grant), "setting")
 
     def _until(self, session: Session, grant: Grant) -> Grant:

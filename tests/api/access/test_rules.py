@@ -7,6 +7,7 @@ from math import inf
 import pytest
 import structlog.testing
 
+from api.access.grant import EVERYTHING, READING, Grant
 from api.access.proxies import FORWARDED
 from api.access.rates import BATCH_LINES_MAX
 from api.access.rules import (
@@ -15,7 +16,6 @@ from api.access.rules import (
     POSTS_PER_S,
     Access,
     Credentials,
-    Right,
 )
 from api.errors import Problem
 from api.statistics import ServerStatistics
@@ -56,15 +56,15 @@ def code(
 @pytest.mark.parametrize(
     ("given", "right"),
     [
-        (basic("ann:p:w"), Right.WRITE),
-        ("Bearer pen", Right.WRITE),
-        ("bearer  pen ", Right.WRITE),
-        (basic(":pen"), Right.WRITE),
-        ("Bearer eye", Right.READ),
-        (basic(":eye"), Right.READ),
-        (basic("ann:pen"), Right.WRITE),
-        (basic("phone:eye"), Right.READ),
-        (basic("ann:p:w").replace("Basic", "Bearer"), Right.WRITE),
+        (basic("ann:p:w"), EVERYTHING),
+        ("Bearer pen", EVERYTHING),
+        ("bearer  pen ", EVERYTHING),
+        (basic(":pen"), EVERYTHING),
+        ("Bearer eye", READING),
+        (basic(":eye"), READING),
+        (basic("ann:pen"), EVERYTHING),
+        (basic("phone:eye"), READING),
+        (basic("ann:p:w").replace("Basic", "Bearer"), EVERYTHING),
         (basic("ann:p"), None),
         (basic("ann:"), None),
         (basic("ann"), None),
@@ -83,7 +83,7 @@ def code(
         ("", None),
     ],
 )
-def test_credentials_are_good_for_what_was_set_and_nothing_else(given: str, right: Right | None) -> None:
+def test_credentials_are_good_for_what_was_set_and_nothing_else(given: str, right: Grant | None) -> None:
     """Valid are user and password, also as a Bearer token, and a token as Bearer or as a password. Apps such
     as ntfy insist on a user name, so it may be any."""
     assert FULL.right_of(given.encode("latin-1")) == right
