@@ -83,7 +83,7 @@ class Wait(NamedTuple):
 def permitted(node: Node, posted: PostedRecord, grant: Grant | None = None) -> PostedRecord:
     """Return `posted`, with an id under the grant's prefix if it needs one. Raises Problem."""
     grant = grant or CURRENT_GRANT.get(None)
-    if grant is None or (grant.post and not grant.is_limited):
+    if grant is None or grant.posts_anything:
         return posted
     if posted.id is None:
         posted = msgspec.structs.replace(posted, id=grant.default_prefix + new_id(node.wall_ms()))
@@ -100,7 +100,7 @@ def permitted(node: Node, posted: PostedRecord, grant: Grant | None = None) -> P
 
 def _checked(node: Node, posts: Sequence[Post], grant: Grant | None) -> Sequence[Post]:
     grant = grant or CURRENT_GRANT.get(None)
-    if grant is None or (grant.post and not grant.is_limited):
+    if grant is None or grant.posts_anything:
         return posts
     checked: list[Post] = []
     for posted in posts:

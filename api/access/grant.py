@@ -35,13 +35,13 @@ class Grant:
 
     Attributes:
         encode: whether its uploads may be given to ffmpeg.
+        posts_anything: whether it may post any record unchecked, even a file's manifest. Only flags give this.
         unifiedpush: whether it may send small messages to the topics of UnifiedPush.
         is_push: `post` has the topic of this request only by that right, so `api.ntfy.push` limits it.
         default_prefix: goes before the ids that the node makes.
         name, key: of the token's entry; empty for a secret from a flag, and for no token.
         is_account: of the legacy video site. Its prefixes are everything, and `Sessions` limits its paths.
-        is_limited: the rights come from the table, so only the route can check them. Those from flags
-            are all or nothing, and `Access.admit` has checked them.
+        is_limited: some of the rights come from the table, so `Need.FLAGS` does not accept the grant.
         is_anonymous: the client sent no credentials, so a refusal is 401.
         is_valid: asked again while a request runs (`api.access.grant_watcher`). None if the grant cannot end.
     """
@@ -59,6 +59,7 @@ class Grant:
     is_anonymous: bool = False
     unifiedpush: bool = False
     is_push: bool = False
+    posts_anything: bool = False
     is_valid: Callable[[], bool] | None = field(default=None, compare=False, repr=False)
 
     @property
@@ -138,7 +139,7 @@ class Grant:
 
 
 NOBODY: Final = Grant(is_limited=True, is_anonymous=True)
-EVERYTHING: Final = Grant(ALL, ALL, ALL, encode=True)
+EVERYTHING: Final = Grant(ALL, ALL, ALL, encode=True, posts_anything=True)
 READING: Final = Grant(read=ALL)
 ADMIN: Final = replace(EVERYTHING, is_admin=True)
 
@@ -158,9 +159,11 @@ class Need(Enum):
     RETRACT = "retract"
     READ_EVERYTHING = "read everything"
     ADMIN = "the administrator's token"
+    FLAGS = "any client that the flags alone let in"
 
 
 _KEY: Final = "dayfly_needs"
+_UNDECLARED: Final = (Need.FLAGS,)
 _POST: Final = Need.POST  # looking up a member of an enum is slow
 
 
@@ -182,16 +185,14 @@ def needs_of(handler: object) -> tuple[Need, ...]:
 
 
 def require_declared(handler: object, grant: Grant) -> None:
-    """Refuse a limited grant that has the handler's right for no id, or if the handler declares none."""
-    if not grant.is_limited:
-        return
-    declared: tuple[Need, ...] = getattr(handler, _KEY, ())
+    """Refuse a grant that has the handler's right for no id. A handler that declares none needs `FLAGS`."""
+    declared: tuple[Need, ...] = getattr(handler, _KEY, _UNDECLARED)
     if grant.post and _POST in declared:  # the fast path
         return
     for need in declared:
         if _has(grant, need):
             return
-    if not declared or declared[0] is Need.ADMIN:
+    if declared[0] in (Need.ADMIN, Need.FLAGS):
         raise grant.refusal("use this route")
     if declared[0] is Need.READ_EVERYTHING:
         grant.require_read_everything()
@@ -210,5 +211,7 @@ def _has(grant: Grant, need: Need) -> bool:
             return grant.reads_everything
         case Need.ADMIN:
             return grant.is_admin
+        case Need.FLAGS:
+            return not grant.is_limited
         case Need.PUBLIC | Need.ANY:
             return True

@@ -140,7 +140,9 @@ class Access:
         self._credentials = known
         reads, posts = not known.protect_reading, not known.protect_writing
         self._is_open = reads and posts
-        self._by_flags = Grant(ALL * reads, ALL * posts, encode=posts, is_anonymous=True)
+        self._by_flags = Grant(
+            ALL * reads, ALL * posts, encode=posts, posts_anything=posts, is_anonymous=True
+        )
 
     def admit(
         self,
@@ -195,7 +197,7 @@ class Access:
             # In ntfy, DELETE takes a notification off the screen, and the record stays.
             # An unfinished upload has no record yet.
             retracts = not (is_websocket or path in self.ntfy_paths or path.startswith("/v1/uploads/"))
-            if retracts and not grant.is_limited and (problem := self.check_retract(headers, address)):
+            if retracts and grant.posts_anything and (problem := self.check_retract(headers, address)):
                 return problem
         return (self._check_rate(address, now_s) if writes else None) or grant
 
@@ -204,7 +206,7 @@ class Access:
         if PUSH_PATH.fullmatch(path):
             public = public.for_push(path[1:])
         return (
-            public.is_limited
+            not public.posts_anything
             and is_name(path[1:])
             and path in self.ntfy_paths
             and public.may_post(f"{path[1:]}/")
@@ -267,7 +269,7 @@ class Access:
     def grant_of_flag(self, rights: Grant, is_valid: Callable[[], bool]) -> Grant:
         """Return the `rights` of a secret from a flag, `EVERYTHING` or `READING`, with the anonymous ones."""
         if rights.post:
-            return Grant(ALL, ALL, ALL, encode=True, is_valid=is_valid)
+            return Grant(ALL, ALL, ALL, encode=True, posts_anything=True, is_valid=is_valid)
         public = self.anonymous
         return replace(public, read=ALL, is_anonymous=False, is_valid=_both(is_valid, public.is_valid))
 

@@ -102,7 +102,7 @@ def make_blueprint(receiver: Receiver) -> Blueprint:
         return await tus.create()
 
     @routes.get("/v1/uploads/<token>")
-    @needs(Need.POST)
+    @needs(Need.POST, Need.FLAGS)  # whoever may read by the flags may see how far an upload is
     @_show
     async def show_upload(token: str) -> Response:
         """Ask how much of an upload has arrived. Clients of tus use HEAD."""
@@ -286,7 +286,7 @@ class _Tus:
 def _creator() -> str:
     """Secrets from flags are shared, so all who have one count as the same creator."""
     grant = current_grant()
-    return grant.key.hex() or ("anonymous" if grant.is_limited and not grant.may_post("") else "")
+    return grant.key.hex() or ("anonymous" if grant.post and not grant.may_post("") else "")
 
 
 def _is_own(upload: Upload | None) -> bool:

@@ -264,7 +264,7 @@ def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
         return json_response(shown, _HEADERS)
 
     @routes.delete("/v1/peers/<any_id:name>")
-    @needs(Need.READ_EVERYTHING)
+    @needs(Need.READ_EVERYTHING, Need.FLAGS)  # with only --read-token set, a local client needs no token
     @operation(
         ResponseDoc(200, "The node is forgotten.", {JSON: ForgottenView}),
         problems=("not-found", "cannot-forget", "local-only"),

@@ -235,12 +235,11 @@ class JsonSession:
         return [_post_answer(message, view) for message, view in zip(messages, views, strict=True)]
 
     def _refusal(self, op: str) -> Problem | None:
-        """Rights from flags hold for all ids or none. `Publisher` checks the ids of a limited grant."""
-        if self._grant.is_limited:
-            return None
-        if not self._grant.post:
+        """Return a refusal that names the flag to use. `Publisher` checks the ids of every grant."""
+        grant = self._grant
+        if not (grant.post or grant.is_limited):
             return Problem("forbidden", "to post, connect with a password or write token")
-        if op == "retract":
+        if op == "retract" and grant.posts_anything:
             return self._access.check_retract(self._socket.headers, self._socket.address)
         return None
 
