@@ -91,7 +91,10 @@ def create_app(
     app.register_blueprint(plot.make_blueprint(node))
     paths = _add_ntfy(app, feeds, access, sockets, receiver)
     app.register_blueprint(links.make_blueprint(node, downloads))
-    add_reference(app, access.credentials)  # last, because it describes all routes that are registered
+    access.policies.add_views(
+        (rule.rule, app.view_functions[rule.endpoint]) for rule in app.url_map.iter_rules()
+    )
+    add_reference(app, access)  # last, because it describes all routes that are registered
     # Quart expects a class, but only calls it. So a function that returns an instance works too.
     app.asgi_websocket_class = partial(websocket_routes.LiveWebSocket, sockets)  # type: ignore[assignment]
     app.register_error_handler(Problem, _show_problem)
@@ -126,6 +129,7 @@ def _add_access(app: QuartTrio, node: Node, access: Access) -> Blueprint:
         partial(accounts.is_video, node),
     )
     access.session_grant = sessions.grant
+    access.policies.add(accounts.amend)
     passwords = Passwords(node, access)
     app.before_request(accounts.Accounts(node, sessions, passwords).answer)  # first: it needs no right
     app.before_request(partial(_require_declared, app))
@@ -139,6 +143,7 @@ def _add_ntfy(
     node = feeds.node
     paths = TopicPaths([*(rule.rule for rule in app.url_map.iter_rules()), *REFERENCE_PATHS])
     access.ntfy_paths = paths
+    access.policies.add(paths.amend)
     topics = reading.TopicFeeds(feeds, paths)
     app.url_map.converters["topic"] = ntfy_routes.topic_converter(paths)
     app.register_blueprint(account.make_blueprint(node, access.credentials))

@@ -7,8 +7,6 @@ from api.access.credentials import Headers
 from api.access.origin import SAFE_METHODS, is_own_origin, port_of
 from api.access.topics import posts_by_get
 
-SESSION_PATH: Final = "/v1/session"
-
 # A login is read before its sender is known.
 LOGIN_BYTES_MAX: Final = 4096
 
@@ -21,13 +19,8 @@ _PAGE: Final = (b"x-requested-with", b"dayfly")
 CURRENT_HEADERS: Final = ContextVar[Headers]("headers", default=())
 
 
-def is_page(method: str, path: str) -> bool:
-    """Return whether this needs no credentials. The pages hold no data, and show the login."""
-    if path == SESSION_PATH:
-        return True
-    return method in ("GET", "HEAD") and (
-        path in ("/", "/testpage") or path.startswith(("/static/", "/play/"))
-    )
+def wants_page(headers: Headers) -> bool:
+    return dict(headers).get(b"accept", b"").startswith(b"text/html")
 
 
 def has_small_body(headers: Headers) -> bool:

@@ -35,7 +35,7 @@ class Grant:
 
     Attributes:
         encode: whether its uploads may be given to ffmpeg.
-        posts_anything: whether it may post any record unchecked, even a file's manifest. Only flags give this.
+        posts_anything: whether it may post any record unchecked, even a manifest. Only flags give this.
         unifiedpush: whether it may send small messages to the topics of UnifiedPush.
         is_push: `post` has the topic of this request only by that right, so `api.ntfy.push` limits it.
         default_prefix: goes before the ids that the node makes.
@@ -152,7 +152,7 @@ current_grant: Final[Callable[[], Grant]] = CURRENT_GRANT.get
 class Need(Enum):
     """The right that a route declares. With READ, POST and RETRACT, its handler checks each id."""
 
-    PUBLIC = "no credentials; `Access.admit` must know the path"
+    PUBLIC = "no credentials for GET and HEAD"
     ANY = "any client that is let in"
     READ = "read"
     POST = "post"

@@ -3,6 +3,8 @@
 The checks run in this order: host and origin, credentials, the right to retract, the posting rate. They
 return the `Problem` to send, or else None or the client's `Grant`. Header names are in lower case, methods in
 upper case, and `now_s` is monotonic.
+
+What differs between paths is in `api.access.policy`. The route then checks the grant (`api.access.grant`).
 """
 
 import math
@@ -15,7 +17,7 @@ from typing import Final
 
 import structlog
 
-from api.access.browser import CURRENT_HEADERS, LOGIN_BYTES_MAX, SESSION_PATH, has_small_body, is_page
+from api.access.browser import CURRENT_HEADERS, LOGIN_BYTES_MAX, has_small_body, wants_page
 from api.access.credentials import Credentials as Credentials
 from api.access.credentials import Headers as Headers
 from api.access.credentials import secret_in
@@ -23,26 +25,16 @@ from api.access.grant import ADMIN, ALL, EVERYTHING, Grant
 from api.access.grant_watcher import GrantWatcher
 from api.access.named import NamedTokens, not_ready
 from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting_get, cors_headers
+from api.access.policy import ADMIN_PATHS_PREFIX as ADMIN_PATHS_PREFIX
+from api.access.policy import Policies, Policy
 from api.access.proxies import FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
-from api.access.topics import ACCOUNT_PATH, PUSH_PATH, credentials_in, is_name, posts_by_get
+from api.access.topics import credentials_in
 from api.access.unencrypted import Unencrypted
 from api.errors import Problem
 from api.statistics import ServerStatistics
 from cluster.pacing import LogLimit
 from cluster.tokens.entry import is_token
-
-# These need the administrator's token, even on an open node. Loopback is not enough: proxies run there.
-ADMIN_PATHS_PREFIX: Final = "/v1/admin/"
-
-# Asked before a command dares to send that token.
-PROOF_PATH: Final = f"{ADMIN_PATHS_PREFIX}proof"
-
-# Health checks of load balancers need no credentials.
-OPEN_PATHS: Final = frozenset({"/healthz", "/readyz", "/status", PROOF_PATH})
-
-# A POST to these changes nothing.
-READING_POSTS: Final = frozenset({"/listAllRecentData", "/v1/account/token", SESSION_PATH})
 
 # Default for one address; one core stores about twice as many. Local clients are exempt, because they could
 # use up the core in other ways.
@@ -80,12 +72,6 @@ def _as_routed(path: str) -> str:
     return "/" + path.lstrip("/") if path.startswith("//") else path
 
 
-def is_writing(method: str, path: str) -> bool:
-    if method in SAFE_METHODS:
-        return method != "OPTIONS" and posts_by_get(path)
-    return path not in READING_POSTS
-
-
 class Access:
     """The access rules of one server, and its rate limits by address.
 
@@ -97,7 +83,8 @@ class Access:
         trusted_proxies: the senders whose `X-Forwarded-For` names the client.
 
     Attributes:
-        ntfy_paths: set by `create_app`, which knows all routes.
+        policies: the exceptions that routes declare; `create_app` adds them.
+        ntfy_paths: set by `create_app`, for the server: it treats their errors and large bodies apart.
         named: set by `create_app`, which knows the node.
         session_grant: finds the grant of a cookie or `X-Session-Id`. Not asked on a wholly open node.
     """
@@ -114,6 +101,7 @@ class Access:
         trusted_proxies: Sequence[IPv4Network | IPv6Network] = (),
     ) -> None:
         self.trusted_proxies = trusted_proxies
+        self.policies = Policies()
         self.ntfy_paths: Container[str] = ()
         self._origins_allowed = origins_allowed
         self._open_retract = open_retract
@@ -163,54 +151,48 @@ class Access:
         if problem is not None and problem.code == "bad-host":
             # Apps such as ntfy do not show the text of the error.
             self._log_rarely("refused a request", now_s, address=address, reason=problem.detail)
+        policy = self.policies.of(method, path)
         # A CORS preflight has no credentials.
         may_ask = method == "OPTIONS" and self.cors_headers(headers)
-        if problem is not None or path in OPEN_PATHS or may_ask:
+        if problem is not None or policy.is_probe or may_ask:
             return problem or _UNCHECKED
         if not self._is_open:
             CURRENT_HEADERS.set(headers)
-        if not is_websocket and is_page(method, path):
+        if policy.is_public and not is_websocket:
             if has_small_body(headers):
                 return _UNCHECKED
             return Problem("too-large", f"this needs a Content-Length of at most {LOGIN_BYTES_MAX} bytes")
-        if path.startswith(ADMIN_PATHS_PREFIX):
+        if policy.needs_admin:
             return self._check_admin(headers) or self.unencrypted.check(ADMIN, _ADMIN_LABEL)
-        writes = not is_websocket and is_writing(method, path)
+        writes = policy.writes and not is_websocket
         if (
             writes
             and method in SAFE_METHODS
             and (problem := check_posting_get(headers, self._origins_allowed))
         ):
             return problem
-        if query and path in self.ntfy_paths:
+        if query and policy.has_auth_in_query:
             headers = [*headers, *credentials_in(headers, query)]
-        if query == b"up=1" and method == "GET" and self._is_public_topic(path):
+        if policy.topic and query == b"up=1" and self._is_public_topic(policy):
             return self.anonymous  # a sender of UnifiedPush asks this before it posts
-        grant = self._identify(headers, writes, address, now_s, method, path)
+        push_topic = policy.push_topic if writes else ""
+        grant = self._identify(headers, writes, push_topic, address, now_s, method, path)
         if isinstance(grant, Problem):
-            if method == "GET" and not (query or is_websocket) and self._opens_dashboard(headers, path):
+            # A topic's page only redirects to the dashboard. A 401 would open the browser's own dialog.
+            if policy.topic and not (query or is_websocket) and wants_page(headers):
                 return _UNCHECKED
-            may_log_in = method == "POST" and ACCOUNT_PATH.fullmatch(path) and has_small_body(headers)
+            may_log_in = policy.may_log_in and has_small_body(headers)
             return Undecided(is_limited=True, is_anonymous=True, problem=grant) if may_log_in else grant
         if method == "DELETE" or is_websocket:
             grant = self._with_open_retract(grant, headers, address)
-            # In ntfy, DELETE takes a notification off the screen, and the record stays.
-            # An unfinished upload has no record yet.
-            retracts = not (is_websocket or path in self.ntfy_paths or path.startswith("/v1/uploads/"))
+            retracts = policy.retracts and not is_websocket
             if retracts and grant.posts_anything and (problem := self.check_retract(headers, address)):
                 return problem
         return (self._check_rate(address, now_s) if writes else None) or grant
 
-    def _is_public_topic(self, path: str) -> bool:
-        public = self.anonymous
-        if PUSH_PATH.fullmatch(path):
-            public = public.for_push(path[1:])
-        return (
-            not public.posts_anything
-            and is_name(path[1:])
-            and path in self.ntfy_paths
-            and public.may_post(f"{path[1:]}/")
-        )
+    def _is_public_topic(self, policy: Policy) -> bool:
+        public = self.anonymous.for_push(policy.push_topic) if policy.push_topic else self.anonymous
+        return not public.posts_anything and public.may_post(f"{policy.topic}/")
 
     @property
     def anonymous(self) -> Grant:
@@ -277,13 +259,20 @@ class Access:
         return self._credentials is known or self._credentials.right_of(authorization) in (rights, EVERYTHING)
 
     def _identify(
-        self, headers: Headers, writes: bool, address: str, now_s: float, method: str, path: str
+        self,
+        headers: Headers,
+        writes: bool,
+        push_topic: str,
+        address: str,
+        now_s: float,
+        method: str,
+        path: str,
     ) -> Grant | Problem:
         given = [value for name, value in headers if name == b"authorization"]
         if self._is_open and len(given) != 1:
             return self._by_flags
         grant: Grant | Problem | None = None
-        is_push = method in ("POST", "PUT") and PUSH_PATH.fullmatch(path) is not None
+        is_push = bool(push_topic)
         is_bearer = len(given) == 1 and given[0].startswith(b"Bearer ")
         # Senders of Web Push sign with the scheme `vapid`, which is no login.
         if given and not is_bearer and self._is_public(writes, is_push):
@@ -300,7 +289,7 @@ class Access:
                 return self._refuse_anonymous(writes, is_push)
             grant = self.anonymous
         if is_push and isinstance(grant, Grant):
-            grant = grant.for_push(path[1:])
+            grant = grant.for_push(push_topic)
         if isinstance(grant, Problem) or not writes or grant.post or grant.retract:
             return grant
         if grant.name:
@@ -308,11 +297,6 @@ class Access:
         return Problem(
             "forbidden", "this token allows reading only; posting needs a write token or a password"
         )
-
-    def _opens_dashboard(self, headers: Headers, path: str) -> bool:
-        """`/TOPIC` only redirects a browser to the dashboard. A 401 would open the browser's own dialog."""
-        is_topic = is_name(path[1:]) and path in self.ntfy_paths
-        return is_topic and dict(headers).get(b"accept", b"").startswith(b"text/html")
 
     def _is_public(self, writes: bool, is_push: bool) -> bool:
         public = self.anonymous

@@ -16,7 +16,7 @@ from api.access.browser import cookie_in, may_use_cookie
 from api.access.credentials import Headers
 from api.access.grant import EVERYTHING, READING, Grant
 from api.access.named import not_ready
-from api.access.rules import Access, is_writing
+from api.access.rules import Access
 from api.errors import Problem, SiteProblem
 from cluster.tokens.service import Tokens
 
@@ -155,7 +155,9 @@ class Sessions:
 
     def _is_public(self, method: str, path: str) -> bool:
         public = self.access.anonymous
-        return public.may_post("") if is_writing(method, path) else public.reads_everything
+        return (
+            public.may_post("") if self.access.policies.of(method, path).writes else public.reads_everything
+        )
 
     def _is_for_accounts(self, method: str, path: str) -> bool:
         if method == "POST":

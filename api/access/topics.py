@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 from urllib.parse import parse_qs
 
+from api.access.policy import Policy
 from api.errors import Problem
 
 # An ntfy topic or sequence id.
@@ -16,9 +17,6 @@ _NAME: Final = re.compile(NAME)
 
 # The path of a topic that ntfy's app makes for UnifiedPush.
 PUSH_PATH: Final = re.compile(r"/up[-_A-Za-z0-9]{12}")
-
-# The legacy video site's accounts. Only the body tells them from posts to the topic `user`.
-ACCOUNT_PATH: Final = re.compile(r"/user(?:/([^/]+))?/?")
 
 # Kept for the routes of files and videos.
 FILE_ROUTES: Final = frozenset({"broadcast", "upload", "videos", "testpage", "play", "file", "files"})
@@ -45,6 +43,20 @@ class TopicPaths:
     def __contains__(self, path: object) -> bool:
         first = str(path)[1:].partition("/")[0]
         return path in NTFY_PATHS or first not in self.own_names or str(path).startswith("/v1/account/")
+
+    def amend(self, policy: Policy, method: str, path: str) -> Policy:
+        """Add the exceptions of ntfy's API."""
+        if method in ("GET", "HEAD") and posts_by_get(path):
+            policy = policy._replace(writes=True)
+        if path not in self:
+            return policy
+        name = path[1:]
+        return policy._replace(
+            retracts=False,  # DELETE takes a notification off the screen, and the record stays
+            has_auth_in_query=True,
+            topic=name if method == "GET" and is_name(name) else "",
+            push_topic=name if method in ("GET", "POST", "PUT") and PUSH_PATH.fullmatch(path) else "",
+        )
 
     def explain(self, problem: Problem, method: str, path: str) -> Problem:
         """Return the real cause of a 404 or 405, if the request was meant for a topic. Else `problem`."""

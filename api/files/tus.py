@@ -16,6 +16,7 @@ from quart import Blueprint, Response, request
 from werkzeug.http import http_date
 
 from api.access.grant import Need, current_grant, needs
+from api.access.policy import Exemption, exempt
 from api.access.pool import Pool, share_of
 from api.errors import Problem
 from api.files.receive import (
@@ -127,6 +128,7 @@ def make_blueprint(receiver: Receiver) -> Blueprint:
 
     @routes.delete("/v1/uploads/<token>")
     @needs(Need.POST)
+    @exempt(Exemption.NO_RECORD)
     @_delete
     async def delete_upload(token: str) -> Response:
         """Give up an upload, and delete its bytes."""

@@ -19,7 +19,6 @@ from quart.wrappers.response import DataBody
 from quart_trio.asgi import TrioASGIHTTPConnection
 from werkzeug.wrappers import Response as WerkzeugResponse
 
-from api.access.rules import is_writing
 from api.errors import Problem
 from api.http.exchange import CUT, Exchange
 from api.http.fast_path import answer_whole, skips_quart
@@ -90,7 +89,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
         content_type = next((value for name, value in self.scope["headers"] if name == b"content-type"), b"")
         if skips_quart(state, self.scope):
             return await answer_whole(state, path, content_type, body, address, trio.current_time())
-        if is_writing(self.scope["method"], path):
+        if state.access.policies.of(self.scope["method"], path).writes:
             state.access.charge_post(address, path, content_type, body, trio.current_time())
         request = self._create_request_from_scope(send)
         request.body.set_result(body)

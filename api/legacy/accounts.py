@@ -4,7 +4,9 @@ Their paths are those of the ntfy topic `user`, so they are a hook that looks at
 """
 
 import json
+import re
 import secrets
+from typing import Final
 
 import msgspec
 import structlog
@@ -12,9 +14,9 @@ from quart import Response, request
 
 from api.access.browser import LOGIN_BYTES_MAX
 from api.access.grant import ALL, current_grant
+from api.access.policy import Policy
 from api.access.rules import Undecided
 from api.access.sessions import Sessions, Term
-from api.access.topics import ACCOUNT_PATH
 from api.errors import Problem, SiteProblem, internal
 from api.http.body import client_address
 from api.http.reply import json_response
@@ -31,6 +33,14 @@ _log = structlog.get_logger("dayfly.api")
 class SignedIn(msgspec.Struct, frozen=True):
     success: bool
     session_id: str
+
+
+# Only the body tells the requests of accounts from posts to the topic `user`.
+ACCOUNT_PATH: Final = re.compile(r"/user(?:/([^/]+))?/?")
+
+
+def amend(policy: Policy, method: str, path: str) -> Policy:
+    return policy._replace(may_log_in=True) if method == "POST" and ACCOUNT_PATH.fullmatch(path) else policy
 
 
 def is_video(node: Node, id: str) -> bool:

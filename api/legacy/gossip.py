@@ -8,6 +8,7 @@ import trio
 from quart import Blueprint, Response, request
 
 from api.access.grant import ALL, Need, Prefixes, current_grant, needs
+from api.access.policy import Exemption, exempt
 from api.errors import Problem
 from api.http.reply import LISTED, Reply, listing_headers, not_modified
 from api.legacy.errors import LEGACY_JSON, OriginalAnswer
@@ -77,6 +78,7 @@ def make_blueprint(node: Node) -> Blueprint:
 
     @routes.route("/listAllRecentData", methods=["GET", "POST"])
     @needs(Need.READ)
+    @exempt(Exemption.READS_ONLY)
     @_list
     async def list_all_recent_data() -> Response:
         """List all records, oldest first. This route is for clients of Dayfly's predecessor."""

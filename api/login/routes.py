@@ -8,8 +8,9 @@ import msgspec
 import trio
 from quart import Blueprint, Response, request
 
-from api.access.browser import SESSION_PATH, set_cookie
+from api.access.browser import set_cookie
 from api.access.grant import Grant, Need, needs
+from api.access.policy import Exemption, exempt
 from api.access.sessions import RENEW_AFTER_S, Login, Session, Sessions, Term
 from api.errors import Problem
 from api.http.body import client_address
@@ -46,6 +47,8 @@ class SessionView(msgspec.Struct, frozen=True):
 
 _DECODER: Final = msgspec.json.Decoder(LoginBody)
 _ADVICE: Final = 'send {"secret": "TOKEN"}, or {"user": "NAME", "secret": "PASSWORD"}'
+SESSION_PATH: Final = "/v1/session"
+
 _VIEW: Final = ResponseDoc(200, "The client's rights.", {JSON: SessionView})
 
 
@@ -54,6 +57,7 @@ def make_blueprint(sessions: Sessions, passwords: Passwords) -> Blueprint:
 
     @routes.post(SESSION_PATH)
     @needs(Need.PUBLIC)
+    @exempt(Exemption.LOGIN, Exemption.READS_ONLY)
     @operation(
         _VIEW,
         problems=("bad-json", "auth-required", "forbidden", "too-many", "catching-up"),

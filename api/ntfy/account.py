@@ -5,6 +5,7 @@ from quart import Blueprint, Response, request
 
 from api.access.credentials import secret_in
 from api.access.grant import Need, current_grant, needs
+from api.access.policy import Exemption, exempt
 from api.access.rules import Credentials
 from api.errors import NtfyProblemView
 from api.http.reply import json_response
@@ -90,6 +91,7 @@ def make_blueprint(node: Node, credentials: Credentials) -> Blueprint:
 
     @routes.post("/v1/account/token")
     @needs(Need.ANY)
+    @exempt(Exemption.READS_ONLY)
     @operation(ResponseDoc(200, "The token.", {JSON: AccountTokenView}), refusal=NtfyProblemView)
     async def token() -> Response:
         """Get a token to log in with. It is the client's own secret; no new one is made."""

@@ -12,8 +12,8 @@ from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
-from api.access.browser import is_page
-from api.access.rules import ADMIN_PATHS_PREFIX, OPEN_PATHS, Credentials, is_writing
+from api.access.policy import Policy
+from api.access.rules import Credentials
 from api.errors import PROBLEM_JSON, STATUS_BY_CODE, TITLE_BY_CODE, NtfyProblemView, ProblemView
 from api.openapi.declare import ACCESS, ANYWHERE, JSON, PLAIN, TEXT, Operation, ResponseDoc, Shape
 
@@ -45,6 +45,7 @@ class Route(NamedTuple):
     method: str
     text: str
     operation: Operation
+    policy: Policy
 
 
 def make_document(routes: Iterable[Route], version: str, credentials: Credentials) -> JsonObject:
@@ -186,17 +187,16 @@ def _tag(route: Route) -> str:
 
 
 def _is_public(route: Route) -> bool:
-    return route.path in OPEN_PATHS or is_page(route.method, route.path)
+    return route.policy.is_probe or route.policy.is_public
 
 
 def _security(route: Route, credentials: Credentials) -> list[JsonObject]:
     """An empty object in the list makes credentials optional."""
-    if route.path.startswith(ADMIN_PATHS_PREFIX) and route.path not in OPEN_PATHS:
+    if route.policy.needs_admin:
         return [{"bearer": []}]
     if _is_public(route) or not (credentials.protect_writing or credentials.protect_reading):
         return []
-    writes = is_writing(route.method, route.path)
-    needed = credentials.protect_writing if writes else credentials.protect_reading
+    needed = credentials.protect_writing if route.policy.writes else credentials.protect_reading
     return [*([] if needed else [{}]), {"basic": []}, {"bearer": []}]
 
 

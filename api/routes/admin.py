@@ -7,7 +7,7 @@ import msgspec
 from quart import Blueprint, Response, request
 
 from api.access.grant import Need, needs
-from api.access.rules import ADMIN_PATHS_PREFIX, PROOF_PATH
+from api.access.policy import ADMIN_PATHS_PREFIX, Exemption, exempt
 from api.errors import Problem
 from api.http.reply import json_response
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
@@ -66,8 +66,9 @@ def make_blueprint(process: Process | None) -> Blueprint:
             raise Problem("not-found", "this node was not started by `dayfly up`")
         return process
 
-    @blueprint.get(PROOF_PATH)
+    @blueprint.get(f"{ADMIN_PATHS_PREFIX}proof")  # asked before a command dares to send the token
     @needs(Need.PUBLIC)
+    @exempt(Exemption.PROBE)
     @operation(
         ResponseDoc(200, "The proof.", {JSON: ProofView}), problems=("not-found",), parameters=(_CHALLENGE,)
     )

@@ -12,7 +12,8 @@ from quart import Blueprint, Response, request
 from quart_trio import QuartTrio
 
 from api.access.grant import Need, needs
-from api.access.rules import Credentials
+from api.access.policy import Policies
+from api.access.rules import Access
 from api.dashboard.page import TYPES, StaticFile, answer_file
 from api.openapi.declare import JSON, NOT_MODIFIED, TEXT, ResponseDoc, operation, operation_of
 from api.openapi.document import EXAMPLE_URL, Route, make_document, openapi_path
@@ -31,8 +32,9 @@ REFERENCE_PATHS: Final = ("/openapi.json", "/docs")
 _TAG: Final = {"ETag": "Changes when the content changes."}
 
 
-def add_reference(app: QuartTrio, credentials: Credentials) -> None:
+def add_reference(app: QuartTrio, access: Access) -> None:
     """Call after all other routes are registered. Raises ValueError if one lacks `@operation(...)`."""
+    credentials = access.credentials
 
     @cache  # most nodes are never asked, so this would only delay their start
     def files() -> dict[str, StaticFile]:
@@ -43,17 +45,18 @@ def add_reference(app: QuartTrio, credentials: Credentials) -> None:
         }
 
     app.register_blueprint(_make_blueprint(files))
-    routes = list(routes_of(app))
+    routes = list(routes_of(app, access.policies))
 
 
-def routes_of(app: QuartTrio) -> Iterator[Route]:
+def routes_of(app: QuartTrio, policies: Policies) -> Iterator[Route]:
     for rule in app.url_map.iter_rules():
         view = app.view_functions[rule.endpoint]
         declared = operation_of(view)
         if declared is None:
             raise ValueError(f"{rule.rule} has no description; put @operation(...) above {rule.endpoint}")
+        path, text = openapi_path(rule.rule), inspect.getdoc(view) or ""
         for method in sorted((rule.methods or set()) - {"HEAD", "OPTIONS"}):
-            yield Route(openapi_path(rule.rule), method, inspect.getdoc(view) or "", declared)
+            yield Route(path, method, text, declared, policies.of(method, path))
 
 
 def _make_blueprint(files: Callable[[], dict[str, StaticFile]]) -> Blueprint:

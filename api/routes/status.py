@@ -5,6 +5,7 @@ from quart import Blueprint, Response, request
 
 from api.access.client_location import ClientLocation
 from api.access.grant import Need, current_grant, needs
+from api.access.policy import Exemption, exempt
 from api.access.rates import BATCH_LINES_MAX
 from api.access.rules import Access
 from api.errors import Problem
@@ -194,6 +195,7 @@ def make_blueprint(
 
     @routes.get("/healthz")
     @needs(Need.PUBLIC)
+    @exempt(Exemption.PROBE)
     @operation(ResponseDoc(200, "`ok`, and a second line if posts are refused.", {PLAIN: TEXT}))
     async def healthz() -> Response:
         """Check that the node is running.
@@ -204,6 +206,7 @@ def make_blueprint(
 
     @routes.get("/readyz")
     @needs(Need.PUBLIC)
+    @exempt(Exemption.PROBE)
     @operation(
         ResponseDoc(
             200, "`ready`; more lines if records may be missing or posts are refused.", {PLAIN: TEXT}
@@ -221,6 +224,7 @@ def make_blueprint(
 
     @routes.get("/status")
     @needs(Need.PUBLIC)
+    @exempt(Exemption.PROBE)
     @operation(ResponseDoc(200, "An empty text.", {PLAIN: TEXT}))
     async def status() -> Response:
         """Answer 200 without content, for clients of Dayfly's predecessor."""

@@ -18,7 +18,8 @@ from werkzeug.exceptions import HTTPException
 
 from api import Feeds, HttpLimits, ServerStatistics, create_app
 from api.access.grant import needs_of
-from api.access.rules import ADMIN_PATHS_PREFIX, Credentials
+from api.access.policy import ADMIN_PATHS_PREFIX
+from api.access.rules import Credentials
 from api.access.sessions import Term
 from cluster.tokens.entry import Entry, key_of
 from tests.api.access.endpoints import ADMIN, ALL, FORM, PATCH, TUS, bearer, command, form, private_node

@@ -10,8 +10,9 @@ import trio
 import trio.testing
 
 from api import Feeds, HttpLimits, ServerStatistics, create_app, fast_routes, fast_topics
-from api.access.grant import ALL, Grant, Need, needs_of
-from api.access.rules import ADMIN_PATHS_PREFIX, GUESSES_BURST, OPEN_PATHS, Access, Credentials
+from api.access.grant import ALL, Grant, Need, needs, needs_of
+from api.access.policy import Policies
+from api.access.rules import GUESSES_BURST, Access, Credentials
 from api.feeds.cursor import Position
 from api.feeds.encodings import NdjsonEncoding
 from api.routes.selection import Selection
@@ -92,8 +93,8 @@ async def site(credentials=PRIVATE, *, fast=True, prepare=lambda app: None, **se
 
 
 async def test_every_route_declares_its_right():
-    node = make_node()
-    app = create_app(Feeds(node), HttpLimits(), ServerStatistics())
+    node, access = make_node(), Access()
+    app = create_app(Feeds(node), HttpLimits(), ServerStatistics(), access)
     sockets = app.asgi_websocket_class.args[0]
     views = [(rule.rule, app.view_functions[rule.endpoint]) for rule in app.url_map.iter_rules()]
     others = [
@@ -105,10 +106,15 @@ async def test_every_route_declares_its_right():
     node.close()
     assert [name for name, handler in [*views, *others] if not needs_of(handler)] == []
     for path, view in views:  # the server decides these two before it routes
-        assert (Need.ADMIN in needs_of(view)) == (
-            path.startswith(ADMIN_PATHS_PREFIX) and path not in OPEN_PATHS
-        )
-        assert path not in OPEN_PATHS or needs_of(view) in ((Need.PUBLIC,), (Need.ANY,)), path
+        policy = access.policies.of("GET", path)
+        assert (Need.ADMIN in needs_of(view)) == policy.needs_admin, path
+        assert not policy.is_probe or needs_of(view) == (Need.PUBLIC,), path
+
+
+def test_a_public_route_cannot_open_its_neighbours():
+    views = [("/a/<name>", needs(Need.PUBLIC)(lambda: "")), ("/a/b/c", needs(Need.READ)(lambda: ""))]
+    with pytest.raises(ValueError, match="/a/<name> would open /a/b/c"):
+        Policies().add_views(views)
 
 
 async def test_a_route_without_a_declared_right_refuses_named_tokens():

@@ -1,12 +1,15 @@
 """Who may read and who may post, and the limits for wrong passwords and too many posts."""
 
 import base64
+from functools import cache
 from hashlib import sha256
 from math import inf
 
 import pytest
 import structlog.testing
+import trio
 
+from api import Feeds, HttpLimits, create_app
 from api.access.grant import EVERYTHING, READING, Grant
 from api.access.proxies import FORWARDED
 from api.access.rates import BATCH_LINES_MAX
@@ -19,6 +22,7 @@ from api.access.rules import (
 )
 from api.errors import Problem
 from api.statistics import ServerStatistics
+from tests.api.live import make_node
 
 
 def digest(text: str) -> bytes:
@@ -36,6 +40,19 @@ WRITERS = Credentials(write_token=digest("pen"))
 READERS = Credentials(read_token=digest("eye"))
 
 
+@cache
+def policies():
+    access = Access()
+
+    async def declare():
+        node = make_node()
+        create_app(Feeds(node), HttpLimits(), ServerStatistics(), access)
+        node.close()
+
+    trio.run(declare)
+    return access.policies
+
+
 def code(
     access: Access,
     method: str,
@@ -49,6 +66,7 @@ def code(
     headers = [(b"host", b"127.0.0.1")]
     if given is not None:
         headers.append((b"authorization", given.encode("latin-1")))
+    access.policies = policies()
     problem = access.admit(headers, method, path, address, now_s, is_websocket=is_websocket)
     return problem.code if isinstance(problem, Problem) else None
 

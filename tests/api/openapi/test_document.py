@@ -279,7 +279,7 @@ def test_a_route_that_declares_nothing_stops_the_start() -> None:
 
     app.register_blueprint(routes)
     with pytest.raises(ValueError, match=r"/bare has no description"):
-        add_reference(app, Credentials())
+        add_reference(app, Access())
     with pytest.raises(KeyError):
         operation(problems=("no-such-code",))
 
@@ -301,4 +301,4 @@ async def test_the_document_says_which_routes_need_credentials() -> None:
 
 async def test_every_route_has_a_text() -> None:
     """Every route has a description. It comes from the docstring of its function."""
-    assert [route.path for route in routes_of(await make_app()) if not route.text] == []
+    assert [route.path for route in routes_of(await make_app(), Access().policies) if not route.text] == []
