@@ -25,15 +25,14 @@ from api.http.reply import Reply, TopicPost
 from api.http.state import ClientSlot, ServerState
 from node.files.files import FileError
 from node.inputs.json_text import DELAY_NAMES
+from validator.attributes import Place, accepted_in
 
 # Half of one socket read, so head and body can arrive together. For a larger body the saving is negligible.
 FAST_BYTES_MAX: Final = 32 * 1024
 
 # People write these for `Dayfly-Title` and so on, because ntfy's routes take them.
 NTFY_HEADERS: Final = frozenset(
-    prefix + name
-    for prefix in (b"", b"x-")
-    for name in (b"title", b"priority", b"tags", b"click", b"icon", b"ttl")
+    prefix + name.encode() for prefix in (b"", b"x-") for name in accepted_in(Place.HEADER)
 )
 
 # Only topics and series can wait. On other routes, Quart's hook adds a warning for these.
