@@ -1,36 +1,48 @@
-"""A clock for tests whose server and clients share one event loop and have short time limits."""
-
-import time
+"""Virtual time for tests whose server and clients share one event loop and talk over real sockets."""
 
 import pytest
 import trio
 
-STEP_S_MAX = 0.01
+STEP_S = 0.005
+TASK_STEP_S = 0.000_01  # without it, a task that never waits would never reach its limit
 
 
-class SteadyClock(trio.abc.Clock):
-    """Real time, except that a stall of the process counts as `STEP_S_MAX`.
+class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
+    """Time that moves when the loop has waited and no task has woken, and by `TASK_STEP_S` when one runs.
 
-    A stall stops the clients too, so on the real clock the server would find them too slow. The loop wakes
-    twice in each step, so `wait_all_tasks_blocked` with a longer cushion never returns.
+    Work is counted, not timed, so neither a slow machine nor a stall can use up a limit. For the same reason
+    this clock cannot show that code blocks the loop: measure CPU time for that.
+
+    trio's `MockClock` jumps to the next deadline, even while a thread or the kernel is about to answer. This
+    clock moves in steps and waits for each in real time. The steps wake the loop, so `wait_all_tasks_blocked`
+    with a cushion above `STEP_S` never returns.
     """
 
     def __init__(self) -> None:
-        self._now_s = self._read_s = time.monotonic()
+        self._now_s = 0.0
+        self._wait_ends_s: float | None = None  # None once a task has run since the wait began
 
     def start_clock(self) -> None:
-        pass
+        trio.lowlevel.add_instrument(self)
 
     def current_time(self) -> float:
-        before_s, self._read_s = self._read_s, time.monotonic()
-        self._now_s += min(self._read_s - before_s, STEP_S_MAX)
         return self._now_s
 
+    def jump(self, seconds: float) -> None:
+        self._now_s += seconds
+
+    def before_task_step(self, task: trio.lowlevel.Task) -> None:
+        self._now_s += TASK_STEP_S
+        self._wait_ends_s = None
+
     def deadline_to_sleep_time(self, deadline: float) -> float:
-        return min(deadline - self.current_time(), STEP_S_MAX / 2)  # a longer sleep would look like a stall
+        if self._wait_ends_s is not None:
+            self._now_s = self._wait_ends_s
+        self._wait_ends_s = max(self._now_s, min(deadline, self._now_s + STEP_S))
+        return self._wait_ends_s - self._now_s
 
 
 @pytest.fixture
-def steady_clock() -> SteadyClock:
+def virtual_clock() -> VirtualClock:
     """pytest-trio uses a clock only if it is an argument of the test."""
-    return SteadyClock()
+    return VirtualClock()

@@ -27,7 +27,7 @@ def read(feed):
 
 
 @pytest.mark.parametrize("skew_ms", [-30_000, 0, 30_000])
-async def test_the_start_is_read_on_the_clock_of_the_peer(tmp_path, skew_ms, steady_clock):
+async def test_the_start_is_read_on_the_clock_of_the_peer(tmp_path, skew_ms, virtual_clock):
     address = f"127.0.0.1:{free_port()}"
     async with nodes(tmp_path) as start:
         node = await start(peer=address, join=f"127.0.0.1:{free_port()}")

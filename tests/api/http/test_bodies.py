@@ -115,7 +115,7 @@ async def test_a_welcome_client_that_waits_for_100_gets_it() -> None:
         assert (await client.ask(post(b"def", "/records"))).status == 200
 
 
-async def test_a_body_that_comes_too_slowly_is_408(steady_clock: trio.abc.Clock) -> None:
+async def test_a_body_that_comes_too_slowly_is_408(virtual_clock: trio.abc.Clock) -> None:
     """The time limit is for the whole request body. Sending a byte now and then does not extend it."""
     app = QuartApp()
     limits = HttpLimits(body_timeout_s=0.3, linger_timeout_s=0.3)
@@ -202,7 +202,7 @@ async def test_a_handler_does_not_outlive_its_client_for_ever(is_reset: bool) ->
 
 
 async def test_200_000_chunks_of_one_byte_cost_little_and_hold_nobody_up(
-    steady_clock: trio.abc.Clock,
+    virtual_clock: trio.abc.Clock,
 ) -> None:
     """The node refuses the body with status 400 after some thousand chunks, and other clients do not wait."""
     app = QuartApp()
@@ -308,7 +308,7 @@ async def test_a_hundred_early_answers_leave_nothing_behind() -> None:
             await eventually(partial(files_are, before))
 
 
-async def test_early_answers_are_closed_though_the_client_stays(steady_clock: trio.abc.Clock) -> None:
+async def test_early_answers_are_closed_though_the_client_stays(virtual_clock: trio.abc.Clock) -> None:
     """After an early answer, the server disconnects a client that neither sends nor closes."""
     async with running(PlainApp(), HttpLimits(linger_timeout_s=0.1)) as server:
         clients = [await server.client() for _ in range(10)]

@@ -69,7 +69,7 @@ async def test_one_address_cannot_take_every_place() -> None:
 
 @pytest.mark.parametrize("make", [PlainApp, lambda: QuartApp().asgi])
 async def test_a_used_connection_that_idles_is_closed(
-    make: Callable[[], PlainApp], steady_clock: trio.abc.Clock
+    make: Callable[[], PlainApp], virtual_clock: trio.abc.Clock
 ) -> None:
     """An idle connection is closed after some time.
 
@@ -86,7 +86,7 @@ async def test_a_used_connection_that_idles_is_closed(
         assert server.statistics.connections_cut == 0
 
 
-async def test_a_request_in_time_keeps_the_connection(steady_clock: trio.abc.Clock) -> None:
+async def test_a_request_in_time_keeps_the_connection(virtual_clock: trio.abc.Clock) -> None:
     """The time limit for an idle connection starts again after each answer."""
     async with running(PlainApp(), HttpLimits(keep_alive_timeout_s=1.5)) as server:
         client = await server.client()
@@ -97,7 +97,7 @@ async def test_a_request_in_time_keeps_the_connection(steady_clock: trio.abc.Clo
 
 
 @pytest.mark.parametrize("first", [b"", GET])
-async def test_a_head_that_comes_too_slowly_is_cut(first: bytes, steady_clock: trio.abc.Clock) -> None:
+async def test_a_head_that_comes_too_slowly_is_cut(first: bytes, virtual_clock: trio.abc.Clock) -> None:
     """Sending a byte now and then does not extend the time limit for the request head."""
     async with running(PlainApp(), HttpLimits(head_timeout_s=0.3, keep_alive_timeout_s=60)) as server:
         client = await server.client()
@@ -126,7 +126,7 @@ async def test_a_silent_connection_is_cut() -> None:
         await server.all_closed()
 
 
-async def test_a_client_that_does_not_read_is_cut(steady_clock: trio.abc.Clock) -> None:
+async def test_a_client_that_does_not_read_is_cut(virtual_clock: trio.abc.Clock) -> None:
     """The server disconnects a client that does not read its answer. Other clients are served meanwhile."""
     async with running(PlainApp(), HttpLimits(write_timeout_s=0.3)) as server:
         deaf = [await server.client(receive_buffer=4096) for _ in range(5)]
@@ -138,7 +138,7 @@ async def test_a_client_that_does_not_read_is_cut(steady_clock: trio.abc.Clock) 
         assert server.statistics.connections_cut == 5
 
 
-async def test_a_slow_reader_is_served_as_long_as_it_reads(steady_clock: trio.abc.Clock) -> None:
+async def test_a_slow_reader_is_served_as_long_as_it_reads(virtual_clock: trio.abc.Clock) -> None:
     """The time limit for sending is for each 64 KiB, not for the whole answer."""
     async with running(PlainApp(), HttpLimits(write_timeout_s=1.0)) as server:
         client = await server.client(receive_buffer=65536)
@@ -183,7 +183,7 @@ async def answered_early(server: Running) -> None:
 
 @pytest.mark.parametrize("state", [deaf, busy, subscribed, uploading, answered_early])
 async def test_the_shutdown_waits_no_longer_than_the_grace(
-    state: Callable[[Running], Awaitable[None]], steady_clock: trio.abc.Clock
+    state: Callable[[Running], Awaitable[None]], virtual_clock: trio.abc.Clock
 ) -> None:
     """The server stops in time, whatever its clients do. Plain hypercorn hangs in the first case."""
     files = open_files()
@@ -196,7 +196,7 @@ async def test_the_shutdown_waits_no_longer_than_the_grace(
     await eventually(lambda: open_files() <= files)
 
 
-async def test_the_shutdown_does_not_wait_for_idle_connections(steady_clock: trio.abc.Clock) -> None:
+async def test_the_shutdown_does_not_wait_for_idle_connections(virtual_clock: trio.abc.Clock) -> None:
     """At shutdown, connections without a complete request are closed at once."""
     async with running(PlainApp(), HttpLimits(graceful_timeout_s=60)) as server:
         new, used, asking = [await server.client() for _ in range(3)]

@@ -119,7 +119,7 @@ async def test_all_waiting_connections_are_accepted_together(nursery: trio.Nurse
     assert len(set(served)) < 10
 
 
-async def test_only_bodies_that_arrive_at_once_take_the_fast_path(steady_clock: trio.abc.Clock) -> None:
+async def test_only_bodies_that_arrive_at_once_take_the_fast_path(virtual_clock: trio.abc.Clock) -> None:
     """The body must arrive together with the request head or right after it.
 
     Late bodies, chunked bodies and other routes go through the application.
@@ -238,7 +238,7 @@ async def test_bodies_in_hand_are_counted_on_the_fast_path_too() -> None:
         assert (await other.ask(post(b"0123456789"))).status == 200
 
 
-async def test_a_handler_that_waits_is_not_idle(steady_clock: trio.abc.Clock) -> None:
+async def test_a_handler_that_waits_is_not_idle(virtual_clock: trio.abc.Clock) -> None:
     """The idle time limit does not apply while a handler works. A shutdown gives it some time to finish."""
     fast = Fast()
     limits = HttpLimits(keep_alive_timeout_s=0.5, head_timeout_s=0.5)

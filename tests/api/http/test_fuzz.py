@@ -83,7 +83,7 @@ async def test_mutated_requests_end_nothing_and_leave_nothing(
     seed: int,
     make: Callable[[], ASGIFramework],
     fast_routes: dict[bytes, Handler],
-    steady_clock: trio.abc.Clock,
+    virtual_clock: trio.abc.Clock,
 ) -> None:
     """After thousands of damaged requests, the server still answers, and no connection or file is open."""
     limits = HttpLimits(

@@ -33,7 +33,7 @@ async def poll(it: Live, query: str) -> RawClient:
     return await half_close(await it.server.client(), request)
 
 
-async def test_a_long_poll_ends_when_its_client_shuts_its_sending_side(steady_clock) -> None:
+async def test_a_long_poll_ends_when_its_client_shuts_its_sending_side(virtual_clock) -> None:
     """A long poll is a request that waits for new records.
 
     The server cannot tell a half-closed connection from a closed one, so it answers at once with what it has.
@@ -64,7 +64,7 @@ async def test_a_long_poll_that_is_given_up_gives_its_places_back() -> None:
         assert (await client.answer()).status == 200
 
 
-async def test_a_half_closed_client_gets_the_receipt_it_waits_for(steady_clock) -> None:
+async def test_a_half_closed_client_gets_the_receipt_it_waits_for(virtual_clock) -> None:
     """A client that closed its sending side still gets the answer to a post with `wait`."""
     async with live(IMPATIENT) as it:
         client = await half_close(
@@ -82,7 +82,7 @@ def test_a_half_closed_client_has_longer_than_the_longest_wait() -> None:
     assert HttpLimits().half_closed_timeout_s > WAIT_TIMEOUT_S_MAX
 
 
-async def test_a_handler_that_is_given_up_is_answered_with_a_problem(steady_clock) -> None:
+async def test_a_handler_that_is_given_up_is_answered_with_a_problem(virtual_clock) -> None:
     """The server sends 408 when it cancels a slow handler, for a half-closed client and at shutdown."""
     app = PlainApp()
     limits = HttpLimits(linger_timeout_s=0.1, half_closed_timeout_s=0.3, graceful_timeout_s=0.3)

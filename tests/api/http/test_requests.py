@@ -182,7 +182,7 @@ async def test_a_handler_that_fails_is_a_500_and_a_warning() -> None:
     ],
 )
 async def test_invalid_requests_are_answered_and_closed(
-    request_bytes: bytes, status: int, steady_clock: trio.abc.Clock
+    request_bytes: bytes, status: int, virtual_clock: trio.abc.Clock
 ) -> None:
     """A client that sends an invalid request can read the error, even while it is still sending."""
     app = PlainApp()
@@ -283,7 +283,7 @@ async def test_a_client_that_shuts_its_sending_side_still_gets_its_answer() -> N
 
 
 async def test_a_half_closed_client_that_reads_slowly_gets_a_long_answer(
-    steady_clock: trio.abc.Clock,
+    virtual_clock: trio.abc.Clock,
 ) -> None:
     """The time limit for a half-closed client starts again whenever the client reads some data."""
     async with running(PlainApp(), HttpLimits(half_closed_timeout_s=0.3)) as server:

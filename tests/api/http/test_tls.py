@@ -79,7 +79,7 @@ class TlsClient:
         return taken + mark
 
 
-async def test_one_port_speaks_both_schemes_and_cuts_the_silent(files, steady_clock):
+async def test_one_port_speaks_both_schemes_and_cuts_the_silent(files, virtual_clock):
     limits = HttpLimits(head_timeout_s=0.3, handshake_timeout_s=0.3)
     async with running(PlainApp(), limits, tls=server_context(*files), also_plain=True) as server:
         async with TlsClient(server, files) as client:
@@ -138,7 +138,7 @@ async def test_an_early_answer_reaches_a_client_that_still_sends(files: tuple[Pa
 
 
 async def test_a_silent_or_strange_client_is_cut_and_keeps_nobody_waiting(
-    files: tuple[Path, Path], steady_clock: trio.abc.Clock
+    files: tuple[Path, Path], virtual_clock: trio.abc.Clock
 ) -> None:
     """A client is served although fifty others never finish their handshake.
 
@@ -166,7 +166,7 @@ async def test_a_silent_or_strange_client_is_cut_and_keeps_nobody_waiting(
 
 
 async def test_a_deaf_client_is_cut_over_tls_too(
-    files: tuple[Path, Path], steady_clock: trio.abc.Clock
+    files: tuple[Path, Path], virtual_clock: trio.abc.Clock
 ) -> None:
     """The time limit for writing holds for encrypted connections too."""
     limits = HttpLimits(write_timeout_s=0.5, linger_timeout_s=0.2)
@@ -180,7 +180,7 @@ async def test_a_deaf_client_is_cut_over_tls_too(
 
 
 async def test_a_handler_that_is_given_up_is_answered_over_tls_too(
-    files: tuple[Path, Path], steady_clock: trio.abc.Clock
+    files: tuple[Path, Path], virtual_clock: trio.abc.Clock
 ) -> None:
     """When a slow handler is cancelled, its client still gets status 408 over TLS."""
     app = PlainApp()

@@ -135,7 +135,7 @@ async def test_messages_sent_before_the_hang_up_are_still_delivered() -> None:
         assert app.heard == ["last"]
 
 
-async def test_a_client_that_is_silent_even_to_a_ping_is_cut(steady_clock: trio.abc.Clock) -> None:
+async def test_a_client_that_is_silent_even_to_a_ping_is_cut(virtual_clock: trio.abc.Clock) -> None:
     """A client that does not answer pings is disconnected. Plain hypercorn does not check for the answers."""
     async with running(PlainApp(), HttpLimits(websocket_ping_interval_s=0.5, linger_timeout_s=0.2)) as server:
         dead, alive = await opened(server), await opened(server)
@@ -156,7 +156,7 @@ async def test_a_client_that_is_silent_even_to_a_ping_is_cut(steady_clock: trio.
         await alive.until(b"\x81\x02hi")
 
 
-async def test_a_client_stays_connected_while_the_application_is_busy(steady_clock: trio.abc.Clock) -> None:
+async def test_a_client_stays_connected_while_the_application_is_busy(virtual_clock: trio.abc.Clock) -> None:
     """While the application is busy, the server does not read the answers to its pings.
 
     So it must not disconnect the client.

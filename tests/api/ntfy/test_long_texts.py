@@ -66,7 +66,7 @@ async def test_an_external_attachment_is_only_a_name_and_a_link():
     assert (named["message"], named["attachment"]["name"], "attachment" in script) == ("m", "b", False)
 
 
-async def test_a_long_body_may_take_longer_than_a_short_one(steady_clock):
+async def test_a_long_body_may_take_longer_than_a_short_one(virtual_clock):
     """Phones upload slowly, and only its end shows whether a body is a text."""
     async with live(HttpLimits(body_timeout_s=0.2)) as node:
         client = await node.server.client()

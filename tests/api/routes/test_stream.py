@@ -203,7 +203,7 @@ async def test_a_silent_stream_sends_signs_of_life_with_its_cursor() -> None:
             assert event["event"] == "keepalive"
 
 
-async def test_a_stream_without_wanted_records_sends_signs_of_life(steady_clock: trio.abc.Clock) -> None:
+async def test_a_stream_without_wanted_records_sends_signs_of_life(virtual_clock: trio.abc.Clock) -> None:
     """Records with other prefixes arrive all the time. The client still gets its signs of life."""
     async with live(feed_limits=FeedLimits(keep_alive_s=0.2)) as it, trio.open_nursery() as nursery:
         lines = await it.stream("?prefix=a")
@@ -241,7 +241,7 @@ async def test_feeds_end_at_once_when_the_node_stops() -> None:
 
 @pytest.mark.heavy
 async def test_clients_that_do_not_read_are_disconnected_and_others_miss_nothing(
-    steady_clock: trio.abc.Clock,
+    virtual_clock: trio.abc.Clock,
 ) -> None:
     """Two of 12 clients never read. The node disconnects them, and the others get every record in order.
 
@@ -265,7 +265,7 @@ async def test_clients_that_do_not_read_are_disconnected_and_others_miss_nothing
         assert it.feeds.statistics.open["raw"] == len(readers)
 
 
-async def test_a_client_that_did_not_read_can_continue_without_loss(steady_clock: trio.abc.Clock) -> None:
+async def test_a_client_that_did_not_read_can_continue_without_loss(virtual_clock: trio.abc.Clock) -> None:
     """A client that was disconnected because it did not read can continue from its last cursor."""
     async with live(HttpLimits(write_timeout_s=0.3, linger_timeout_s=0.3)) as it:
         lines = await it.stream(receive_buffer=4096)
