@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.doctor import PATIENT_DOCTOR
 from tests.installed import Installed
 from tests.processes import ROOT, Cluster, cluster, free_port, wait_until
 
@@ -99,7 +100,8 @@ def test_a_node_is_set_up_and_a_token_posts_until_it_is_revoked(installed: Insta
             for _ in range(2):
                 output = type_in(block + block.splitlines()[1])
                 assert (output.count('"message":"done"'), '"http":401' in output) == (1, True), output
-            found = map(json.loads, type_in("dayfly doctor --no-multicast").splitlines())
-            assert [f for f in found if f["level"] != "good" and f["check"] != "loop lag"] == []
+            output = installed.run("python", *PATIENT_DOCTOR, "--no-multicast", folder=tmp_path, **home)
+            found = map(json.loads, output.splitlines())
+            assert [f for f in found if f["level"] != "good"] == []
         finally:
             node.terminate()

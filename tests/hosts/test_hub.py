@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.doctor import patient_doctor
 from tests.hosts.internet import PRIVATE, dayfly, internet, states
 from tests.hosts.namespaces import NotPermitted
 from tests.hosts.nodes import LONG, PEER_PORT
@@ -119,10 +120,10 @@ def test_a_file_crosses_a_server_without_a_disk_and_no_doctor_warns(net):
     code, output = dayfly(homes[0], "send", str(file), "--timeout", "30s")
     assert code == 0, output
     for node in net.nodes:
-        findings = [json.loads(line) for line in dayfly(node, "doctor", "--json")[1].splitlines()]
+        with node.host.space.entered():
+            findings = patient_doctor("--json").lines
         assert findings
-        # The lag depends on what else the machine is doing.
-        assert [f for f in findings if f["level"] in ("warning", "bad") and f["check"] != "loop lag"] == []
+        assert [f for f in findings if f["level"] in ("warning", "bad")] == []
     homes[0].kill()
     assert homes[1].ask("GET", "/v1/files/file.bin").body == file.read_bytes()
 

@@ -15,6 +15,7 @@ from websockets.sync.client import connect
 
 from tests.certificates import make_certificate
 from tests.clips import at_full_speed, clip
+from tests.doctor import PATIENT_DOCTOR
 from tests.files import MIB, folders, noise, put, wait_state
 from tests.foreign import need
 from tests.processes import ANSWER_S_MAX, Cluster, NodeProcess, cluster, free_port, wait_until
@@ -176,12 +177,11 @@ def test_the_python_client(wine, pair):
 
 
 def test_doctor_finds_nothing_bad(wine, pair):
-    done = wine.dayfly("doctor", "--config", "node.toml", "--http", pair.windows.port, code=None)
+    done = wine.python(*PATIENT_DOCTOR, "--config", "node.toml", "--http", pair.windows.port, code=None)
     findings = [json.loads(line) for line in done.stdout.splitlines()]
     found = {finding["check"]: finding for finding in findings}
     bad = [finding for finding in findings if finding["level"] == "bad"]
-    # The lag depends on what else the machine is doing.
-    assert [finding for finding in bad if finding["check"] != "loop lag"] == []
+    assert bad == []
     assert done.returncode == len(bad), done.stderr
     assert [found[check]["level"] for check in ("multicast", "peers", "links", "journal")] == ["good"] * 4
     assert "encodes none" in found["videos"]["found"]

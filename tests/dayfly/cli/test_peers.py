@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from tests.dayfly.commands import dayfly, on_terminal
+from tests.doctor import patient_doctor
 from tests.hub import start_hub, states
 from tests.processes import cluster, free_port, wait_until
 
@@ -13,8 +14,8 @@ pytestmark = pytest.mark.heavy
 
 
 def faults(node):
-    lines = dayfly("doctor", *node.arguments).lines
-    return [f["found"] for f in lines if f["level"] != "good" and f["check"] != "loop lag"]
+    lines = patient_doctor(*node.arguments).lines
+    return [f["found"] for f in lines if f["level"] != "good"]
 
 
 def wait_states(node, **wanted):
