@@ -16,6 +16,9 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
     trio's `MockClock` jumps to the next deadline, even while a thread or the kernel is about to answer. This
     clock moves in steps and waits for each in real time. The steps wake the loop, so `wait_all_tasks_blocked`
     with a cushion above `STEP_S` never returns.
+
+    The kernel keeps real time. A test that works for long while a client does not read must therefore raise
+    `vanished_timeout_s`, or the kernel ends that connection before the server does.
     """
 
     def __init__(self) -> None:

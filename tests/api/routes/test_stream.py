@@ -247,7 +247,7 @@ async def test_clients_that_do_not_read_are_disconnected_and_others_miss_nothing
 
     tests/system/test_feeds.py does the same with 5 of 50 clients.
     """
-    async with live(HttpLimits(write_timeout_s=0.5, linger_timeout_s=0.3)) as it:
+    async with live(HttpLimits(write_timeout_s=0.5, linger_timeout_s=0.3, vanished_timeout_s=300)) as it:
         deaf = [await it.websocket("/websocket", receive_buffer=4096) for _ in range(2)]
         readers = [await it.websocket("/websocket") for _ in range(10)]
         raws = [f"{number:04}" + "x" * 5000 for number in range(1500)]
@@ -267,7 +267,7 @@ async def test_clients_that_do_not_read_are_disconnected_and_others_miss_nothing
 
 async def test_a_client_that_did_not_read_can_continue_without_loss(virtual_clock: trio.abc.Clock) -> None:
     """A client that was disconnected because it did not read can continue from its last cursor."""
-    async with live(HttpLimits(write_timeout_s=0.3, linger_timeout_s=0.3)) as it:
+    async with live(HttpLimits(write_timeout_s=0.3, linger_timeout_s=0.3, vanished_timeout_s=300)) as it:
         lines = await it.stream(receive_buffer=4096)
         made = [post(it.node, "x" * 10_000, f"{i:04}") for i in range(1500)]
         with trio.fail_after(8):
