@@ -194,7 +194,7 @@ async def _show_http(paths: TopicPaths, error: HTTPException) -> Response:
             "method", f"this route does not support {request.method[:40]}; use {allowed}", {"allow": allowed}
         )
     elif isinstance(error, NotFound):
-        problem = Problem("not-found", "no such route; /docs lists all routes")
+        problem = Problem("not-found", "no such route; /docs lists all routes", subcode="no-route")
     else:
         problem = Problem("bad-request", str(error.description))
     if isinstance(error, MethodNotAllowed | NotFound) and not has_websocket_context():

@@ -20,7 +20,7 @@ import trio
 
 from api.access.grant import CURRENT_GRANT, Grant
 from api.access.rules import Access
-from api.errors import Problem
+from api.errors import Problem, refusal_problem
 from api.http.state import CURRENT_SLOT
 from node.admission import PostedRecord, PostResult, Submission
 from node.new_id import new_id
@@ -285,7 +285,7 @@ def accepted(node: Node, submission: Submission) -> tuple[Record, bool]:
     record, verdict = submission.record, submission.verdict
     if verdict is not None:
         free_at = node.ends_at(record) if record is not None and record.is_tombstone else 0
-        raise Problem(verdict.code, verdict.reason, expires_at=free_at)
+        raise refusal_problem(verdict.code, verdict.reason, expires_at=free_at)
     if record is None:
         raise AssertionError(f"a record was refused without a reason ({submission.result}); this is a bug")
     return record, submission.result is PostResult.STORED

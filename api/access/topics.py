@@ -68,9 +68,16 @@ class TopicPaths:
             if posts and not (any(rest) and name in {"v1", *FILE_ROUTES}):
                 return reserved_name(name, problem.headers)
             if reads and name != "v1" and problem.code == "not-found":
-                return Problem(problem.code, f"no such route, and {reserved_name(name).detail}")
+                return Problem(
+                    problem.code, f"no such route, and {reserved_name(name).detail}", subcode="no-route"
+                )
         elif (name not in self.own_names or not name) and path != "/" and "" in (name, *rest):
-            return Problem("not-found", "no such route; remove the doubled or trailing slash", ntfy=40401)
+            return Problem(
+                "not-found",
+                "no such route; remove the doubled or trailing slash",
+                ntfy=40401,
+                subcode="no-route",
+            )
         return problem
 
 

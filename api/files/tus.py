@@ -282,7 +282,7 @@ class _Tus:
         uploads.files.check_on()
         if size > uploads.size_max:
             most = f"this node takes at most {uploads.size_max} bytes (--files-max, and 1 TiB for a file)"
-            raise Problem("too-large", f"a file of size {size} does not fit: {most}")
+            raise Problem("too-large", f"a file of size {size} does not fit: {most}", subcode="files-max")
 
 
 def _creator() -> str:

@@ -209,12 +209,14 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
     async def show_topic(topic: str) -> Response:
         """Open the dashboard with the messages of a topic of ntfy."""
         if not is_name(topic) or topic in topics.paths.reserved:
-            raise Problem("not-found", "no such route; /docs lists all routes")
+            raise Problem("not-found", "no such route; /docs lists all routes", subcode="no-route")
         if _params().is_set("up"):
             return json_answer(PushView({"version": 1}))
         if request.accept_mimetypes.best_match(["text/plain", "text/html"]) == "text/html":
             return Response(b"", 302, {"location": f"/?prefix={topic}/"})
-        raise Problem("not-found", f"no such route; if {topic} is a topic, read /{topic}/json")
+        raise Problem(
+            "not-found", f"no such route; if {topic} is a topic, read /{topic}/json", subcode="no-route"
+        )
 
     @routes.get("/<topic:topic>/auth")
     @needs(Need.READ)
@@ -271,7 +273,7 @@ def _add_value(routes: Blueprint, node: Node, paths: TopicPaths) -> None:
     async def get_newest(topic: str, series: str) -> Response:
         """Get the newest message with this sequence id, as `GET /v1/series/{name}` does."""
         if not (is_name(topic) and is_name(series)) or topic in paths.reserved:
-            raise Problem("not-found", "no such route; /docs lists all routes")
+            raise Problem("not-found", "no such route; /docs lists all routes", subcode="no-route")
         current_grant().require_read(f"{topic}/{series}")
         return await answer(node, f"{topic}/{series}")
 
