@@ -27,6 +27,7 @@ from dayfly.cli.peer_words import Peer
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.commands import Result, answering, dayfly, on_terminal
+from tests.doctor import patient_doctor
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
 
 AHEAD = "import time\n_now = time.time_ns\ntime.time_ns = lambda: _now() + 300 * 10**9\n"
@@ -35,7 +36,7 @@ AHEAD = "import time\n_now = time.time_ns\ntime.time_ns = lambda: _now() + 300 *
 
 def doctor(node: NodeProcess, *options: str) -> Result:
     """Run doctor with the settings of this node."""
-    return dayfly("doctor", *node.arguments, *options)
+    return patient_doctor(*node.arguments, *options)
 
 
 def refused(node: NodeProcess) -> bool:
@@ -59,14 +60,6 @@ def level(result: Result) -> dict[str, set[str]]:
     return found
 
 
-def level_on_a_busy_machine(result: Result) -> dict[str, set[str]]:
-    """Like `level`, but a warning about loop lag counts as good: other programs can delay a healthy node."""
-    found = level(result)
-    if found.get("warning") == {"loop lag"}:
-        found["good"] |= found.pop("warning")
-    return found
-
-
 # --- real nodes -----------------------------------------------------------------------------------------
 
 
@@ -76,14 +69,14 @@ def test_two_nodes_that_are_well_are_found_well() -> None:
         first, _ = c.start(2)
         result = doctor(first)
         assert (result.code, result.err) == (0, "")
-        assert level_on_a_busy_machine(result) == {
+        assert level(result) == {
             "good": {
                 *("node", "ready", "peer port", "multicast", "announced", "peers", "clock", "links"),
                 *("access", "open peer", "store", "journal", "files", "videos", "loop lag"),
             }
         }
-        without_settings = dayfly("doctor", "--node", first.url)
-        levels = set(level_on_a_busy_machine(without_settings))
+        without_settings = patient_doctor("--node", first.url)
+        levels = set(level(without_settings))
         assert (without_settings.code, levels) == (0, {"good"}), without_settings.out
         quiet = doctor(first, "--quiet")
         assert (quiet.code, quiet.out, quiet.err) == (0, "", "")
@@ -208,7 +201,7 @@ def test_a_node_with_https_is_found_there(tmp_path: Path) -> None:
     certificate, key = make_certificate(tmp_path)
     https = ("--http-cert", str(certificate), "--http-key", str(key))
     with lone_node(*https, tls=True) as node:
-        assert dayfly("doctor", "--quiet", *node.arguments, "--ca", str(certificate)).code == 0
+        assert patient_doctor("--quiet", *node.arguments, "--ca", str(certificate)).code == 0
         assert doctor(node, "--quiet").code == 0
         stranger = dayfly("doctor", *node.arguments, HOME=str(tmp_path), XDG_STATE_HOME=str(tmp_path))
         assert (stranger.code, "is not trusted" in stranger.lines[0]["found"]) == (3, True)
