@@ -1,4 +1,7 @@
-"""Work out where a linked peer accepts clients. api/access/visitor.py decides which client may use that."""
+"""Work out where a linked peer accepts clients.
+
+`api.access.client_location` decides which client may use that address.
+"""
 
 import re
 from dataclasses import dataclass

@@ -25,7 +25,6 @@ from api.access.grant import ADMIN, ALL, EVERYTHING, Grant
 from api.access.grant_watcher import GrantWatcher
 from api.access.named import NamedTokens, not_ready
 from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting_get, cors_headers
-from api.access.policy import ADMIN_PATHS_PREFIX as ADMIN_PATHS_PREFIX
 from api.access.policy import Policies, Policy
 from api.access.proxies import FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
@@ -186,11 +185,13 @@ class Access:
         if method == "DELETE" or is_websocket:
             grant = self._with_open_retract(grant, headers, address)
             retracts = policy.retracts and not is_websocket
+            # The route checks the rights from the table. For those from flags, this refusal names the fix.
             if retracts and grant.posts_anything and (problem := self.check_retract(headers, address)):
                 return problem
         return (self._check_rate(address, now_s) if writes else None) or grant
 
     def _is_public_topic(self, policy: Policy) -> bool:
+        """Return whether an anonymous entry of the token table lets anybody post to this topic."""
         public = self.anonymous.for_push(policy.push_topic) if policy.push_topic else self.anonymous
         return not public.posts_anything and public.may_post(f"{policy.topic}/")
 

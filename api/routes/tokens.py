@@ -7,7 +7,7 @@ import msgspec
 from quart import Blueprint, Response
 
 from api.access.grant import Need, needs
-from api.access.rules import ADMIN_PATHS_PREFIX
+from api.access.policy import ADMIN_PATHS_PREFIX
 from api.errors import Problem
 from api.http.params import parse_json
 from api.http.reply import json_response

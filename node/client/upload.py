@@ -218,9 +218,8 @@ class UploadLocations:
         """Return the location; empty if there is none."""
         if key not in self._locations and self._folder is not None:
             with suppress(OSError, ValueError), (self._folder / key).open(encoding="utf-8") as saved:
-                if re.fullmatch(
-                    r"/[!-~]{1,1024}", location := saved.read(2048)
-                ):  # any other text is a damaged file
+                location = saved.read(2048)
+                if re.fullmatch(r"/[!-~]{1,1024}", location):  # any other text means that the file is damaged
                     self._locations[key] = quote(location)
         return self._locations.get(key, "")
 
