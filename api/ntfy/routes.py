@@ -209,14 +209,12 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
     async def show_topic(topic: str) -> Response:
         """Open the dashboard with the messages of a topic of ntfy."""
         if not is_name(topic) or topic in topics.paths.reserved:
-            raise Problem("not-found", "no such route; /docs lists all routes", subcode="no-route")
+            raise _no_route()
         if _params().is_set("up"):
             return json_answer(PushView({"version": 1}))
         if request.accept_mimetypes.best_match(["text/plain", "text/html"]) == "text/html":
             return Response(b"", 302, {"location": f"/?prefix={topic}/"})
-        raise Problem(
-            "not-found", f"no such route; if {topic} is a topic, read /{topic}/json", subcode="no-route"
-        )
+        raise _no_route(f"if {topic} is a topic, read /{topic}/json")
 
     @routes.get("/<topic:topic>/auth")
     @needs(Need.READ)
@@ -273,10 +271,14 @@ def _add_value(routes: Blueprint, node: Node, paths: TopicPaths) -> None:
     async def get_newest(topic: str, series: str) -> Response:
         """Get the newest message with this sequence id, as `GET /v1/series/{name}` does."""
         if not (is_name(topic) and is_name(series)) or topic in paths.reserved:
-            raise Problem("not-found", "no such route; /docs lists all routes", subcode="no-route")
+            raise _no_route()
         current_grant().require_read(f"{topic}/{series}")
         return await answer(node, f"{topic}/{series}")
 
 
 def _params() -> NtfyParams:
     return NtfyParams(merged(request.headers), Query(request.query_string, merged))
+
+
+def _no_route(advice: str = "/docs lists all routes") -> Problem:
+    return Problem("not-found", f"no such route; {advice}", subcode="no-route")
