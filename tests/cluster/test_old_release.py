@@ -37,7 +37,7 @@ async def test_beside_an_old_release_only_plain_records_are_accepted() -> None:
     async with running(config()) as node:
         old = await link(node, 1, **OLD)
         for refused in (node.submit_many([LABELLED])[0], node.retract("plain")):
-            assert reason(refused).startswith("old-peer: attic runs 0.1.0, which knows neither labels nor")
+            assert reason(refused).startswith("old-peer: attic runs 0.1.0, which knows neither attributes")
         node.submit("plain", "hello", None)
         push = await heard(old)
         assert isinstance(push, Push)
