@@ -2,6 +2,7 @@
 
 import codecs
 import json
+import re
 import secrets
 import socket
 import subprocess
@@ -160,10 +161,10 @@ def test_post_lines_has_the_same_rule(node):
         command, input="\n".join(lines), capture_output=True, text=True, cwd=ROOT, check=False
     )
     found = node.get("/v1/records?prefix=line/")["records"]
-    assert [record["attributes"] for record in found] == [attributes for _, attributes in PLACED]
-    assert done.returncode == 1
+    assert [record["attributes"] for record in found[: len(PLACED)]] == [each for _, each in PLACED]
+    assert (len(found), done.returncode) == (len(lines), 0), done.stderr
     for number, (_, name) in enumerate(MISPLACED, len(PLACED) + 1):
-        assert f"line {number} is skipped: {name}" in done.stderr
+        assert re.search(f"line {number}: .*{re.escape(name)}", done.stderr)
 
 
 async def test_the_json_socket_has_the_same_rule():
