@@ -19,6 +19,7 @@ from node.delivery.sink import Sink
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.dayfly.terminals import in_terminal
+from tests.forked import Forked
 from tests.processes import ROOT, NodeProcess, free_port, wait_until
 
 TELL = ["sh", "-c", 'cat > "$0/$DAYFLY_SIZE.raw" && env | grep ^DAYFLY_ | sort > "$0/$DAYFLY_SIZE.env"']
@@ -55,8 +56,8 @@ def watching(folder: Path, state: Path, node: NodeProcess, *arguments: str) -> G
     opened = followers(node)
     out, err = folder / "out", folder / "err"
     with out.open("wb") as stdout, err.open("wb") as stderr:
-        process = subprocess.Popen(
-            [*COMMAND, "watch", "--node", node.url, "--state", str(state), *arguments],
+        process = Forked(
+            ["watch", "--node", node.url, "--state", str(state), *arguments],
             cwd=ROOT,
             env=ENVIRONMENT,
             stdout=stdout,
