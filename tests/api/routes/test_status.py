@@ -176,6 +176,7 @@ def test_every_refusal_is_a_problem_with_its_code(
     answer = node.ask(method, path, body or None, **headers)
     assert answer.headers["content-type"] == "application/problem+json"
     problem = answer.json()
+    assert problem.pop("subcode", "no-route") == "no-route"
     assert set(problem) == {"type", "title", "status", "code", "detail"}
     assert problem["code"] == code
     assert answer.status == problem["status"] == STATUS_BY_CODE[code]
