@@ -40,6 +40,7 @@ from cluster.protocol.messages import (
     LOOPBACK_FEATURE,
     PLAIN_HTTP_FEATURE,
     PROTOCOL_MAX,
+    REGISTRY_FEATURE,
     TOKENS_FEATURE,
     Hello,
     IHave,
@@ -48,7 +49,8 @@ from cluster.protocol.messages import (
 )
 from cluster.protocol.replica import Replica
 from cluster.quorum import QuorumQueries
-from cluster.status import ClusterStatus, LinksView, known_addresses, peer_views
+from cluster.registry.service import Registry
+from cluster.status import ClusterStatus, LinksView, known_addresses, lost_names, peer_views
 from cluster.sync.negentropy import fingerprint
 from cluster.tokens.service import Tokens
 from eventbus import EventBus, PeerDown, PeerUp
@@ -91,6 +93,7 @@ class ClusterService:
         self.also_plain = False
         self.quorum = QuorumQueries(self.engine, self.feed)
         self.tokens = Tokens(config, self.engine, self.feed, lambda: self.status().peers)
+        self.registry = Registry(config, self.engine, self.feed, lambda: self.status().peers)
         self.finished = trio.Event()
         self._inbox: deque[Input] = deque()
         self._feeding = False
@@ -102,7 +105,7 @@ class ClusterService:
         self._link_log = LinkLog()
         self._other_clusters = OtherClusters()
         self._other_logged = False
-        self._leaving = False
+        self.is_leaving = False
         self.security = LinkSecurity(config.cluster, config.keys, lambda: clock().wall_ms)
         self.invitations = Invitations(clock)
         self._connector = Connector(
@@ -128,6 +131,11 @@ class ClusterService:
         """Whether this node has caught up with the cluster, or has good reason to think it is alone."""
         return self.engine.ready
 
+    @property
+    def is_partial(self) -> bool:
+        """Whether the cluster is above `--mesh-max`."""
+        return self.engine.hyparview.partial
+
     def status(self) -> ClusterStatus:
         engine, keys = self.engine, {peer: link.key for peer, link in self.links.items()}
         agree = all(p.in_sync is not False for p in engine.membership.peers.values())
@@ -150,6 +158,7 @@ class ClusterService:
             announced_on=self.discovery.interfaces,
             other_clusters=self._other_clusters.addresses(self._clock().s),
             totals=totals,
+            optional_joins=sorted(engine.membership.candidates.optional),
         )
 
     def linked(self) -> list[LinkedPeer]:
@@ -177,7 +186,7 @@ class ClusterService:
         self.engine.membership.candidates.drop_join(name)
 
     def forget_departed(self, key: str) -> None:
-        """Make all nodes drop a stopped or lost node, by name, address or id. `--join` addresses stay."""
+        """Make all nodes drop a stopped or lost node, by name, address or id. `--join` values stay."""
         for view in self.status().peers:
             if view.is_called(key):
                 self._connector.refusals.pop(view.address, None)
@@ -190,8 +199,8 @@ class ClusterService:
 
     @property
     def lost(self) -> list[str]:
-        """The names of the nodes that left without a goodbye."""
-        return self.engine.roster.lost
+        """The names of the nodes and members that are missing without a goodbye."""
+        return lost_names(self.engine)
 
     def has_callers(self) -> bool:
         return self.engine.roster.has_callers
@@ -210,13 +219,14 @@ class ClusterService:
         if self.security.accepted != before:
             self.invitations.withdraw("the cluster key has changed since this invitation was made")
             self.tokens.keys_changed()
+            self.registry.keys_changed()
         for link in self.links.values():
             if link.key not in self.security.accepted:
                 link.close("key", "link closed: its key was removed from a key file")
 
     def dial_now(self, address: str) -> None:
         """Try an address once, whatever its backoff."""
-        if not self._leaving:
+        if not self.is_leaving:
             self._start(self._dial, address)
 
     @property
@@ -260,10 +270,11 @@ class ClusterService:
             nursery.start_soon(self._timer)
             nursery.start_soon(self._posts.pacer.run)
             await nursery.start(self.tokens.run)
+            await nursery.start(self.registry.run)
             task_status.started()
             await self._bus.closed.wait()
             self._posts.send()
-            self._leaving = True  # from now on no link is opened or accepted
+            self.is_leaving = True  # from now on no link is opened or accepted
             self.feed(io.Stopping())
             nothing = fingerprint(self._replica.window(0, 0), 0, 0)
             last = Ping(0, self._clock().wall_ms, 0, len(self._replica), 0, 0, nothing)  # compares no records
@@ -282,7 +293,7 @@ class ClusterService:
             with trio.CancelScope(deadline=self._due_s) as self._sleep:
                 await trio.sleep_forever()
             self.feed(io.Tick(max(self._clock().s - self._due_s, 0.0)))
-            if self.ready and not self._leaving:
+            if self.ready and not self.is_leaving:
                 self._link_log.isolation(isolated=self.isolated)
 
     # --- the engine -------------------------------------------------------------------------------------
@@ -319,14 +330,14 @@ class ClusterService:
             case io.SendPage():
                 if link := self.links.get(effect.peer):
                     link.serve_page(effect.after)
-            case io.SendTokens():
+            case io.SendEntries():
                 if link := self.links.get(effect.peer):
-                    link.serve_tokens(effect.entries)
-            case io.SaveTokens() | io.TokensChanged():
-                self.tokens.carry_out(effect)
+                    link.serve_entries(effect.table, effect.entries)
+            case io.SaveTable() | io.TableChanged():
+                (self.tokens if effect.table == TOKENS_FEATURE else self.registry).carry_out(effect)
             case io.CloseLink():
                 self._drop(effect.peer, effect.code, effect.reason)
-            case io.SendBeacon() | io.DialPeer() if self._leaving:
+            case io.SendBeacon() | io.DialPeer() if self.is_leaving:
                 pass
             case io.SendBeacon():
                 self.discovery.announce(Beacon(self.node_id, self.port, self._incarnation))
@@ -453,7 +464,7 @@ class ClusterService:
             self._link_over.notify()
 
     def _judge(self, ours: Hello, theirs: Hello, dialled: bool) -> tuple[str, str] | None:
-        if self._leaving:
+        if self.is_leaving:
             return "failed", LEAVING
         now = self._clock()
         refusal = incompatible(ours, theirs, now.wall_ms)
@@ -467,7 +478,7 @@ class ClusterService:
         features = [LINKS_FEATURE] + [FILES_FEATURE] * self._config.keeps_files
         features += [PLAIN_HTTP_FEATURE] * self.also_plain
         features += [LOOPBACK_FEATURE] * is_loopback(format_address(self._config.host, self.port))
-        features += [TOKENS_FEATURE] * self.tokens.has_table
+        features += [TOKENS_FEATURE] * self.tokens.has_table + [REGISTRY_FEATURE]
         return Hello(
             protocol_needed(self._replica),
             PROTOCOL_MAX,
@@ -487,5 +498,6 @@ class ClusterService:
             self._config.version,
             public_url=self._config.public_url,
             access=self._config.access.bits,
-            tokens=self.engine.tokens.table.hashes,
+            tokens=self.engine.token_table.hashes,
+            registry=self.engine.registry_table.hashes,
         )

@@ -1,11 +1,12 @@
 """The cluster as users see it. Code outside `cluster` reads these views, never the engine's state."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from cluster.engine.engine import Engine
 from cluster.membership.roster import is_called
 from cluster.protocol.engine_io import Now
+from cluster.registry.machines import Machine
 from cluster.tokens.access import NodeAccess, access_of
 
 # Shown for a link without encryption.
@@ -38,13 +39,15 @@ class PeerView:
     left_s: float | None = None  # seconds since it was stopped or lost
     drops: int = 0  # how often its link has ended in the last ten minutes
     access: NodeAccess | None = None  # None if unknown, as for an older release
+    member: str = ""  # the id under which the cluster remembers its machine; empty if it does not
+    down_after_s: float | None = None  # how long it may be missing before a notice; None if it is not watched
 
     @property
     def is_running(self) -> bool:
         return self.state not in ("stopped", "lost")
 
     def is_called(self, key: str) -> bool:
-        return is_called(key, self.id, self.name, self.address)
+        return is_called(key, self.id, self.name, self.address) or (bool(key) and key == self.member)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +86,7 @@ class ClusterStatus:
     announced_on: list[str]
     other_clusters: list[str]  # the address of one node of each other cluster on this network
     totals: dict[str, int | float]  # counters since the start, and amounts of data that wait now
+    optional_joins: list[str] = field(default_factory=list[str])  # `--join` values that nothing waits for
 
 
 def known_addresses(engine: Engine) -> list[str]:
@@ -93,7 +97,16 @@ def known_addresses(engine: Engine) -> list[str]:
         addresses += [m.address for m in engine.hyparview.others]
         addresses += [n.address for n in engine.roster.departed.values() if n.address]
         addresses += [c.address for c in membership.candidates.lost if c.node_id is not None]
+        absent = [m.value.address for m in engine.machines.others() if not m.is_present]
+        addresses += [address for address in absent if address and address not in addresses]
     return addresses
+
+
+def lost_names(engine: Engine) -> list[str]:
+    """Return the names of the nodes and members that are missing without a goodbye."""
+    missing = (m for m in engine.machines.others() if not m.is_present and not (m.known and m.known.stopped))
+    unlisted = [m.value.name for m in missing if bytes.fromhex(m.node) not in engine.roster.departed]
+    return sorted(engine.roster.lost + unlisted)
 
 
 def peer_views(
@@ -133,14 +146,43 @@ def peer_views(
         for m in engine.hyparview.others
     ]
     views += _without_link(engine, refusals, now)
+    candidates = engine.membership.candidates
     lost = {c.address: ("", c.error) for c in engine.hyparview.lost}
     shown = {view.address for view in views if view.state == "lost"}
     lost |= {address: refusal for address, refusal in refusals.items() if address not in shown}
-    lost |= {join: ("", error) for join, error in engine.membership.candidates.join_errors.items()}
+    by_id = {view.id: view for view in views}
+    for machine in engine.machines.others():
+        # A member counts once, so what is known about its address goes into its own view.
+        failure = None if machine.is_present else lost.pop(machine.value.address, None)
+        by_id[machine.node] = _as_member(by_id.get(machine.node), machine, failure, now)
+    views = list(by_id.values())
+    lost = {address: failure for address, failure in lost.items() if not candidates.is_optional(address)}
+    lost |= {join: ("", error) for join, error in candidates.join_errors.items()}
     return views + [
         PeerView("", "", address, "", "lost", error=error, code=code)
         for address, (code, error) in lost.items()
     ]
+
+
+def _as_member(
+    view: PeerView | None, machine: Machine, failure: tuple[str, str] | None, now: Now
+) -> PeerView:
+    """Add the registry's facts to a view. A member has none if the roster never had it, or has dropped it."""
+    value, known = machine.value, machine.known
+    if view is None:
+        code, error = failure or ("", "")
+        error = error or (known.reason if known else "") or "it is off, or out of reach"
+        left_s = round(now.s - known.left_s, 3) if known else None
+        view = PeerView(machine.node, "", "", "", "lost", error=error, code=code, left_s=left_s)
+        if known and known.stopped and not code:
+            view = replace(view, state="stopped", error="")
+    return replace(
+        view,
+        name=view.name or value.name,
+        address=view.address or ("" if machine.is_present else value.address),
+        member=machine.id,
+        down_after_s=value.down_after_ms / 1000 or None,
+    )
 
 
 def _without_link(engine: Engine, refusals: Mapping[str, tuple[str, str]], now: Now) -> list[PeerView]:

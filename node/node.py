@@ -28,12 +28,15 @@ from node.data.clock_watch import ClockWatch
 from node.data.commits import Commits
 from node.data.saved_name import name_of_host, saved_name
 from node.data.saved_peers import SavedPeers
+from node.data.saved_registry import SavedRegistry
 from node.data.saved_tokens import SavedTokens
 from node.files.files import Files, files_mode
 from node.files.targets.queues import Targets
 from node.files.uploads import UPLOAD_KIND, Uploads
 from node.loop_lag import LoopLag
 from node.media.videos import Videos
+from node.members.driver import enrolment_of, run_monitor
+from node.members.monitor import Monitor
 from node.new_name import new_name
 from node.replica import StoreReplica
 from node.series.driver import run_scheduler
@@ -135,10 +138,13 @@ class Node(StoreReplica):
         of_host = name_of_host(socket.gethostname(), config.http[1]) if config.lan else ""
         self.name = config.name or saved_name(data_dir, of_host or new_name(self.id))
         self._blob_store = BlobStore(data_dir, config.files_max)
+        self._data_dir = data_dir
+        self._enrolment = enrolment_of(config, data_dir, self.name, self.id.hex()[:16])
         self.cluster = ClusterService(self._cluster_config(), self.id, self, self.bus, clock)
         self.tokens = self.cluster.tokens
         if data_dir is not None:
             self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
+            self.cluster.registry.use_disk(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
         self.cluster.on_link_up = self._saved_peers.linked.notify
         self.waiters = Waiters(self.cluster, clock)
         self.files = Files(config, self._store, self._blob_store, self.cluster, self.wall_ms)
@@ -181,6 +187,7 @@ class Node(StoreReplica):
                 nursery.start_soon(self.videos.run)
                 nursery.start_soon(self._sweep)
                 nursery.start_soon(run_scheduler, self.plans.scheduler, self.cluster, self._clock)
+                nursery.start_soon(self._run_monitor)
                 nursery.start_soon(self.clock_watch.run)
                 nursery.start_soon(self._saved_peers.keep, self.cluster.addresses)
                 nursery.start_soon(self._saved_peers.keep_callers, self.cluster.has_callers)
@@ -206,6 +213,12 @@ class Node(StoreReplica):
             await nursery.start(self.files.run, self.bus, [each for each in found if each[0] != UPLOAD_KIND])
             nursery.start_soon(self.targets.run)
             await self.uploads.run([folder for kind, folder in found if kind == UPLOAD_KIND])
+
+    async def _run_monitor(self) -> None:
+        if self._enrolment is not None and self._data_dir is not None:
+            registry = self.cluster.registry
+            monitor = Monitor(registry.table, registry.machines, self.admission, self.config.ttl_ms)
+            await run_monitor(monitor, self.cluster, self._data_dir, self._clock)
 
     async def _sweep(self) -> None:
         while True:
@@ -383,6 +396,7 @@ class Node(StoreReplica):
                 c.join_timeout_s,
                 f"{socket.gethostname()} {c.http}" if c.http[1] else "",  # several nodes can ask for port 0
                 self._saved_peers.had_callers(),
+                self._enrolment,
             ),
             group=c.multicast,
             lan=c.lan,

@@ -12,6 +12,8 @@ unencrypted.json                         hashes of the tokens that have come une
 tokens.jsonl                             the table of named tokens
 tokens-unreadable.jsonl                  the last such file that could not be read
 tokens-other-key.jsonl                   the last such file that was saved under another cluster key
+registry.jsonl                           the registry; set aside under the same two names as the tokens
+member.json                              the id under which the cluster remembers this machine
 signature.txt                            the validator that the records have passed
 """
 
@@ -29,6 +31,8 @@ RESTORED_NAME = "journal-restored.sqlite"
 PEERS_NAME = "peers.json"
 SIGNATURE_NAME = "signature.txt"
 TOKENS_NAME = "tokens.jsonl"
+REGISTRY_NAME = "registry.jsonl"
+MEMBER_NAME = "member.json"
 NODE_FILE_NAME = "name.txt"
 # Marks a file that is not yet renamed into place. Leftovers are removed at the next start.
 PARTIAL_SUFFIX = ".partial"
@@ -83,7 +87,8 @@ class DataDir:
 
     def _check_writable(self) -> None:
         """Also remove partial files, and make the journal private."""
-        for name in (JOURNAL_NAME, RESTORED_NAME, PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME, TOKENS_NAME):
+        small = PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME, TOKENS_NAME, REGISTRY_NAME, MEMBER_NAME
+        for name in (JOURNAL_NAME, RESTORED_NAME, *small):
             remove_partial(partial_of(self.path / name))
         if not os.access(self.path, os.W_OK | os.X_OK):
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(self.path))

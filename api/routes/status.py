@@ -17,6 +17,7 @@ from api.openapi.declare import JSON, PLAIN, TEXT, Parameter, ResponseDoc, opera
 from api.routes.listing import PAGE_RECORDS_MAX
 from api.statistics import ServerStatistics
 from cluster.config import LINK_LIMITS
+from cluster.registry.machines import MEMBER
 from cluster.status import LinksView, PeerView
 from cluster.tokens.access import anonymous_prefixes
 from node.files.views import FilesView, TargetView
@@ -99,7 +100,8 @@ class NodeView(msgspec.Struct, frozen=True):
     `--join` addresses that the node gave up copying from when it started, each with the reason.
     `members` counts every node that can be reached, this one included, and `peers_up` the direct links.
     `isolated` is true if the node should have peers and has none. `default_prefix` goes before the ids that
-    are made for this client: the first prefix under which its token may post."""
+    are made for this client: the first prefix under which its token may post. `member` is the id under which
+    the cluster remembers this machine, or empty. `down_after_s` is null if it is not watched."""
 
     id: str
     name: str
@@ -137,6 +139,8 @@ class NodeView(msgspec.Struct, frozen=True):
     limits: LimitsView
     isolated: bool = False
     default_prefix: str = ""
+    member: str = ""
+    down_after_s: float | None = None
 
 
 class ReducedAccessView(msgspec.Struct, frozen=True):
@@ -171,7 +175,8 @@ class PeersView(msgspec.Struct, frozen=True):
     cannot join, because the cluster has another key or another name. `heard_in_vain` has the addresses of
     nodes of this cluster that announce themselves and cannot be reached, each with the error. `former_names`
     has the names of ids that are no longer in `peers`, but may be a record's `source`: a node gets a new id
-    when it restarts."""
+    when it restarts. `optional_joins` has the `--join` values that the node dials but does not wait for,
+    because they have led to a member or were forgotten."""
 
     links: str
     peers: list[PeerView]
@@ -179,12 +184,15 @@ class PeersView(msgspec.Struct, frozen=True):
     heard_in_vain: dict[str, str] = {}
     isolated: bool = False
     former_names: dict[str, str] = {}
+    optional_joins: list[str] = []
 
 
 class ForgottenView(msgspec.Struct, frozen=True):
-    """The nodes that were forgotten, as `/v1/peers` last showed them."""
+    """The nodes that were forgotten, as `/v1/peers` last showed them. If members were among them,
+    `unconfirmed` names the nodes that have not confirmed it. They learn of it when they link."""
 
     forgotten: list[PeerView]
+    unconfirmed: list[str] = []
 
 
 def make_blueprint(
@@ -263,7 +271,13 @@ def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
         ids = {peer.id for peer in peers}
         former = {id: name for id, name in feeds.source_names.items() if id not in ids}
         shown = PeersView(
-            str(status.links), peers, status.other_clusters, status.heard_in_vain, status.isolated, former
+            str(status.links),
+            peers,
+            status.other_clusters,
+            status.heard_in_vain,
+            status.isolated,
+            former,
+            status.optional_joins,
         )
         return json_response(shown, _HEADERS)
 
@@ -280,7 +294,10 @@ def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
         This needs the right to retract records. It bans nobody: a node that returns is a member again."""
         if not (grant := current_grant()).may_retract(""):
             raise grant.refusal("forget a node; that needs the right to retract everything")
-        return json_response(ForgottenView(_forget(node, name)), _HEADERS)
+        forgotten = ForgottenView(_forget(node, name))
+        if keys := [f"{MEMBER}/{peer.member}" for peer in forgotten.forgotten if peer.member]:
+            forgotten.unconfirmed.extend((await node.cluster.registry.confirm(keys)).unconfirmed)
+        return json_response(forgotten, _HEADERS)
 
 
 def _forget(node: Node, key: str) -> list[PeerView]:
@@ -301,6 +318,7 @@ def _forget(node: Node, key: str) -> list[PeerView]:
 def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, access: Access) -> NodeView:
     node = feeds.node
     store, status = node.store_statistics(), node.cluster.status()
+    machines = node.cluster.registry.machines
     return NodeView(
         id=node.id.hex(),
         name=node.name,
@@ -332,6 +350,8 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, a
         media=node.videos.view(),
         admission={**node.admission.totals},
         gossip=status.totals,
+        member=machines.own_id if machines.own else "",
+        down_after_s=node.config.down_after_s if machines.own else None,
         loop_lag=node.lag.view(),
         clients=statistics,
         feeds=feeds.statistics,

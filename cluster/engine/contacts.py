@@ -4,7 +4,7 @@ Whoever concludes something from silence, such as that a report is missing, must
 its own. Frames that waited in a socket during a pause are old news, so only a new ping's pong is an answer.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from math import inf
 
 from msgspec import Struct
@@ -28,7 +28,8 @@ class Contact(Struct, frozen=True, gc=False):
         clock_ms: its wall clock in its latest ping or pong; 0 before the first.
         answered: since this node's start or last pause.
         compared_s: when the latest complete comparison of all records on this link began; -inf if none.
-        comparing: such a comparison is queued or runs, or what it found is still on its way.
+        comparing: such a comparison is queued or runs, or what it found is still on its way, or the peer's
+            registry is.
     """
 
     node_id: bytes
@@ -60,11 +61,17 @@ class Contacts(Struct, frozen=True):
 
 class ContactLog:
     def __init__(
-        self, membership: Membership, roster: Roster, reconciliation: Reconciliation, saved: Sequence[str]
+        self,
+        membership: Membership,
+        roster: Roster,
+        reconciliation: Reconciliation,
+        saved: Sequence[str],
+        registries_awaited: Collection[bytes],
     ) -> None:
         self._membership = membership
         self._roster = roster
         self._reconciliation = reconciliation
+        self._registries_awaited = registries_awaited  # a live view of `Exchange.awaited`
         self._saved = set(saved)  # not linked yet; `Candidates` forgets them as soon as any link is up
         self._answered: dict[bytes, str] = {}  # with its address
         self._stale_seqs: dict[bytes, int] = {}  # the last ping before the pause, by peer
@@ -106,7 +113,7 @@ class ContactLog:
                 node in self._answered,
                 peer.in_sync is not False,
                 reconciliation.compared_s.get(node, -inf),
-                reconciliation.is_comparing(node),
+                reconciliation.is_comparing(node) or node in self._registries_awaited,
             )
             for node, peer in self._membership.peers.items()
         ]

@@ -29,10 +29,14 @@ from cluster.protocol.codec import split_digests
 from cluster.protocol.engine_io import Effect, Input, Now, earliest
 from cluster.protocol.items import Holdings
 from cluster.protocol.messages import LABELS_PROTOCOL, Hello, Message
+from cluster.protocol.table_messages import RegistryMessage, TokenMessage
+from cluster.registry.machines import Enrolment, Machines
+from cluster.registry.table import RegistryTable
 from cluster.sync.reconciliation import Reconciliation
-from cluster.tokens.exchange import Exchange
+from cluster.tables.exchange import Exchange
+from cluster.tokens.table import TokenTable
 
-_TO_ONE_PEER = io.Send | io.SendRecords | io.SendPage | io.SendTokens | io.CloseLink
+_TO_ONE_PEER = io.Send | io.SendRecords | io.SendPage | io.SendEntries | io.CloseLink
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +51,7 @@ class EngineConfig:
         join_timeout_s: how long readiness waits for a `join` address.
         machine: stable across restarts, and unique on this network (`Profile.seat`).
         had_callers: `Roster.has_callers` at the end of the last run.
+        enrolment: None if this node is no member of the registry.
     """
 
     ttl_ms: int
@@ -59,6 +64,7 @@ class EngineConfig:
     join_timeout_s: float = 30.0
     machine: str = ""
     had_callers: bool = False
+    enrolment: Enrolment | None = None
 
 
 class Engine:
@@ -87,12 +93,21 @@ class Engine:
             self._peers, holdings, self._pull, rng, config.ttl_ms, config.sync_interval_s
         )
         self._pings = Pings(self.membership, self._reconciliation, holdings, self._link_state)
-        self._contacts = ContactLog(self.membership, self.roster, self._reconciliation, config.saved)
         self._beacons = BeaconSchedule(rng)
         self.confirmations = Confirmations(node_id, self._peers, holdings, self.topology)
-        self.tokens = Exchange(node_id, config.sync_interval_s)
+        self.token_table, self.registry_table = TokenTable(), RegistryTable()
+        self.tokens = Exchange(node_id, self.token_table, config.sync_interval_s)
+        self.registry = Exchange(node_id, self.registry_table, config.sync_interval_s)
+        self.machines = Machines(
+            self.registry_table, config.enrolment, self.membership, self.hyparview, self.roster
+        )
+        self._registry_followed = -1  # the version of the registry that `machines` knows
+        self._contacts = ContactLog(
+            self.membership, self.roster, self._reconciliation, config.saved, self.registry.awaited
+        )
+        awaited = self.tokens.awaited, self.registry.awaited
         self._readiness = Readiness(
-            self.membership, self.hyparview, self._reconciliation, config.join_timeout_s, self.tokens.awaited
+            self.membership, self.hyparview, self._reconciliation, config.join_timeout_s, awaited
         )
         self._membership_s: float | None = None  # set by `_links_changed`
         self._lag_ms = 0
@@ -113,6 +128,7 @@ class Engine:
             self._readiness.deadline_s,
             self._link_state.deadline_s,
             self.tokens.deadline_s,
+            self.registry.deadline_s,
         )
         assert due_s is not None  # there is always a next beacon
         return due_s
@@ -139,7 +155,8 @@ class Engine:
         if self._peers:
             return False
         lost = any(not n.stopped for n in self.roster.departed.values())
-        return lost or self._candidates.expects_peers or self.roster.callers_awaited
+        has_joined = bool(self._candidates.optional) and self.machines.has_others
+        return lost or has_joined or self._candidates.expects_peers or self.roster.callers_awaited
 
     @property
     def may_miss_nodes(self) -> bool:
@@ -205,7 +222,9 @@ class Engine:
         if io.CloseLink in map(type, effects):
             effects = self._forget_closed(effects, now)
         if self.topology.version != self._followed:
-            effects += self._follow_graph(now)
+            effects += self._follow_graph(now) + self._follow_registry(now)
+        elif self.registry_table.version != self._registry_followed:
+            effects += self._follow_registry(now)
         return effects + self._dissemination.tick(now) + self._readiness.tick(now)
 
     def _follow_graph(self, now: Now) -> list[Effect]:
@@ -218,6 +237,25 @@ class Engine:
         self._candidates.graph_changed(self.roster.present, self.roster.departed, now)
         self._membership_s = self.hyparview.deadline_s
         return self.confirmations.paths_changed(self._receipt_size, now)
+
+    def _follow_registry(self, now: Now) -> list[Effect]:
+        effects: list[Effect] = []
+        if own := self.machines.follow(self.members.own_address, now):
+            effects = self.registry.handle(io.ChangeTable(m.REGISTRY_FEATURE, own), now)
+            self.machines.follow(self.members.own_address, now)
+        self._registry_followed = self.registry_table.version
+        return [*effects, io.TableChanged(m.REGISTRY_FEATURE)] if self.machines else effects
+
+    def _forget(self, key: str, now: Now) -> list[Effect]:
+        tombstones = self.machines.forget(key, now)
+        nodes = self.roster.forget(key)
+        if self.machines.own:  # only a member remembers this over a restart
+            self._candidates.make_optional(nodes, (key,))
+        self._candidates.forget(nodes, key)
+        self._link_state.forget(nodes)
+        self.members.dismiss(key)
+        effects = self.registry.handle(io.ChangeTable(m.REGISTRY_FEATURE, tombstones), now)
+        return effects + self._follow_registry(now)
 
     def _forget_closed(self, effects: list[Effect], now: Now) -> list[Effect]:
         """Take down the links that `effects` close, and drop what would be sent on them afterwards."""
@@ -264,11 +302,7 @@ class Engine:
             case io.LinkDown():
                 effects = self._link_down(event, now)
             case io.Forget():
-                nodes = self.roster.forget(event.key)
-                self._candidates.forget(nodes, event.key)
-                self._link_state.forget(nodes)
-                self.members.dismiss(event.key)
-                effects = []
+                effects = self._forget(event.key, now)
             case io.Probe():
                 effects = self._pings.probe(event.ping, self._lag_ms, now)
                 effects += self._reconciliation.compare(event.compare, now)
@@ -281,8 +315,8 @@ class Engine:
                 effects = []
             case io.DialFailed():
                 effects = self._dial_failed(event, now)
-            case io.ChangeTokens() | io.PollTokens() | io.TokensSaved():
-                return self.tokens.handle(event, now)
+            case io.ChangeTable() | io.PollTable() | io.TableSaved():
+                return (self.tokens if event.table == m.TOKENS_FEATURE else self.registry).handle(event, now)
             case _:
                 assert_never(event)
         self._links_changed()
@@ -303,7 +337,8 @@ class Engine:
         self._contacts.link_up(peer, event.address, now)
         self.members.met(event.ours, event.hello.seen)
         self._dissemination.link_up(peer)
-        effects = self.tokens.link_up(event, now, starting=not self.tokens_ready)  # before any record
+        effects = self.tokens.link_up(event, now, awaited=not self.tokens_ready)  # before any record
+        effects += self.registry.link_up(event, now, awaited=True)
         effects += self.hyparview.link_up(event, now) + self.confirmations.link_up(peer, now)
         effects += self._link_state.link_up(event)
         ours, theirs = event.ours.records, event.hello.records
@@ -321,6 +356,7 @@ class Engine:
         self._contacts.link_down(now, stopped=event.stopped)
         self._link_state.link_down(event.peer, stopped=event.stopped)
         self.tokens.link_down(event.peer)
+        self.registry.link_down(event.peer)
         self._beacons.hurry(now.s)
         self.hyparview.link_down(now)
         self._dissemination.link_down(event.peer, now)
@@ -389,8 +425,10 @@ class Engine:
                 return []
             case m.Fetch():
                 return [io.SendPage(peer, message.after)]
-            case m.TokenEntries() | m.TokenHash() | m.TokenWant() | m.TokenPoll() | m.TokenAnswer():
+            case _ if isinstance(message, TokenMessage):
                 return self.tokens.received(peer, message, now)
+            case _ if isinstance(message, RegistryMessage):
+                return self.registry.received(peer, message, now)
             case _:
                 return self._membership_message(peer, message, now)
 
@@ -429,6 +467,7 @@ class Engine:
         effects += self.hyparview.tick(now) + self._link_state.tick(now)
         self.roster.expire(now.s)
         effects += self._reconciliation.tick(now) + self.confirmations.tick(now) + self.tokens.tick(now)
+        effects += self.registry.tick(now)
         if now.s >= self._beacons.next_s and self._beacons.due(now.s, complete=self.hyparview.complete):
             effects.append(io.SendBeacon())
         self._links_changed()

@@ -5,7 +5,7 @@ copied by then is lost. So a node first tries every address that it knows, and c
 it reaches (`CatchUp`).
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import partial
 
 from cluster.membership.hyparview import HyParView
@@ -24,7 +24,7 @@ class Readiness:
         hyparview: HyParView,
         reconciliation: Reconciliation,
         join_timeout_s: float,
-        tables_awaited: Collection[bytes] = (),
+        tables_awaited: Sequence[Collection[bytes]] = (),
     ) -> None:
         self.ready = False
         self.deadline_s: float | None = None  # when to call `tick` even if nothing has happened
@@ -35,7 +35,7 @@ class Readiness:
         self._reconciliation = reconciliation
         self._catch_up = reconciliation.catch_up
         self._join_timeout_s = join_timeout_s
-        self._tables_awaited = tables_awaited  # a live view of `Exchange.awaited`
+        self._tables_awaited = tables_awaited  # live views of `Exchange.awaited`
         self._start_s: float | None = None
         self._met_records = False
         self._candidates.joining = True
@@ -65,7 +65,7 @@ class Readiness:
         self.deadline_s = min((s for s in times_s if s > now.s), default=None)
         if self._catch_up or not (self._reconciliation.idle and (self._met_records or now.s >= alone_s)):
             return effects
-        if self._tables_awaited and now.s < give_up_s:
+        if any(self._tables_awaited) and now.s < give_up_s:
             return effects
         # In a large cluster, a node links to a few nodes only, and perhaps not to the one that it joined.
         joined = self._hyparview.partial or self._candidates.joined(now)

@@ -13,7 +13,7 @@ from cluster.links.frames import FrameStream, let_others_run
 from cluster.links.outbox import Outbox
 from cluster.links.transport import LinkError, reset_on_close, send_now
 from cluster.protocol.codec import FrameError, encode
-from cluster.protocol.messages import Ack, Bye, Hello, IHave, Message, Ping, Pong, WireEntry, WireRecord
+from cluster.protocol.messages import Ack, Bye, Hello, IHave, Message, Ping, Pong, WireRecord
 from cluster.protocol.replica import Replica
 from eventbus.wakeup import Wakeup
 
@@ -95,8 +95,8 @@ class Link:
         self.outbox.serve_page(after)
         self._wake_writer()
 
-    def serve_tokens(self, entries: Sequence[WireEntry]) -> None:
-        self.outbox.serve_tokens(entries)
+    def serve_entries(self, table: str, entries: Sequence[object]) -> None:
+        self.outbox.serve_entries(table, entries)
         self._wake_writer()
 
     def close(self, code: str, reason: str, *, drain: bool = False) -> None:

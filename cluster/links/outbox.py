@@ -1,4 +1,5 @@
-"""The send queues of one link, in order of priority: control messages, tokens, pushes, requested records.
+"""The send queues of one link, in order of priority: control messages, tokens, entries of the registry,
+pushes, requested records.
 
 All are bounded, so a slow peer costs little memory. Requested records are queued as digests, and read from
 the store only when they are sent.
@@ -7,10 +8,17 @@ the store only when they are sent.
 from collections import deque
 from collections.abc import Sequence
 from itertools import islice
+from typing import Any
 
 from cluster.protocol.codec import BATCH_BYTES, RECORD_OVERHEAD_BYTES, encode, encode_push, wire_record
-from cluster.protocol.messages import TOKEN_ENTRIES_MAX, Gone, Message, Page, TokenEntries, WireEntry
+from cluster.protocol.messages import REGISTRY_FEATURE, TOKENS_FEATURE, Gone, Message, Page
 from cluster.protocol.replica import Replica
+from cluster.protocol.table_messages import (
+    REGISTRY_ENTRIES_MAX,
+    TOKEN_ENTRIES_MAX,
+    RegistryEntries,
+    TokenEntries,
+)
 from validator import Record
 
 # About 32 of the largest IHAVEs. Beyond it, the peer has stopped reading.
@@ -33,7 +41,7 @@ class Outbox:
         self._page_bytes = page_bytes
         self._control: deque[bytes] = deque()
         self._control_bytes = 0
-        self._tokens: dict[bytes, WireEntry] | None = None  # by key, so no larger than the table
+        self._entries: dict[str, dict[object, Any]] = {}  # by table and key, so no larger than the tables
         self._pushes: deque[bytes] = deque()
         self._pushes_bytes = 0
         self._requested: dict[bytes, None] = {}  # used as a set that keeps the order
@@ -71,9 +79,8 @@ class Outbox:
     def serve_page(self, after: bytes) -> None:
         self._page = _Page(after, self._page_bytes)
 
-    def serve_tokens(self, entries: Sequence[WireEntry]) -> None:
-        self._tokens = self._tokens or {}
-        self._tokens.update((entry.key, entry) for entry in entries)
+    def serve_entries(self, table: str, entries: Sequence[Any]) -> None:
+        self._entries.setdefault(table, {}).update((entry.key, entry) for entry in entries)
 
     def next_write(self) -> bytes:
         """Dequeue the bytes for one write."""
@@ -87,10 +94,8 @@ class Outbox:
             if bytes_left <= 0:
                 return b"".join(parts)
         # No record may pass a revocation: the peer would show it to the revoked token.
-        if (tokens := self._tokens) is not None:
-            entries = [tokens.popitem()[1] for _ in range(min(len(tokens), TOKEN_ENTRIES_MAX))]
-            self._tokens = tokens or None
-            return b"".join([*parts, encode(TokenEntries(entries, more=bool(tokens)))])
+        if self._entries:
+            return b"".join([*parts, encode(self._next_entries())])
         while self._pushes and (len(self._pushes[0]) <= bytes_left or not parts):
             frame = self._pushes.popleft()
             self._pushes_bytes -= len(frame)
@@ -102,6 +107,19 @@ class Outbox:
         if not self._pushes and bytes_left > BATCH_BYTES // 2:
             parts += self._gathered()
         return parts[0] if len(parts) == 1 else b"".join(parts)
+
+    def _next_entries(self) -> Message:
+        if TOKENS_FEATURE in self._entries:
+            return TokenEntries(*self._take_entries(TOKENS_FEATURE, TOKEN_ENTRIES_MAX))
+        return RegistryEntries(*self._take_entries(REGISTRY_FEATURE, REGISTRY_ENTRIES_MAX))
+
+    def _take_entries(self, table: str, count_max: int) -> tuple[list[Any], bool]:
+        """Return the entries for one frame, and whether more are left."""
+        queued = self._entries[table]
+        entries = [queued.popitem()[1] for _ in range(min(len(queued), count_max))]
+        if not queued:
+            del self._entries[table]
+        return entries, bool(queued)
 
     def gather(self) -> bool:
         """Read a few more records for the next response. Return whether more are needed."""

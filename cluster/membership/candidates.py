@@ -4,6 +4,9 @@ In order of trust: `--join` addresses are never given up. Those of former peers,
 are dialled for a day. Saved ones are dialled until any link is up, since that peer names the rest. Hints from
 beacons can be forged, so they come last and are rate-limited (`beacon_hints.py`).
 
+A `--join` value that has led to a member of the registry is *optional*: it is still dialled, but nothing
+waits for it or misses it, because the registry says who belongs to the cluster.
+
 An address with a dial in flight is never evicted, because the limits of `dial_limits.py` count it.
 """
 
@@ -85,6 +88,7 @@ class Candidates:
         self._reached: Collection[bytes] = ()
         self._departed: Collection[bytes] = ()
         self.joining = False  # whether this node waits for an answer from a `--join` address
+        self.optional: set[str] = set()  # of the `--join` values
 
     # --- questions --------------------------------------------------------------------------------------
 
@@ -101,7 +105,7 @@ class Candidates:
     @property
     def expects_peers(self) -> bool:
         """Whether `--join` or an earlier run names a node that is not this one."""
-        others = any(join.addresses or not join.listed for join in self._join.values())
+        others = any(join.addresses or not join.listed for join in self._awaited().values())
         return others or any(c.saved and not c.port_closed for c in self._known.values())
 
     def heard_in_vain(self, now: Now) -> dict[str, str]:
@@ -115,7 +119,7 @@ class Candidates:
 
     @property
     def join_errors(self) -> dict[str, str]:
-        return {name: join.error for name, join in self._join.items() if join.error}
+        return {name: join.error for name, join in self._awaited().items() if join.error}
 
     def is_trusted(self, address: str) -> bool:
         """Whether the user, a peer or an earlier link named this address, and not only a beacon."""
@@ -125,7 +129,7 @@ class Candidates:
         """Whether a `--join` address has led to a peer, or all of them are surely vacant."""
         return bool(self._met()) or all(
             join.listed and all(self._is_vacant(address, now) for address in join.listed)
-            for join in self._join.values()
+            for join in self._awaited().values()
         )
 
     @property
@@ -144,8 +148,12 @@ class Candidates:
     @property
     def join_silence(self) -> dict[str, str]:
         """The `--join` addresses that have not led to a peer, each with the reason."""
-        unknown = {n: j.error or "not looked up yet" for n, j in self._join.items() if not j.listed}
-        return unknown | {c.address: c.error or "no answer yet" for c in self._known.values() if c.join}
+        unknown = {n: j.error or "not looked up yet" for n, j in self._awaited().items() if not j.listed}
+        silent = (c for c in self._known.values() if c.join and c.join not in self.optional)
+        return unknown | {c.address: c.error or "no answer yet" for c in silent}
+
+    def is_optional(self, address: str) -> bool:
+        return address in self._known and self._known[address].join in self.optional
 
     @property
     def deadline_s(self) -> float | None:
@@ -230,9 +238,17 @@ class Candidates:
         theirs = {a for a, c in self._known.items() if c.node_id in nodes or a in addresses}
         return {n for n, join in self._join.items() if join.addresses and theirs.issuperset(join.addresses)}
 
+    def make_optional(self, nodes: Collection[bytes], addresses: Collection[str]) -> None:
+        """Stop waiting for the `--join` values that are or lead to one of these addresses or nodes."""
+        self.optional.update(name for name in self._join if name in addresses)
+        self.optional.update(
+            c.join for a, c in self._known.items() if c.join and (c.node_id in nodes or a in addresses)
+        )
+
     def drop_join(self, name: str) -> None:
         """Give up a `--join` entry. Its addresses become ordinary ones."""
         self._join.pop(name, None)
+        self.optional.discard(name)
         for candidate in self._known.values():
             if candidate.join == name:
                 candidate.join = None
@@ -379,8 +395,12 @@ class Candidates:
         shown = (c for c in self._known.values() if c.node_id in self._departed)
         met = self._met() | {c.join for c in shown if c.join}
         unlinked = (c for c in self._all() if self._is_unlinked(c) and not c.forgotten)
+        unlinked = (c for c in unlinked if c.join not in self.optional)
         unknown = (c for c in unlinked if c.node_id not in self._reached and c.node_id not in self._departed)
         return (c for c in unknown if not (c.node_id is None and c.join in met))
+
+    def _awaited(self) -> dict[str, _JoinAddress]:
+        return {name: join for name, join in self._join.items() if name not in self.optional}
 
     def _met(self) -> set[str | None]:
         """Return the `--join` values that lead to a current peer."""

@@ -15,11 +15,11 @@ from cluster.membership.peers import Peer
 from cluster.membership.topology import UNREACHED_S, Topology
 from cluster.protocol.codec import split_node_ids
 from cluster.protocol.engine_io import Effect, LinkUp, Now, Send
+from cluster.protocol.fields import WORD_CHARS_MAX
 from cluster.protocol.messages import (
     DEPARTED_IDS_MAX,
     LINKS_FEATURE,
     PROFILE_FEATURES_MAX,
-    WORD_CHARS_MAX,
     Hello,
     Links,
     Profile,

@@ -18,8 +18,9 @@ from cluster.address import format_address, is_ip, is_loopback
 from cluster.membership.candidates import MEMBER_FORGET_S
 from cluster.membership.roster import DEPARTED_MAX, is_called
 from cluster.protocol.engine_io import Now
+from cluster.protocol.fields import Text
 from cluster.protocol.items import Items
-from cluster.protocol.messages import NODE_ID_BYTES, Hello, Member, Text, WireRecord
+from cluster.protocol.messages import NODE_ID_BYTES, Hello, Member, WireRecord
 from cluster.protocol.replica import Admitted, Replica
 from validator import FUTURE_MS_MAX, Record
 

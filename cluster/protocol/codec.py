@@ -9,6 +9,7 @@ import msgspec
 
 from cluster.protocol import messages as m
 from cluster.protocol.messages import DIGEST_BYTES, NODE_ID_BYTES, Message, WireRecord
+from cluster.protocol.table_messages import TableMessage, TokenPoll
 from validator import ExtendedRecord, Record
 
 # Fits the largest record.
@@ -28,7 +29,7 @@ RECORD_OVERHEAD_BYTES: Final = 24
 CRITICAL: Final = 1
 
 # Sent without `CRITICAL`. A node that skips `Confirm` and `Held` is not counted.
-_SKIPPABLE: Final = (m.Confirm, m.Held, m.Alive, m.Gone, m.Links, *get_args(m.TokenMessage))
+_SKIPPABLE: Final = (m.Confirm, m.Held, m.Alive, m.Gone, m.Links, *get_args(TableMessage))
 
 # Fields that concatenate digests or node ids, with the size of one item.
 _JOINED: Final[dict[type[Message], tuple[str, int]]] = {
@@ -36,7 +37,7 @@ _JOINED: Final[dict[type[Message], tuple[str, int]]] = {
     m.Want: ("digests", DIGEST_BYTES),
     m.Gone: ("digests", DIGEST_BYTES),
     m.Confirm: ("digests", DIGEST_BYTES),
-    m.TokenPoll: ("keys", DIGEST_BYTES),
+    TokenPoll: ("keys", DIGEST_BYTES),
     m.Links: ("peers", NODE_ID_BYTES),
     m.Graft: ("origins", NODE_ID_BYTES),
     m.Shuffle: ("path", NODE_ID_BYTES),

@@ -1,12 +1,13 @@
 """The inputs of `Engine`, and the effects that its driver carries out."""
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from msgspec import Struct
 
-from cluster.protocol.messages import Hello, Message, WireEntry
+from cluster.protocol.messages import Hello, Message
 from cluster.protocol.replica import Admitted
-from cluster.tokens.entry import Entry
+from cluster.protocol.table_messages import RegistryPoll, TokenPoll
 
 
 class Now(Struct, frozen=True, gc=False):
@@ -152,28 +153,32 @@ class Tick(Struct, frozen=True):
     late_s: float = 0.0
 
 
-class ChangeTokens(Struct, frozen=True):
-    """A user of this node adds or revokes tokens."""
-
-    entries: Sequence[Entry]
+# Here and in the effects, `table` is `TOKENS_FEATURE` or `REGISTRY_FEATURE`, and decides the type of entries.
 
 
-class PollTokens(Struct, frozen=True):
-    """Ask all nodes whether they hold these keys. The results show in `Polls.answers`."""
+class ChangeTable(Struct, frozen=True):
+    """This node writes entries."""
 
-    number: int
-    keys: Sequence[bytes]
-    revoked: bool
+    table: str
+    entries: Sequence[Any]
 
 
-class TokensSaved(Struct, frozen=True):
-    """The result of `SaveTokens`, for this `Table.version`."""
+class PollTable(Struct, frozen=True):
+    """Ask all nodes whether they hold some entries. The results show in `Polls.answers`."""
 
+    table: str
+    poll: TokenPoll | RegistryPoll
+
+
+class TableSaved(Struct, frozen=True):
+    """The result of `SaveTable`, for this `Table.version`."""
+
+    table: str
     version: int
     ok: bool
 
 
-TokenInput = ChangeTokens | PollTokens | TokensSaved
+TableInput = ChangeTable | PollTable | TableSaved
 
 Input = (
     LinkUp
@@ -192,7 +197,7 @@ Input = (
     | Probe
     | Stopping
     | Tick
-    | TokenInput
+    | TableInput
 )
 
 # --- effects: what to do --------------------------------------------------------------------------------
@@ -262,22 +267,28 @@ class ReportReady(Struct, frozen=True):
     unfinished: Mapping[str, str] = {}
 
 
-class SendTokens(Struct, frozen=True):
-    """Send entries, even none, as fast as the peer reads and before any further record."""
+class SendEntries(Struct, frozen=True):
+    """Send entries in their wire form, even none, as fast as the peer reads and before any further record."""
 
     peer: bytes
-    entries: Sequence[WireEntry]
+    table: str
+    entries: Sequence[Any]
 
 
-class SaveTokens(Struct, frozen=True):
-    """Save the token table, if there is a disk and it has an older version."""
+class SaveTable(Struct, frozen=True):
+    """Save the table, if there is a disk and it has an older version."""
+
+    table: str
 
 
-class TokensChanged(Struct, frozen=True):
-    """`entries` are new in the table, in place of `replaced`. Without any, a poll has a new answer."""
+class TableChanged(Struct, frozen=True):
+    """`entries` are new in the table, in place of `replaced`. Without any, a poll has a new answer, or a
+    member has come or gone.
+    """
 
-    entries: Sequence[Entry]
-    replaced: Sequence[Entry]
+    table: str
+    entries: Sequence[Any] = ()
+    replaced: Sequence[Any] = ()
 
 
 Effect = (
@@ -291,7 +302,7 @@ Effect = (
     | SendBeacon
     | NotifyWaiter
     | ReportReady
-    | SendTokens
-    | SaveTokens
-    | TokensChanged
+    | SendEntries
+    | SaveTable
+    | TableChanged
 )

@@ -10,6 +10,11 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
+from cluster.protocol.fields import DIGEST_BYTES as DIGEST_BYTES
+from cluster.protocol.fields import NODE_ID_BYTES as NODE_ID_BYTES
+from cluster.protocol.fields import ContentHash, Count, NodeId, Text, WallMs, Word
+from cluster.protocol.table_messages import BucketHashes, RegistryMessage, TokenMessage
+
 PROTOCOL_MIN, PROTOCOL_MAX = 1, 2
 # The first version with labels and tombstones. Older nodes would misread or reject them, so they must never
 # get one.
@@ -23,9 +28,9 @@ PLAIN_HTTP_FEATURE = "plain-http"
 LOOPBACK_FEATURE = "loopback"
 # In `Hello.features`: the sender has a token table, and understands `TokenMessage`.
 TOKENS_FEATURE = "tokens"
-
-NODE_ID_BYTES = 16
-DIGEST_BYTES = 32
+# In `Hello.features`: the sender has a registry, and understands `RegistryMessage`. It comes last, because a
+# `Profile` keeps only the first features.
+REGISTRY_FEATURE = "registry"
 
 # The `IHave.origin` of member facts.
 FACTS = b"\xff" * NODE_ID_BYTES
@@ -34,17 +39,10 @@ FACTS = b"\xff" * NODE_ID_BYTES
 # once.
 NOBODY = b"\xfe" * NODE_ID_BYTES
 
-Text = Annotated[str, Meta(max_length=256)]
-NodeId = Annotated[bytes, Meta(min_length=NODE_ID_BYTES, max_length=NODE_ID_BYTES)]
-WallMs = Annotated[int, Meta(ge=0, le=2**63 - 1)]
-Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 Origin = Annotated[bytes, Meta(max_length=NODE_ID_BYTES)]
 Key = Annotated[bytes, Meta(max_length=40)]
 Hops = Annotated[int, Meta(ge=0, le=16)]
 Fingerprint = Annotated[bytes, Meta(min_length=16, max_length=16)]
-
-TOKEN_BUCKETS, TOKEN_HASH_BYTES = 64, 8
-BucketHashes = Annotated[bytes, Meta(max_length=TOKEN_BUCKETS * TOKEN_HASH_BYTES)]
 
 # Our own frames hold at most 2,400. Unlimited, one could hold 200,000 tiny records, and take a hundred times
 # its size in memory when decoded.
@@ -92,6 +90,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     public_url: Text = ""  # the sender as clients see it, if its user has said so
     access: Count = 0  # bits: 1 the others are valid, 2 anybody may read there, 4 anybody may post
     tokens: BucketHashes = b""  # of the sender's token table; empty if that is
+    registry: BucketHashes = b""  # the same for its registry
 
 
 class Ready(msgspec.Struct, frozen=True, array_like=True):
@@ -275,8 +274,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True):
 Members = Annotated[list[Member], Meta(max_length=1024)]
 
 
-WORD_CHARS_MAX, PROFILE_FEATURES_MAX = 64, 4
-Word = Annotated[str, Meta(max_length=WORD_CHARS_MAX)]
+PROFILE_FEATURES_MAX = 4
 
 
 class Profile(msgspec.Struct, frozen=True, array_like=True):
@@ -348,8 +346,6 @@ class Shuffled(msgspec.Struct, frozen=True, array_like=True):
     path: Path  # the nodes through which the answer must still go; the next one is at the end
 
 
-ContentHash = Annotated[bytes, Meta(min_length=DIGEST_BYTES, max_length=DIGEST_BYTES)]
-
 # Asks a file's origin for any chunk that it has given to nobody yet, as in BitTorrent's super-seeding.
 NEXT_CHUNK = -1
 
@@ -399,75 +395,6 @@ class ChunkAnswer(msgspec.Struct, frozen=True, array_like=True):
     data: bytes | None
 
 
-Prefixes = Annotated[tuple[str, ...], Meta(max_length=32)]
-
-
-class WireEntry(msgspec.Struct, frozen=True, array_like=True):
-    """See `cluster.tokens.entry.Entry`. A new field needs a new feature: a node that dropped it would allow
-    more than was meant.
-    """
-
-    key: ContentHash
-    name: str
-    read: Prefixes
-    post: Prefixes
-    retract: Prefixes
-    encode: bool
-    expires_ms: WallMs | None
-    created_ms: WallMs
-    added_on: str
-    password_hash: str
-    anonymous: bool
-    revoked: bool
-
-
-# At most 300 kB, and about 2 ms of work.
-TOKEN_ENTRIES_MAX = 128
-POLL_KEYS_MAX = 1_024
-
-
-class TokenEntries(msgspec.Struct, frozen=True, array_like=True):
-    """Entries to merge. Without `more`, the receiver now has all that the sender has."""
-
-    entries: Annotated[list[WireEntry], Meta(max_length=TOKEN_ENTRIES_MAX)]
-    more: bool
-
-
-class TokenHash(msgspec.Struct, frozen=True, array_like=True):
-    """The hash of the sender's token table. A receiver with another one answers `TokenWant`."""
-
-    hash: Annotated[bytes, Meta(min_length=TOKEN_HASH_BYTES, max_length=TOKEN_HASH_BYTES)]
-
-
-class TokenWant(msgspec.Struct, frozen=True, array_like=True):
-    """Request the entries of the buckets whose hashes differ from these."""
-
-    hashes: BucketHashes
-
-
-class TokenPoll(msgspec.Struct, frozen=True, array_like=True):
-    """Ask every node to answer once it holds these keys, as revoked if `revoked`."""
-
-    origin: NodeId
-    number: Count
-    keys: Annotated[bytes, Meta(max_length=POLL_KEYS_MAX * DIGEST_BYTES)]
-    revoked: bool
-
-
-class TokenAnswer(msgspec.Struct, frozen=True, array_like=True):
-    """`node` holds the keys of a `TokenPoll`."""
-
-    origin: NodeId
-    number: Count
-    node: NodeId
-    name: Text
-    state: Word  # `saved`, `memory` without a data directory, or `failed` if it could not save them
-    access: Count  # see `Hello.access`
-    relayed: Count = 0  # how often; ends a loop
-
-
-TokenMessage = TokenEntries | TokenHash | TokenWant | TokenPoll | TokenAnswer
-
 # Append only: the position in this union, from 1, is the type number on the wire.
 Message = (
     Hello
@@ -499,4 +426,5 @@ Message = (
     | Gone
     | Links
     | TokenMessage
+    | RegistryMessage
 )

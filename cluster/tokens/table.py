@@ -4,12 +4,14 @@ Of two entries with one key, the greater in (revoked, digest) stays. That is a t
 commutative, associative and idempotent, and needs no clock.
 """
 
-from collections.abc import Container, Iterable, Iterator
-from hashlib import sha256
+from collections.abc import Container
 
 import msgspec
 
-from cluster.protocol.messages import TOKEN_BUCKETS, TOKEN_HASH_BYTES, WireEntry
+from cluster.protocol.codec import split_digests
+from cluster.protocol.messages import TOKENS_FEATURE, Hello
+from cluster.protocol.table_messages import TokenAnswer, TokenHash, TokenPoll, TokenWant, WireEntry
+from cluster.tables.table import Table
 from cluster.tokens.entry import Entry
 
 # From here on a node refuses to add. Revoked entries count, because they stay for ever.
@@ -22,76 +24,35 @@ def to_wire(entry: Entry) -> WireEntry:
     return WireEntry(*(getattr(entry, field) for field in WireEntry.__struct_fields__))
 
 
-def from_wire(wire: WireEntry) -> Entry:
-    """Raises ValueError."""
-    return Entry(**msgspec.structs.asdict(wire))
+class TokenTable(Table[Entry]):
+    """`local` has the keys that hold on this node only. Even a full table takes their revocations."""
 
+    feature = TOKENS_FEATURE
+    hash_message, want_message, answer_message = TokenHash, TokenWant, TokenAnswer
+    local: Container[bytes] = ()
 
-def digest_of(entry: Entry) -> int:
-    return int.from_bytes(sha256(msgspec.msgpack.encode(to_wire(entry))).digest()[:TOKEN_HASH_BYTES])
+    def bucket_of(self, key: bytes) -> int:
+        return key[0]
 
+    def supersedes(self, new: Entry, held: Entry) -> bool:
+        return new != held and (new.revoked, self.digest_of(new)) > (held.revoked, self.digest_of(held))
 
-def supersedes(new: Entry, held: Entry) -> bool:
-    return new != held and (new.revoked, digest_of(new)) > (held.revoked, digest_of(held))
+    def has_room(self, new: Entry, held: Entry | None) -> bool:
+        # Ignoring a revocation is safe here: the table never shrinks, so it will not take the token.
+        return held is not None or len(self) < MERGED_MAX or (new.revoked and new.key in self.local)
 
+    def to_wire(self, entry: Entry) -> WireEntry:
+        return to_wire(entry)
 
-class Table:
-    """Attributes:
-    version: rises with each change.
-    local: keys that hold on this node only. Even a full table takes their revocations.
-    """
+    def from_wire(self, wire: WireEntry) -> Entry:
+        return Entry(**msgspec.structs.asdict(wire))
 
-    def __init__(self, entries: Iterable[Entry] = ()) -> None:
-        self._buckets: list[dict[bytes, Entry]] = [{} for _ in range(TOKEN_BUCKETS)]
-        self._hashes = [0] * TOKEN_BUCKETS  # each the XOR of its entries' digests
-        self._count = 0
-        self.version = 0
-        self.local: Container[bytes] = ()
-        for entry in entries:
-            self.merge(entry, bounded=False)
+    def hashes_in(self, hello: Hello) -> bytes:
+        return hello.tokens
 
-    def __len__(self) -> int:
-        return self._count
+    def wanted_by(self, poll: TokenPoll) -> list[tuple[bytes, bool]]:
+        return [(key, poll.revoked) for key in split_digests(poll.keys)]
 
-    def __iter__(self) -> Iterator[Entry]:
-        return (entry for bucket in self._buckets for entry in bucket.values())
-
-    def get(self, key: bytes) -> Entry | None:
-        return self._buckets[key[0] % TOKEN_BUCKETS].get(key) if key else None
-
-    def merge(self, entry: Entry, *, bounded: bool) -> bool:
-        """Return whether the table changed."""
-        at = entry.key[0] % TOKEN_BUCKETS
-        held = self._buckets[at].get(entry.key)
-        if held is None:
-            # Ignoring a revocation is safe here: the table never shrinks, so it will not take the token.
-            if bounded and self._count >= MERGED_MAX and not (entry.revoked and entry.key in self.local):
-                return False
-            self._count += 1
-        elif supersedes(entry, held):
-            self._hashes[at] ^= digest_of(held)
-        else:
-            return False
-        self._buckets[at][entry.key] = entry
-        self._hashes[at] ^= digest_of(entry)
-        self.version += 1
-        return True
-
-    @property
-    def hashes(self) -> bytes:
-        """The hashes of all buckets, joined; empty for an empty table."""
-        return b"".join(each.to_bytes(TOKEN_HASH_BYTES) for each in self._hashes) if self._count else b""
-
-    @property
-    def hash(self) -> bytes:
-        return sha256(self.hashes).digest()[:TOKEN_HASH_BYTES]
-
-    def differing(self, hashes: bytes) -> list[Entry]:
-        """Return the entries that a table with these `hashes` may lack."""
-        ours, size = self.hashes, TOKEN_HASH_BYTES
-        return [
-            entry
-            for at, bucket in enumerate(self._buckets)
-            if ours[at * size : (at + 1) * size] != hashes[at * size : (at + 1) * size]
-            for entry in bucket.values()
-        ]
+    def holds(self, wanted: tuple[bytes, bool]) -> bool:
+        key, revoked = wanted
+        return (held := self.get(key)) is not None and held.revoked >= revoked

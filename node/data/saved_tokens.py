@@ -1,86 +1,22 @@
-"""The token table in the data directory.
+"""The token table in the data directory."""
 
-JSON lines: a header with the format's version and the SHA-256 of the rest, then one entry a line. Without
-the checksum, a flipped bit could widen a prefix, and a lost line revive a token. The header also has the
-fingerprints of the cluster keys, so that a data directory brings no tokens into another cluster.
-"""
-
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from hashlib import sha256
+from collections.abc import Callable
 from pathlib import Path
 
-import msgspec
-import structlog
-
 from cluster.tokens.entry import Entry
-from storage import system
-from storage.data_dir import TOKENS_NAME, replace_file
-
-_log = structlog.get_logger("dayfly.node")
-
-VERSION = 1
-SET_ASIDE_NAME = "tokens-unreadable.jsonl"
-OTHER_KEY_NAME = "tokens-other-key.jsonl"
+from node.data.saved_table import SavedTable
+from storage.data_dir import TOKENS_NAME
 
 
-class _Header(msgspec.Struct, omit_defaults=True):
-    version: int
-    sha256: str = ""
-    keys: list[str] = []
+class SavedTokens(SavedTable[Entry]):
+    unreadable = "cannot read the saved tokens; they are refused until a peer has sent its table"
+    of_other_key = "the saved tokens belong to another cluster key; only those that peers send are valid"
 
-
-class SavedTokens:
     def __init__(self, data_dir: Path, keys: Callable[[], list[str]] = list) -> None:
-        self._keys = keys
-        self.path = data_dir / TOKENS_NAME
+        super().__init__(data_dir / TOKENS_NAME, Entry, keys)
 
-    def read(self) -> list[Entry]:
-        """A file that cannot be read counts as empty, and is set aside."""
-        try:
-            data = self.path.read_bytes()
-            saved_keys, entries = _decode(data)
-        except FileNotFoundError:
-            return []
-        except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
-            with suppress(OSError):
-                system.replace(self.path, self.path.with_name(SET_ASIDE_NAME))
-            _log.error(
-                "cannot read the saved tokens; they are refused until a peer has sent its table",
-                path=str(self.path),
-                error=str(error),
-                set_aside=SET_ASIDE_NAME,
-            )
-            return []
-        keys = self._keys()
-        if not keys or keys == saved_keys:
-            return entries
-        if saved_keys and set(saved_keys).isdisjoint(keys):
-            _log.warning(
-                "the saved tokens belong to another cluster key; only those that peers send are valid",
-                path=str(self.path),
-                set_aside=OTHER_KEY_NAME,
-            )
-            entries = [entry for entry in entries if entry.revoked]
-            with suppress(OSError):
-                replace_file(self.path.with_name(OTHER_KEY_NAME), data)
-        with suppress(OSError):  # the journal reports a bad disk
-            self.write(entries)
-        return entries
+    def _under_new_keys(self, data: bytes, saved_keys: list[str], entries: list[Entry]) -> list[Entry]:
+        return super()._under_new_keys(data, saved_keys, entries) if self._keys() else entries
 
-    def write(self, entries: Sequence[Entry], next_keys: Sequence[str] = ()) -> None:
-        """Blocks until the file is durable. Raises OSError."""
-        # One call for each entry, so that this thread lets the event loop run in between.
-        body = b"".join([msgspec.json.encode(entry) + b"\n" for entry in entries])
-        header = msgspec.json.encode(_Header(VERSION, sha256(body).hexdigest(), [*self._keys(), *next_keys]))
-        replace_file(self.path, header + b"\n" + body)
-
-
-def _decode(data: bytes) -> tuple[list[str], list[Entry]]:
-    first, _, body = data.partition(b"\n")
-    header = msgspec.json.decode(first, type=_Header)
-    if header.version != VERSION:
-        raise ValueError(f"its format is {header.version}, and this release reads only {VERSION}")
-    if header.sha256 != sha256(body).hexdigest():
-        raise ValueError("its checksum is wrong")
-    return header.keys, msgspec.json.Decoder(Entry).decode_lines(body)
+    def _valid_under_any_key(self, entries: list[Entry]) -> list[Entry]:
+        return [entry for entry in entries if entry.revoked]

@@ -78,6 +78,7 @@ class Config:
     private: bool = False
     tokens_file: Path | None = None
     secret_files: tuple[tuple[str, str], ...] = ()  # a setting's key and its `file:PATH`, to read again
+    down_after_s: float | None = None  # None if this machine is not watched
 
     @property
     def access(self) -> NodeAccess:
@@ -103,6 +104,7 @@ def load(gathered: Mapping[str, Sequence[SettingText]]) -> Config:
         found[key] = (default_host if is_default else host, port)
     found["ttl_ms"], found["sync_interval_s"] = found.pop("ttl"), found.pop("sync_interval")
     found["join_timeout_s"], found["video_max_s"] = found.pop("join_timeout"), found.pop("video_max")
+    found["down_after_s"] = found.pop("down_after")
     found["http_host"], found["http_origin"] = frozenset(found["http_host"]), frozenset(found["http_origin"])
     if url := found["public_url"]:
         found["http_host"] |= {(urlsplit(url).hostname or "").removesuffix(".")}
@@ -129,6 +131,7 @@ def _check_together(found: Mapping[str, Any], labels: Mapping[str, str]) -> None
         ("auth_user", "auth_password"),
         ("auth_password", "auth_user"),
         ("http_key", "http_cert"),
+        ("down_after", "data_dir"),
         ("ntfy_upstream_token", "ntfy_upstream"),
         ("ntfy_phone_url", "ntfy_upstream"),
     ):
@@ -147,6 +150,8 @@ def _check_together(found: Mapping[str, Any], labels: Mapping[str, str]) -> None
     if found["target"] and found["files"] == "off":
         raise ConfigError(f"{labels['target']}: this node accepts no files; set --files to on-demand")
     kind, has_keys = found["validator"], found["validator_key_file"] is not None
+    if found["down_after"] and kind == "ed25519":
+        raise ConfigError(f"{labels['down_after']}: with ed25519 no node can sign a notice; set it to off")
     if has_keys and kind == "md5":
         raise ConfigError(
             f"{labels['validator_key_file']}: md5 uses no keys; "

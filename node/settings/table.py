@@ -130,6 +130,9 @@ SETTINGS = (
         "auto: 5000, and no limit for clients on this machine. off: no limit."),
     Setting("data-dir", "", values.path, "FOLDER",
         "Folder in which to save records. Without it, a node forgets its records when it stops."),
+    Setting("down-after", "off", values.down_after_s, "DURATION",
+        "Watch this machine: if it is missing for so long, other watched machines post that it is down. "
+        "At least 10s. It needs --data-dir."),
     Setting("records-max", "1000000", values.positive, "COUNT",
         "Largest number of records on this node. A full node refuses new records."),
     Setting("bytes-max", "512MiB", values.bytes_max, "SIZE",

@@ -28,6 +28,9 @@ MESH_NODES_MIN, MESH_NODES_MAX = 4, 100
 
 SYNC_INTERVAL_S_MIN = 1.0
 
+# A shorter wait would report a node that restarts after a crash.
+DOWN_AFTER_S_MIN = 10.0
+
 # A longer one might not fit into an HTTP header.
 SECRET_CHARS_MAX = 1024
 
@@ -60,6 +63,18 @@ def sync_interval_s(text: str) -> float:
     if interval_s < SYNC_INTERVAL_S_MIN:
         raise ValueError(f"{text!r} is too short; use at least {SYNC_INTERVAL_S_MIN:.0f}s")
     return interval_s
+
+
+def down_after_s(text: str) -> float | None:
+    if text.strip().lower() == "off":
+        return None
+    try:
+        seconds = duration_s(text)
+    except ValueError as error:
+        raise ValueError(f"{error}; or off") from None
+    if seconds < DOWN_AFTER_S_MIN:
+        raise ValueError(f"{text!r} is too short; use at least {DOWN_AFTER_S_MIN:.0f}s, or off")
+    return seconds
 
 
 def http_address(text: str) -> tuple[str, int]:

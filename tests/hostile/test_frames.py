@@ -15,6 +15,7 @@ from typing import get_args
 import pytest
 
 from cluster.protocol import messages as m
+from cluster.protocol import table_messages as tm
 from cluster.protocol.codec import HELLO_BYTES_MAX, encode
 from tests.hostile.insider import Insider, batch
 from tests.hostile.siege import LONG, besieged, two_nodes
@@ -64,13 +65,18 @@ def every_message(rng: Random) -> list[m.Message]:
         m.Gone(bytes(32)),
         m.AskChunk(rng.randbytes(32), 1),
         m.ChunkAnswer(1, rng.randbytes(100)),
-        m.TokenEntries(
-            [m.WireEntry(id * 2, "a", ("a/",), (), (), False, None, now_ms, "b", "", False, False)], False
+        tm.TokenEntries(
+            [tm.WireEntry(id * 2, "a", ("a/",), (), (), False, None, now_ms, "b", "", False, False)], False
         ),
-        m.TokenHash(rng.randbytes(m.TOKEN_HASH_BYTES)),
-        m.TokenWant(rng.randbytes(m.TOKEN_BUCKETS * m.TOKEN_HASH_BYTES)),
-        m.TokenPoll(id, 1, rng.randbytes(64), True),
-        m.TokenAnswer(id, 1, id, "name", "saved", 0),
+        tm.TokenHash(rng.randbytes(tm.HASH_BYTES)),
+        tm.TokenWant(rng.randbytes(tm.BUCKETS * tm.HASH_BYTES)),
+        tm.TokenPoll(id, 1, rng.randbytes(64), True),
+        tm.TokenAnswer(id, 1, id, "name", "saved", 0),
+        tm.RegistryEntries([tm.RegistryEntry("member/a", now_ms, b'{"name":"a"}')], False),
+        tm.RegistryHash(rng.randbytes(tm.HASH_BYTES)),
+        tm.RegistryWant(rng.randbytes(tm.BUCKETS * tm.HASH_BYTES)),
+        tm.RegistryPoll(id, 1, [tm.KeyVersion("member/a", now_ms)]),
+        tm.RegistryAnswer(id, 1, id, "name", "saved", 0),
     ]
 
 

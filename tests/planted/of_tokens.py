@@ -1,8 +1,8 @@
 """Planted bugs in the token table."""
 
+from cluster.tables.exchange import Exchange
+from cluster.tables.polls import Polls
 from cluster.tokens import table
-from cluster.tokens.exchange import Exchange
-from cluster.tokens.polls import Polls
 from tests.planted.bug import Bug, case
 from tests.sim import test_tokens as tokens
 
@@ -10,22 +10,26 @@ STORY = case(tokens.run_story, 1)
 
 
 def last_writer_wins(patch):
-    patch.setattr(table, "supersedes", lambda new, held: new != held)
+    patch.setattr(table.TokenTable, "supersedes", lambda self, new, held: new != held)
 
 
 def no_table_on_a_new_link(patch):
     original = Exchange.link_up
 
-    def link_up(self, event, now, *, starting):
-        first, *rest = original(self, event, now, starting=starting)
-        return [type(first)(first.peer, []), *rest]
+    def link_up(self, event, now, *, awaited):
+        if not (effects := original(self, event, now, awaited=awaited)):
+            return []
+        first, *rest = effects
+        return [type(first)(first.peer, first.table, []), *rest]
 
     patch.setattr(Exchange, "link_up", link_up)
 
 
 def failed_write_counts(patch):
     original = Polls.saved
-    patch.setattr(Polls, "saved", lambda self, event: original(self, type(event)(event.version, ok=True)))
+    patch.setattr(
+        Polls, "saved", lambda self, event: original(self, type(event)(event.table, event.version, ok=True))
+    )
 
 
 BUGS = (

@@ -356,8 +356,8 @@ class Host(StoreReplica):
                 self.met.clear()
             case io.NotifyWaiter():
                 pass  # tests read the counters directly
-            case io.SendTokens():
-                self._link(effect.peer, "tokens").outbox.serve_tokens(effect.entries)
+            case io.SendEntries():
+                self._link(effect.peer, effect.table).outbox.serve_entries(effect.table, effect.entries)
 
     def _send(self, peer: bytes, message: Message) -> None:
         link = self._link(peer, type(message).__name__)

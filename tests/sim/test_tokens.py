@@ -9,11 +9,14 @@ from msgspec import structs
 
 from cluster.protocol import engine_io as io
 from cluster.protocol import messages as m
+from cluster.protocol import table_messages as tm
 from cluster.status import peer_views
-from cluster.tokens import polls, table
+from cluster.tables import polls
+from cluster.tables.confirmation import summarise
+from cluster.tokens import table
 from cluster.tokens.access import NodeAccess
-from cluster.tokens.confirmation import old_nodes, summarise
 from cluster.tokens.entry import Entry, key_of
+from cluster.tokens.service import old_nodes
 from tests.sim.host import SYNC_INTERVAL_S, Host
 from tests.sim.world import Machine, World
 
@@ -46,8 +49,8 @@ class TokenHost(Host):
     def change(self, entry):
         """Return the number of the poll."""
         number = self.world.rng.getrandbits(60)
-        self.feed(io.ChangeTokens([entry]))
-        self.feed(io.PollTokens(number, [entry.key], entry.revoked))
+        self.feed(io.ChangeTable("tokens", [entry]))
+        self.feed(io.PollTable("tokens", tm.TokenPoll(self.node_id, number, entry.key, entry.revoked)))
         return number
 
     def confirmation(self, number):
@@ -64,9 +67,9 @@ class TokenHost(Host):
         return super().admit(records, peer)
 
     def _carry_out(self, effect):
-        if isinstance(effect, io.TokensChanged):
+        if isinstance(effect, io.TableChanged):
             assert {e.key for e in effect.replaced if e.revoked} <= self.revoked, "a revocation was undone"
-        elif isinstance(effect, io.SaveTokens) and self.disk is not None:
+        elif isinstance(effect, io.SaveTable) and self.disk is not None:
             self.world.at(self.world.now_s + self.world.rng.uniform(0, 0.3), lambda: self.do(self._save))
         super()._carry_out(effect)
 
@@ -74,7 +77,7 @@ class TokenHost(Host):
         ok = self.world.rng.random() >= self.failures
         if ok:
             self.disk.update({entry.key: entry for entry in self.table})
-        self.feed(io.TokensSaved(self.table.version, ok))
+        self.feed(io.TableSaved("tokens", self.table.version, ok))
 
 
 def machines(count):
@@ -185,7 +188,7 @@ def test_a_sync_round_repairs_a_lost_push():
 def test_a_starting_node_waits_for_the_table_of_a_linked_peer():
     world, (first,) = chain(TokenHost)
     first.change(replace(ONCALL, revoked=True))
-    world.loss = {m.Message.__args__.index(m.TokenEntries) + 1: 1.0}
+    world.loss = {m.Message.__args__.index(tm.TokenEntries) + 1: 1.0}
     late = TokenHost(world, machines(2)[1], (first.address,), {ONCALL.key: ONCALL})
     world.run(40)
     assert (late.engine.ready, late.engine.tokens_ready) == (True, False)
@@ -199,17 +202,17 @@ def test_junk_is_bounded_or_ends_the_link(monkeypatch):
     world, (host, peer) = chain(TokenHost, TokenHost)
     for n in range(2 * polls.POLLS_MAX):
         for message in (
-            m.TokenEntries(
+            tm.TokenEntries(
                 [table.to_wire(replace(ONCALL, key=key_of(str(n)), revoked=n % 2 == 0))], more=True
             ),
-            m.TokenPoll(peer.node_id, n, key_of("unknown"), revoked=True),
-            m.TokenAnswer(host.node_id, n, n.to_bytes(16), "nobody", "saved", 2**60),
-            m.TokenWant(bytes(n % 100)),
+            tm.TokenPoll(peer.node_id, n, key_of("unknown"), revoked=True),
+            tm.TokenAnswer(host.node_id, n, n.to_bytes(16), "nobody", "saved", 2**60),
+            tm.TokenWant(bytes(n % 100)),
         ):
             host.feed(io.MessageReceived(peer.node_id, message))
     assert (len(host.table), len(host.engine.tokens.polls._polls)) == (10, polls.POLLS_MAX)
     world.run(polls.POLL_S + SYNC_INTERVAL_S)
     assert (host.engine.tokens.polls._polls, len(host.links)) == ({}, 1)
     invalid = structs.replace(table.to_wire(ONCALL), read=("x" * 5_000,))
-    host.feed(io.MessageReceived(peer.node_id, m.TokenEntries([invalid], more=False)))
+    host.feed(io.MessageReceived(peer.node_id, tm.TokenEntries([invalid], more=False)))
     assert not host.links

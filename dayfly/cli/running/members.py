@@ -131,6 +131,7 @@ class Members:
             # beside a token that came over them.
             late = self._names_besides(kept)
             node.tokens.revoke_for_keys(late, [key.fingerprint for key in keys])
+            cluster.registry.save_for_keys([key.fingerprint for key in keys])
             revoked += late
             retired = [*_retired(path), *cluster.security.accepted][-RETIRED_MAX:]
             lines = [*(key.line for key in keys), *(_RETIRED + old for old in retired)]

@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.protocol import messages as m
+from cluster.protocol import table_messages as tm
 from cluster.protocol.codec import (
     BATCH_BYTES,
     FRAME_BYTES_MAX,
@@ -34,9 +35,10 @@ hops = st.integers(0, 16)
 digests = st.lists(st.binary(min_size=32, max_size=32), max_size=5).map(b"".join)
 prefixes = st.lists(texts, max_size=2).map(tuple)
 entries = st.builds(
-    m.WireEntry, st.binary(min_size=32, max_size=32), texts, prefixes, prefixes, prefixes, st.booleans(),
+    tm.WireEntry, st.binary(min_size=32, max_size=32), texts, prefixes, prefixes, prefixes, st.booleans(),
     st.none() | counts, counts, texts, texts, st.booleans(), st.booleans(),
 )  # fmt: skip
+registry_entries = st.builds(tm.RegistryEntry, texts.filter(bool), counts, st.binary(max_size=20))
 messages = st.one_of(
     st.builds(
         m.Hello, counts, counts, st.lists(texts, max_size=3), ids, counts, texts, texts,
@@ -61,11 +63,14 @@ messages = st.one_of(
     st.builds(m.Shuffled, members, paths),
     st.builds(m.Confirm, ids, counts, digests.filter(bool), counts, st.booleans()),
     st.builds(m.Held, ids, counts, st.lists(st.integers(0, 65_535), max_size=5)),
-    st.builds(m.TokenEntries, st.lists(entries, max_size=2), st.booleans()),
-    st.builds(m.TokenHash, st.binary(min_size=8, max_size=8)),
-    st.builds(m.TokenWant, digests),
-    st.builds(m.TokenPoll, ids, counts, digests, st.booleans()),
-    st.builds(m.TokenAnswer, ids, counts, ids, texts, texts, counts),
+    st.builds(tm.TokenEntries, st.lists(entries, max_size=2), st.booleans()),
+    st.builds(tm.TokenHash, st.binary(min_size=8, max_size=8)),
+    st.builds(tm.TokenWant, digests),
+    st.builds(tm.TokenPoll, ids, counts, digests, st.booleans()),
+    st.builds(tm.TokenAnswer, ids, counts, ids, texts, texts, counts),
+    st.builds(tm.RegistryEntries, st.lists(registry_entries, max_size=2), st.booleans()),
+    st.builds(tm.RegistryPoll, ids, counts, st.just([tm.KeyVersion("member/a", 1)])),
+    st.builds(tm.RegistryAnswer, ids, counts, ids, texts, texts, counts),
 )  # fmt: skip
 
 
@@ -133,7 +138,8 @@ def test_every_message_keeps_its_number() -> None:
     first = "Hello Ready Bye Ping Pong Push IHave Want Reconcile Reconciled Fetch Page Peers Prune Graft"
     then = "ForwardJoin Shuffle Shuffled Ack Confirm Held Have OpenLine AskChunk ChunkAnswer Alive Gone Links"
     tokens = "TokenEntries TokenHash TokenWant TokenPoll TokenAnswer"
-    assert f"{first} {then} {tokens}".split() == [kind.__name__ for kind in get_args(m.Message)]
+    registry = tokens.replace("Token", "Registry")
+    assert f"{first} {then} {tokens} {registry}".split() == [kind.__name__ for kind in get_args(m.Message)]
 
 
 def test_unknown_fields_at_the_end_are_ignored() -> None:

@@ -12,12 +12,13 @@ from cluster.engine import readiness
 from cluster.keys.cluster_key import ClusterKey
 from cluster.protocol import engine_io as io
 from cluster.protocol import messages as m
-from cluster.tokens import service
+from cluster.protocol import table_messages as tm
+from cluster.tables import service
 from cluster.tokens.access import NodeAccess
 from cluster.tokens.entry import Entry, key_of
 from cluster.tokens.service import Confirmation, NoTableError, TableFullError
 from cluster.tokens.table import ENTRIES_MAX, to_wire
-from node.data import saved_tokens
+from node.data import saved_table
 from node.node import Node
 from storage import open_store
 from tests.cluster.peer import ScriptedPeer, config, running, until
@@ -101,7 +102,7 @@ def use_keys(folder, letters):
 async def test_saved_tokens_follow_a_rotation_but_do_not_enter_another_cluster(start, tmp_path):
     ended = Entry(key_of("ended"), "ended", revoked=True)
     async with start("a", disk=True) as a:
-        a.cluster.feed(io.ChangeTokens([ended]))
+        a.cluster.feed(io.ChangeTable("tokens", [ended]))
         await a.tokens.add(ONCALL)
         use_keys(tmp_path, b"l")
         a.rekey()
@@ -153,7 +154,7 @@ async def test_a_full_disk_does_not_confirm_until_it_has_room(start, monkeypatch
     async with start("a") as a, start("b", a, disk=True) as b:
         await a.tokens.add(ONCALL)
         with monkeypatch.context() as patch:
-            patch.setattr(saved_tokens, "replace_file", full)
+            patch.setattr(saved_table, "replace_file", full)
             assert await a.tokens.revoke("oncall") == Confirmation(("a",), ("b",), has_disk=True, count=1)
             assert is_revoked(b)
         assert await a.tokens.revoke("oncall") == Confirmation(("a", "b"), saved=True, has_disk=True)
@@ -193,7 +194,7 @@ async def test_a_full_table_refuses_additions_and_is_copied_and_revoked(start, m
     monkeypatch.setattr(service, "CONFIRM_S", 60)
     many = [replace(ONCALL, key=key_of(str(n)), post=("x" * 200,)) for n in range(ENTRIES_MAX)]
     async with start("a") as a:
-        a.cluster.feed(io.ChangeTokens(many))
+        a.cluster.feed(io.ChangeTable("tokens", many))
         with pytest.raises(TableFullError, match="16,384"):
             await a.tokens.add(ONCALL)
         async with start("b", a, disk=True) as b:
@@ -211,7 +212,7 @@ async def test_without_a_cluster_key_there_is_no_table():
                 await change()
         peer = await ScriptedPeer.connect(node)
         assert m.TOKENS_FEATURE not in (await peer.link(node, features=[m.TOKENS_FEATURE])).features
-        await peer.send(m.TokenEntries([to_wire(ONCALL)], more=False), m.Want(bytes(32)))
+        await peer.send(tm.TokenEntries([to_wire(ONCALL)], more=False), m.Want(bytes(32)))
         while not isinstance(await peer.receive(), m.Gone):
             pass
         assert (node.tokens.entries(), node.tokens.is_ready) == ([], True)

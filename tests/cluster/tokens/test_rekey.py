@@ -10,12 +10,12 @@ from api.routes.admin import InviteError
 from cluster.engine import readiness
 from cluster.keys.cluster_key import ClusterKey
 from cluster.protocol import engine_io as io
-from cluster.tokens import service
+from cluster.tables import service
 from cluster.tokens.entry import Entry, key_of
 from dayfly.cli.running import members
 from dayfly.cli.running.members import Members
 from node.client.admin_messages import RekeyRequest
-from node.data import saved_tokens
+from node.data import saved_table
 from node.node import Node
 from storage import open_store
 from storage.data_dir import replace_file
@@ -76,13 +76,13 @@ async def test_no_crash_leaves_the_new_key_with_a_token_of_the_removed_machine(s
 
         async def revoke_and_get_one_more(name):
             confirmation = await revoke(name)
-            gone.cluster.feed(io.ChangeTokens([LATE]))
+            gone.cluster.feed(io.ChangeTable("tokens", [LATE]))
             await until(lambda: a.tokens.get(LATE.key), "the late token arrives")
             return confirmation
 
         with monkeypatch.context() as patch:
             patch.setattr(a.tokens, "revoke", revoke_and_get_one_more)
-            for module in (members, saved_tokens):
+            for module in (members, saved_table):
                 patch.setattr(module, "replace_file", write_and_copy)
             assert (await Members(a).rekey(REMOVE)).revoked == ["held", "late"]
 

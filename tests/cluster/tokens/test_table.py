@@ -8,8 +8,8 @@ import pytest
 
 from cluster.tokens import table as module
 from cluster.tokens.entry import Entry, format_prefix, is_token, key_of, new_token, parse_prefix
-from cluster.tokens.table import Table, from_wire, to_wire
-from node.data.saved_tokens import SET_ASIDE_NAME, SavedTokens
+from cluster.tokens.table import TokenTable, to_wire
+from node.data.saved_tokens import SavedTokens
 from tests.releases.write_data import DATA, TOKENS
 
 A, B, C = (Entry(key_of(name), name, read=("alerts/",)) for name in "abc")
@@ -52,27 +52,27 @@ def test_the_merge_depends_on_neither_order_nor_repetition():
     versions = [replace(e, post=(p,), revoked=r) for e in (A, B, C) for p in "xyz" for r in (False, True)]
     for _ in range(200):
         given = rng.sample(versions, 6)
-        one, other = Table(given), Table(rng.sample(given * 2, 12))
+        one, other = TokenTable(given), TokenTable(rng.sample(given * 2, 12))
         assert (set(one), one.hash, one.differing(other.hashes)) == (set(other), other.hash, [])
         assert {e.key for e in one if e.revoked} == {e.key for e in given if e.revoked}
 
 
 def test_only_differing_buckets_are_sent():
-    table = Table([A, B, C])
-    assert table.differing(Table([A, replace(B, revoked=True), C]).hashes) == [B]
+    table = TokenTable([A, B, C])
+    assert table.differing(TokenTable([A, replace(B, revoked=True), C]).hashes) == [B]
     assert set(table.differing(b"")) == set(table.differing(b"junk")) == {A, B, C}
 
 
 def test_a_full_table_takes_only_the_revocations_that_matter(monkeypatch):
     monkeypatch.setattr(module, "MERGED_MAX", 1)
-    table = Table([A])
+    table = TokenTable([A])
     table.local = {C.key}
     offered = [B, C, *(replace(entry, revoked=True) for entry in (A, B, C))]
     assert [table.merge(entry, bounded=True) for entry in offered] == [False, False, True, False, True]
 
 
 def test_every_field_survives_the_wire_and_the_disk(tmp_path):
-    assert [from_wire(to_wire(entry)) for entry in TOKENS] == TOKENS
+    assert [TokenTable().from_wire(to_wire(entry)) for entry in TOKENS] == TOKENS
     SavedTokens(tmp_path).write(TOKENS)
     assert SavedTokens(tmp_path).read() == TOKENS
     assert SavedTokens(tmp_path).path.stat().st_mode & 0o077 == 0
@@ -98,4 +98,4 @@ def test_a_damaged_file_counts_as_empty_and_is_kept(tmp_path: Path, damage):
     saved, damaged = SavedTokens(tmp_path), damage((DATA / "tokens-v1.jsonl").read_bytes())
     saved.path.write_bytes(damaged)
     assert saved.read() == []
-    assert (tmp_path / SET_ASIDE_NAME).read_bytes() == damaged
+    assert (tmp_path / "tokens-unreadable.jsonl").read_bytes() == damaged

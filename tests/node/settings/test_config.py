@@ -66,6 +66,7 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "files": ("all", "off", "on-demand", "on-demand"),
     "files_max": ("1GiB", "2GB", "3TiB", 3 << 40),
     "file_rate": ("1MB", "2MiB", "3MB/s", 3_000_000),
+    "down_after": ("10s", "off", "2m", 120),
     "attachment_max": ("1MB", "off", "3MiB", 3 << 20),
     "target": ("http://a", "http://b", "http://c", (parse_target("http://c"),)),
     "encoders": ("2", "3", "0", 0),
@@ -87,6 +88,7 @@ TOGETHER: dict[str, dict[str, Sequence[str]]] = {
     "ntfy_upstream": {"public_url": ["http://x"]},
     "ntfy_upstream_token": {"public_url": ["http://x"], "ntfy_upstream": ["http://y"]},
     "ntfy_phone_url": {"ntfy_upstream": ["http://y"]},
+    "down_after": {"data_dir": ["x"]},
     "tokens_file": {"private": ["true"]},
     "auth_user": {"auth_password": ["x"]},
     "auth_password": {"auth_user": ["x"]},
@@ -98,6 +100,7 @@ TOGETHER: dict[str, dict[str, Sequence[str]]] = {
 ATTRIBUTES = {
     "ttl": "ttl_ms",
     "sync_interval": "sync_interval_s",
+    "down_after": "down_after_s",
     "join_timeout": "join_timeout_s",
     "video_max": "video_max_s",
 }

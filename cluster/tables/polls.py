@@ -1,4 +1,4 @@
-"""Ask all nodes whether they hold a change of the token table.
+"""Ask all nodes whether they hold a change of a table.
 
 A poll is flooded, and each answer goes back the way that the poll came, so this needs no routing table. A
 node answers once it holds the keys and has tried to save them.
@@ -6,14 +6,18 @@ node answers once it holds the keys and has tried to save them.
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
+from typing import Any
 
 from msgspec.structs import replace
 
 from cluster.protocol import engine_io as io
-from cluster.protocol import messages as m
-from cluster.protocol.codec import split_digests
+from cluster.protocol import table_messages as m
 from cluster.protocol.engine_io import Effect, Now
-from cluster.tokens.table import Table
+from cluster.protocol.messages import Hello
+from cluster.tables.table import Table
+
+_PollMessage = m.TokenPoll | m.RegistryPoll
+Answer = m.TokenAnswer | m.RegistryAnswer
 
 # How long a poll is kept: longer than anybody waits for it.
 POLL_S = 30.0
@@ -22,25 +26,25 @@ POLLS_MAX = 256
 ANSWERS_MAX = 16_384
 RELAYS_MAX = 64
 
-# The values of `TokenAnswer.state`.
+# The values of `TableAnswer.state`.
 SAVED, IN_MEMORY, NOT_SAVED = "saved", "memory", "failed"
 
 
 @dataclass(slots=True)
 class _Poll:
-    message: m.TokenPoll
+    message: _PollMessage
     sender: bytes | None  # None if it is ours
     ends_s: float
-    missing: list[bytes]
+    missing: list[Any]  # see `Table.wanted_by`
     version: int | None = None  # of the first table that had all keys
     answered: bool = False
-    answers: dict[bytes, m.TokenAnswer] = field(default_factory=dict[bytes, m.TokenAnswer])
+    answers: dict[bytes, Answer] = field(default_factory=dict[bytes, Answer])
 
 
 class Polls:
     """`saved_version` is the version of the table on the disk, or None on a node without one."""
 
-    def __init__(self, node_id: bytes, table: Table, peers: Collection[bytes]) -> None:
+    def __init__(self, node_id: bytes, table: Table[Any], peers: Collection[bytes]) -> None:
         self._node_id = node_id
         self._table = table
         self._peers = peers  # a live view
@@ -48,20 +52,18 @@ class Polls:
         self._name, self._access = "", 0
         self.saved_version: int | None = None
 
-    def introduce(self, ours: m.Hello) -> None:
+    def introduce(self, ours: Hello) -> None:
         self._name, self._access = ours.name, ours.access
 
-    def answers(self, number: int) -> dict[bytes, m.TokenAnswer]:
+    def answers(self, number: int) -> dict[bytes, Answer]:
         """Return the answers to our poll by node, our own included."""
         poll = self._polls.get((self._node_id, number))
         return {} if poll is None else poll.answers
 
-    def start(self, event: io.PollTokens, now: Now) -> list[Effect]:
-        return self._open(
-            m.TokenPoll(self._node_id, event.number, b"".join(event.keys), event.revoked), None, now
-        )
+    def start(self, message: _PollMessage, now: Now) -> list[Effect]:
+        return self._open(message, None, now)
 
-    def asked(self, peer: bytes, message: m.TokenPoll, now: Now) -> list[Effect]:
+    def asked(self, peer: bytes, message: _PollMessage, now: Now) -> list[Effect]:
         known = message.origin == self._node_id or (message.origin, message.number) in self._polls
         return [] if known else self._open(message, peer, now)
 
@@ -70,19 +72,19 @@ class Polls:
         self.expire(now)
         return [io.Send(peer, poll.message) for poll in list(self._polls.values())[-16:]]
 
-    def answered(self, answer: m.TokenAnswer) -> list[Effect]:
+    def answered(self, answer: Answer) -> list[Effect]:
         poll = self._polls.get((answer.origin, answer.number))
         if poll is None or answer.relayed >= RELAYS_MAX:
             return []
         if poll.sender is None:
             if len(poll.answers) < ANSWERS_MAX:
                 poll.answers[answer.node] = answer
-            return [io.TokensChanged((), ())]
+            return [io.TableChanged(self._table.feature)]
         if poll.sender not in self._peers:
             return []
         return [io.Send(poll.sender, replace(answer, relayed=answer.relayed + 1))]
 
-    def saved(self, event: io.TokensSaved) -> list[Effect]:
+    def saved(self, event: io.TableSaved) -> list[Effect]:
         if event.ok:
             self.saved_version = event.version
         return self.answer_due(tried_version=event.version)
@@ -97,20 +99,19 @@ class Polls:
                 return
             del self._polls[oldest]
 
-    def _open(self, message: m.TokenPoll, sender: bytes | None, now: Now) -> list[Effect]:
-        poll = _Poll(message, sender, now.s + POLL_S, split_digests(message.keys))
+    def _open(self, message: _PollMessage, sender: bytes | None, now: Now) -> list[Effect]:
+        poll = _Poll(message, sender, now.s + POLL_S, list(self._table.wanted_by(message)))
         self._polls[message.origin, message.number] = poll
         self.expire(now)
         onward = [io.Send(peer, message) for peer in self._peers if peer not in (sender, message.origin)]
         # After a failure, the disk is tried again for each poll.
-        return [*onward, io.SaveTokens(), *self._answer(poll, -1)]
+        return [*onward, io.SaveTable(self._table.feature), *self._answer(poll, -1)]
 
     def _answer(self, poll: _Poll, tried_version: int) -> list[Effect]:
         if poll.answered:
             return []
         while poll.missing:
-            held = self._table.get(poll.missing[-1])
-            if held is None or held.revoked < poll.message.revoked:
+            if not self._table.holds(poll.missing[-1]):
                 return []
             poll.missing.pop()
         if poll.version is None:
@@ -125,5 +126,7 @@ class Polls:
             return []
         poll.answered, asked = True, poll.message
         return self.answered(
-            m.TokenAnswer(asked.origin, asked.number, self._node_id, self._name, state, self._access)
+            self._table.answer_message(
+                asked.origin, asked.number, self._node_id, self._name, state, self._access
+            )
         )

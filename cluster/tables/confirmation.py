@@ -3,11 +3,9 @@
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from cluster.membership.roster import Roster
-from cluster.protocol.messages import TOKENS_FEATURE, TokenAnswer
 from cluster.status import PeerView
+from cluster.tables.polls import IN_MEMORY, SAVED, Answer
 from cluster.tokens.access import access_of
-from cluster.tokens.polls import IN_MEMORY, SAVED
 
 # In `Confirmation.unconfirmed`, if nodes are missing whose names and addresses are unknown.
 NOT_FOUND = "the nodes that this one has not reached"
@@ -22,11 +20,11 @@ class Confirmation:
     Attributes:
         confirmed: these have applied it, and saved it if they have a data directory. Includes this node.
         unconfirmed: these did not answer in time, are stopped or lost, or could not save it.
-        unable: these run a release without named tokens.
+        unable: these run a release without this table.
         open: these let clients without credentials read or post.
         saved: whether at least one disk has it.
         has_disk: whether any node that answered has a data directory.
-        count: how many entries were added or revoked.
+        count: how many entries were changed.
     """
 
     confirmed: tuple[str, ...] = ()
@@ -38,24 +36,13 @@ class Confirmation:
     count: int = 0
 
 
-def old_nodes(views: Sequence[PeerView], roster: Roster) -> set[str]:
-    """Return the ids of the nodes that run a release without named tokens.
-
-    An older relay drops `Profile.access` but keeps the features. A node behind it must count as unconfirmed.
-    """
-    known = (roster.present | roster.departed).items()
-    able = {node.hex() for node, each in known if TOKENS_FEATURE in each.profile.features}
-    # Without a name, the node's profile is still on its way.
-    return {view.id for view in views if view.access is None and view.name and view.id not in able}
-
-
-def is_complete(answers: Mapping[bytes, TokenAnswer], views: Sequence[PeerView], old: set[str]) -> bool:
+def is_complete(answers: Mapping[bytes, Answer], views: Sequence[PeerView], old: set[str]) -> bool:
     """Whether all nodes that can answer have done so."""
     return all(bytes.fromhex(v.id) in answers for v in views if v.state in _REACHED and v.id not in old)
 
 
 def summarise(
-    answers: Mapping[bytes, TokenAnswer],
+    answers: Mapping[bytes, Answer],
     views: Sequence[PeerView],
     old: set[str],
     *,

@@ -1,0 +1,172 @@
+"""The trio driver of an `Exchange`: it saves the table, and waits for the answers to a poll."""
+
+import itertools
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Generic, Protocol
+
+import structlog
+import trio
+
+from cluster.config import ClusterConfig
+from cluster.engine.engine import Engine
+from cluster.protocol import engine_io as io
+from cluster.protocol.table_messages import RegistryPoll, TokenPoll
+from cluster.saving import Saver
+from cluster.status import PeerView
+from cluster.tables.confirmation import Confirmation, is_complete, summarise
+from cluster.tables.exchange import Exchange
+from cluster.tables.polls import NOT_SAVED, Answer
+from cluster.tables.table import E
+from eventbus.wakeup import Wakeup
+
+_log = structlog.get_logger("dayfly.cluster")
+
+# A change waits so long for a starting node to become ready, and then so long for the answers.
+READY_S, CONFIRM_S = 4.0, 4.0
+# Readiness and lost links are noticed this late.
+RECHECK_S = 0.05
+SAVE_AGAIN_S = 5.0
+LAST_SAVE_S = 2.0
+
+
+class Disk(Protocol[E]):
+    def read(self) -> list[E]: ...
+
+    def write(self, entries: Sequence[E], next_keys: Sequence[str] = ()) -> None:
+        """`next_keys`: fingerprints of cluster keys under which the entries hold too. Raises OSError."""
+
+
+class TableService(ABC, Generic[E]):
+    def __init__(
+        self,
+        config: ClusterConfig,
+        engine: Engine,
+        exchange: Exchange[E],
+        feed: Callable[[io.Input], None],
+        peers: Callable[[], list[PeerView]],
+    ) -> None:
+        self._engine = engine
+        self._exchange = exchange
+        self._feed = feed
+        self._peers = peers
+        self._own_view = PeerView(engine.node_id.hex(), config.name, "", "", "up", access=config.access)
+        self._table, self._polls = exchange.table, exchange.polls
+        self._disk: Disk[E] | None = None
+        self._writing, self._written = threading.Lock(), 0
+        failed = f"cannot save the {self._table.feature}; a restart would undo changes"
+        self._saver = Saver(lambda why: _log.error(failed, error=why))
+        self._news = Wakeup()
+        self._numbers = itertools.count()
+        self._running = False
+
+    @property
+    @abstractmethod
+    def is_ready(self) -> bool:
+        """False while a starting node may still lack entries that its peers have."""
+
+    @abstractmethod
+    def _old_nodes(self, views: Sequence[PeerView]) -> set[str]:
+        """Return the ids of the nodes that run a release without this table."""
+
+    @abstractmethod
+    def _changed(self, effect: io.TableChanged) -> None: ...
+
+    def carry_out(self, effect: io.SaveTable | io.TableChanged) -> None:
+        if isinstance(effect, io.SaveTable):
+            self._saver.changed.notify()
+        else:
+            self._news.notify()
+            self._changed(effect)
+
+    # --- confirmations ----------------------------------------------------------------------------------
+
+    async def _wait_until_ready(self) -> None:
+        with trio.move_on_after(READY_S):
+            while self._running and not self.is_ready:
+                await self._pause()
+
+    async def _pause(self) -> None:
+        with trio.move_on_after(RECHECK_S):
+            await self._news.wait()
+
+    def _new_poll(self) -> tuple[bytes, int]:
+        """Return the origin and the number for a poll."""
+        return self._engine.node_id, next(self._numbers)
+
+    async def _confirm(self, polls: Sequence[TokenPoll | RegistryPoll], count: int) -> Confirmation:
+        numbers = [poll.number for poll in polls]
+        for poll in polls:
+            self._feed(io.PollTable(self._table.feature, poll))
+        if not self._running:
+            await self._save()
+        with trio.move_on_after(CONFIRM_S):
+            while self._engine.may_miss_nodes or not is_complete(self._answers(numbers), *self._nodes()):
+                await self._pause()
+        cut_off = (
+            self._engine.isolated or self._engine.may_miss_nodes or (self._running and not self.is_ready)
+        )
+        gone = self._engine.members.gone if self._engine.hyparview.partial else ()
+        return summarise(self._answers(numbers), *self._nodes(), cut_off=cut_off, count=count, gone=gone)
+
+    def _nodes(self) -> tuple[list[PeerView], set[str]]:
+        views = [self._own_view, *self._peers()]
+        return views, self._old_nodes(views)
+
+    def _answers(self, numbers: Sequence[int]) -> dict[bytes, Answer]:
+        """Return the worst answer of each node that has answered all these polls."""
+        polls = [self._polls.answers(number) for number in numbers]
+        return {
+            node: max((poll[node] for poll in polls), key=lambda answer: answer.state == NOT_SAVED)
+            for node in polls[0]
+            if all(node in poll for poll in polls)
+        }
+
+    # --- the disk ---------------------------------------------------------------------------------------
+
+    def use_disk(self, disk: Disk[E]) -> None:
+        """Call this before `run`."""
+        self._disk = disk
+        self._exchange.restore(disk.read())
+
+    def save_for_keys(self, next_keys: Sequence[str]) -> None:
+        """Save the table as that of `next_keys` too, before the caller switches to those keys. Blocks."""
+        if self._disk is not None and self._table:
+            self.keys_changed()
+            with suppress(OSError):  # the saved table stays that of the old key, and is void under the new
+                self._write(self._disk, self._table.version, list(self._table), next_keys)
+
+    def keys_changed(self) -> None:
+        """Save the table again, since the disk notes the keys that it belongs to."""
+        if self._table:
+            self._table.version += 1
+            self._saver.changed.notify()
+
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Save the table after each change, until cancelled."""
+        self._running = True
+        task_status.started()
+        try:
+            await self._saver.run(self._save, retry_s=SAVE_AGAIN_S)
+        finally:
+            self._running = False
+            with trio.move_on_after(LAST_SAVE_S) as scope:
+                scope.shield = True
+                await self._save(report=False)
+
+    async def _save(self, *, report: bool = True) -> None:
+        version = self._table.version
+        if self._disk is None or version == self._polls.saved_version:
+            return
+        ok = await self._saver.write(partial(self._write, self._disk, version, list(self._table)))
+        if report:
+            self._feed(io.TableSaved(self._table.feature, version, ok=ok))
+
+    def _write(self, disk: Disk[E], version: int, entries: Sequence[E], keys: Sequence[str] = ()) -> None:
+        with self._writing:  # an abandoned thread may still run, or even start after a later one
+            if version > self._written:
+                disk.write(entries, keys)
+                self._written = version

@@ -1,0 +1,92 @@
+"""A replicated table in the data directory.
+
+JSON lines: a header with the format's version and the SHA-256 of the rest, then one entry a line. Without
+the checksum, a flipped bit could widen a prefix, and a lost line revive a token. The header also has the
+fingerprints of the cluster keys, so that a data directory brings no entries into another cluster.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+from typing import Generic
+
+import msgspec
+import structlog
+
+from cluster.tables.table import E
+from storage import system
+from storage.data_dir import replace_file
+
+_log = structlog.get_logger("dayfly.node")
+
+VERSION = 1
+
+UNREADABLE = (OSError, ValueError, RecursionError, msgspec.DecodeError)
+
+
+class _Header(msgspec.Struct, omit_defaults=True):
+    version: int
+    sha256: str = ""
+    keys: list[str] = []
+
+
+class SavedTable(ABC, Generic[E]):
+    """`keys` returns the fingerprints of the node's cluster keys."""
+
+    # The log lines for a file that is set aside.
+    unreadable: str
+    of_other_key: str
+
+    def __init__(self, path: Path, kind: type[E], keys: Callable[[], list[str]]) -> None:
+        self.path = path
+        self._other_key_path = path.with_stem(f"{path.stem}-other-key")
+        self._decoder = msgspec.json.Decoder(kind)
+        self._keys = keys
+
+    @abstractmethod
+    def _valid_under_any_key(self, entries: list[E]) -> list[E]:
+        """Return what stays of a file that was saved under another cluster key."""
+
+    def read(self) -> list[E]:
+        """A file that cannot be read counts as empty, and is set aside."""
+        try:
+            data = self.path.read_bytes()
+            saved_keys, entries = self._decode(data)
+        except FileNotFoundError:
+            return []
+        except UNREADABLE as error:
+            aside = self.path.with_stem(f"{self.path.stem}-unreadable")
+            with suppress(OSError):
+                system.replace(self.path, aside)
+            _log.error(self.unreadable, path=str(self.path), error=str(error), set_aside=aside.name)
+            return []
+        return entries if self._keys() == saved_keys else self._under_new_keys(data, saved_keys, entries)
+
+    def _under_new_keys(self, data: bytes, saved_keys: list[str], entries: list[E]) -> list[E]:
+        """Return the entries that still hold, and save them for the node's keys."""
+        if saved_keys and set(saved_keys).isdisjoint(self._keys()):
+            _log.warning(self.of_other_key, path=str(self.path), set_aside=self._other_key_path.name)
+            entries = self._valid_under_any_key(entries)
+            with suppress(OSError):
+                replace_file(self._other_key_path, data)
+        with suppress(OSError):  # the journal reports a bad disk
+            self.write(entries)
+        return entries
+
+    def write(self, entries: Sequence[E], next_keys: Sequence[str] = ()) -> None:
+        """Blocks until the file is durable. Raises OSError."""
+        # One call for each entry, so that this thread lets the event loop run in between.
+        body = b"".join([msgspec.json.encode(entry) + b"\n" for entry in entries])
+        header = msgspec.json.encode(_Header(VERSION, sha256(body).hexdigest(), [*self._keys(), *next_keys]))
+        replace_file(self.path, header + b"\n" + body)
+
+    def _decode(self, data: bytes) -> tuple[list[str], list[E]]:
+        first, _, body = data.partition(b"\n")
+        header = msgspec.json.decode(first, type=_Header)
+        if header.version != VERSION:
+            raise ValueError(f"its format is {header.version}, and this release reads only {VERSION}")
+        if header.sha256 != sha256(body).hexdigest():
+            raise ValueError("its checksum is wrong")
+        return header.keys, self._decoder.decode_lines(body)

@@ -1,0 +1,70 @@
+"""Enrol this machine, and drive the `Monitor`."""
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import structlog
+import trio
+
+from cluster.pacing import LogLimit
+from cluster.protocol.engine_io import Now
+from cluster.registry.machines import MEMBERS_MAX, Enrolment
+from cluster.saving import Saver
+from cluster.service import ClusterService
+from eventbus import Wakeup
+from node.data.saved_registry import read_member_id, write_member_id
+from node.members.monitor import RETRY_S, Monitor
+from node.settings.config import Config
+
+_log = structlog.get_logger("dayfly.node")
+
+
+def enrolment_of(config: Config, data_dir: Path | None, name: str, new_id: str) -> Enrolment | None:
+    """Return None if this node is no member. A machine that has been one stays one.
+
+    A disk alone is not enough, because the container image always has one.
+    """
+    if data_dir is None:
+        return None
+    if not (id := read_member_id(data_dir)):
+        if not (config.key or config.key_file or config.down_after_s):
+            return None
+        try:
+            write_member_id(data_dir, id := new_id)
+        except OSError as error:  # with an id that is not saved, each start would add a member
+            _log.error(
+                "cannot save this machine's id, so it is neither remembered nor watched; restart the node",
+                error=error.strerror or str(error),
+            )
+            return None
+    return Enrolment(id, name, round((config.down_after_s or 0) * 1000))
+
+
+async def run_monitor(
+    monitor: Monitor, cluster: ClusterService, data_dir: Path, clock: Callable[[], Now]
+) -> None:
+    """Run until cancelled. While all members are present, it sleeps."""
+    machines, wakeup, limit = cluster.registry.machines, Wakeup(), LogLimit()
+    saver = Saver(lambda why: _log.error("cannot save this machine's new id", error=why))
+    saved_id = machines.own_id
+    cluster.registry.on_change = wakeup.notify
+    while True:
+        with trio.move_on_after(min(monitor.wait_s, RETRY_S) if saver.error else monitor.wait_s):
+            await wakeup.take()
+        if cluster.is_leaving:  # the links end because this node stops
+            return
+        if (id := machines.own_id) != saved_id and await saver.write(partial(write_member_id, data_dir, id)):
+            saved_id = id
+            _log.warning("another machine runs with a copy of this data directory; this one is a new member")
+        now = clock()
+        for event in monitor.tick(
+            cluster.contacts(now), now, ready=cluster.ready, partial=cluster.is_partial
+        ):
+            cluster.feed(event)
+        for text in monitor.stored:
+            _log.warning("posted a notice", text=text)
+        if monitor.refusal and limit.allows(now.s, "refused"):
+            _log.error("cannot post that a machine is down or back", reason=monitor.refusal)
+        if machines.own is None and len(machines) >= MEMBERS_MAX and limit.allows(now.s, "full"):
+            _log.error(f"the cluster has {MEMBERS_MAX} members, so this machine is none; use dayfly forget")

@@ -1,0 +1,65 @@
+"""The records under `nodes/NAME`. Each follows from an `Absence`, so that all nodes make the same one."""
+
+from hashlib import sha256
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from cluster.registry.machines import Name, TimeMs
+from node.new_id import make_id
+from node.series.plan import Draft
+from validator import write_label
+from validator.series import member
+
+PREFIX: Final = "nodes/"
+DOWN_TAG: Final = "node-down"
+RECOVERED_TAG: Final = "recovered"
+
+
+class Absence(Struct, frozen=True):
+    """The value of `absence/ID` and of `notice/ID`.
+
+    Attributes:
+        name: the member's, with four digits of its id if another member has it too.
+        since: when the observer began to miss it.
+        unseen: the observer did not see it go, so it may have been missing for longer.
+        due_at: the time stamp of the notice.
+    """
+
+    name: Name
+    since: TimeMs
+    unseen: bool
+    due_at: TimeMs
+    text: Annotated[str, Meta(min_length=1)]
+
+
+def down_notice(member_id: str, absence: Absence) -> Draft:
+    attributes = {"priority": "high", "tags": DOWN_TAG}
+    return _draft(member_id, absence, absence.due_at, absence.text, attributes, absence.due_at)
+
+
+def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:
+    """Its id does not depend on `wall_ms`, so that an absence is answered only once."""
+    time_stamp = max(wall_ms, absence.due_at + 1)
+    span = "more than " * absence.unseen + _span(time_stamp - absence.since)
+    text = f"{absence.name} is back after {span}"
+    return _draft(member_id, absence, absence.due_at + 1, text, {"tags": RECOVERED_TAG}, time_stamp)
+
+
+def _draft(
+    member_id: str, absence: Absence, id_ms: int, text: str, attributes: dict[str, str], time_stamp: int
+) -> Draft:
+    token = make_id(id_ms, int.from_bytes(sha256(member_id.encode()).digest()))
+    # With a slash in the name, the notice would leave the topic `nodes`.
+    id, series = member(PREFIX + absence.name.replace("/", "-"), token)
+    return Draft(id, text, write_label(attributes | {"series": series}), time_stamp)
+
+
+def _span(ms: int) -> str:
+    seconds = max(ms, 0) // 1000
+    minutes, hours = seconds // 60, seconds // 3600
+    if seconds < 120:
+        return f"{seconds} s"
+    if minutes < 120:
+        return f"{minutes} min"
+    return f"{hours} h" if hours < 48 else f"{hours // 24} days"
