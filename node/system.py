@@ -317,6 +317,30 @@ def suspended_s() -> float:
         return 0.0 if running is None else time.clock_gettime(running) - time.monotonic()
 
 
+# --- the battery ----------------------------------------------------------------------------------------
+
+POWER_SUPPLIES: Final = "/sys/class/power_supply"
+
+
+def has_battery() -> bool | None:
+    """Whether the machine can run on a battery of its own, as a laptop does. None except on Linux."""
+    if sys.platform == "linux":
+        from pathlib import Path
+
+        def read(file: Path) -> str:
+            with suppress(OSError):
+                return file.read_text(encoding="ascii", errors="replace").strip()
+            return ""
+
+        # A UPS has the type "UPS", a mouse the scope "Device", and an empty bay is not present.
+        return any(
+            read(s / "type") == "Battery" and read(s / "scope") != "Device" and read(s / "present") != "0"
+            for s in Path(POWER_SUPPLIES).glob("*")
+        )
+    else:
+        return None
+
+
 # --- files with secrets ---------------------------------------------------------------------------------
 
 # A flag for `os.open`, with which it does not wait for the writer of a named pipe.

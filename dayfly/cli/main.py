@@ -36,7 +36,7 @@ from dayfly.demo.command import demo
 from node.client import BadOption, Client, NodeRefused, NodeUnreachable
 from node.settings.config import Config, load
 from node.settings.folders import ForeignHome, for_writing, state_folder
-from node.settings.sources import ConfigError, SettingText, gather, skipped_folder
+from node.settings.sources import ConfigError, SettingText, gather, read_setting, skipped_folder
 from node.settings.table import SETTINGS, Setting
 from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end, escaped, tell
 from node.version import VERSION
@@ -155,6 +155,8 @@ def up(
     config = load(gathered)
     if file is None and (skipped := skipped_folder()):
         tell(f"warning: this user cannot open {skipped}, so no settings are read from there")
+    if read_setting(gathered, "down_after") and not config.down_after_s:
+        tell('warning: with ed25519 this machine is not watched; set down_after = "off"')
     if print_config:
         _print_config(gathered, config)
         return
@@ -216,6 +218,8 @@ def doctor(
         # Only a plain HOST:PORT can also be an address to listen on. The client judges the URL.
         listener = re.fullmatch(r"\w+://([^/@]+:[0-9]+)/?", url)
         flags["http"] = [listener[1]] if listener else []
+    # The node may have its data directory from elsewhere, as a service does, and says if it is watched.
+    flags.setdefault("down_after", ["off"])
     gathered = gather(flags, os.environ, file)
     config = load(gathered)
     given = {key for key, texts in gathered.items() if texts and texts[-1].source != "default"}

@@ -96,7 +96,11 @@ class Config:
 def load(gathered: Mapping[str, Sequence[SettingText]]) -> Config:
     """Raises ConfigError."""
     found = {setting.key: read_setting(gathered, setting.key) for setting in SETTINGS}
-    _check_together(found, {key: setting_label(key, g[-1].source) for key, g in gathered.items() if g})
+    labels = {key: setting_label(key, g[-1].source) for key, g in gathered.items() if g}
+    # `init` writes this setting unasked, so in a file it must not keep a node from starting. `up` warns.
+    if found["validator"] == "ed25519" and labels["down_after"].startswith("down_after in "):
+        found["down_after"] = None
+    _check_together(found, labels)
     default_host = "::" if found["lan"] else "127.0.0.1"
     for key in ("http", "peer"):
         host, port = found[key]

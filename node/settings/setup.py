@@ -16,6 +16,7 @@ from typing import NamedTuple
 import ifaddr
 
 from cluster.keys.cluster_key import ClusterKey
+from node import system as machine
 from node.node import system_wall_ms
 from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
 from node.settings.config import Config, load
@@ -23,10 +24,13 @@ from node.settings.folders import ForeignHome, config_folder, data_folder, for_w
 from node.settings.key_files import KeyFileError, open_secret
 from node.settings.self_signed import host_names, new_private_key, self_signed
 from node.settings.sources import FILE_NAME, ConfigError, gather, standing_file
+from node.settings.values import down_after_s
 from storage import system
 from storage.data_dir import replace_file
 
 KEY_FILE, PRIVATE_KEY_FILE = "cluster.key", "https.key"
+
+USUAL_DOWN_AFTER = "30s"
 
 _HEADER = "# The settings of `dayfly up` for this user. `dayfly up --help` describes them.\n"
 
@@ -37,12 +41,20 @@ class SetupError(Exception):
     """Nothing has changed. The message names the cause and the fix."""
 
 
+class Watching(NamedTuple):
+    """`down_after` is empty if the machine is not watched. `why` follows "yes, " or "no, "."""
+
+    down_after: str
+    why: str
+
+
 class Setup(NamedTuple):
     """`earlier` is where the settings that `force` has replaced or overruled are now."""
 
     file: Path
     config: Config
     earlier: Path | None
+    watching: Watching
 
 
 def check_setup(*, force: bool = False) -> Path:
@@ -88,7 +100,11 @@ def write_setup(
         system.remove_folder(draft)  # of a killed run
         draft.mkdir(0o700)
         undo.callback(system.remove_folder, draft)
-        text = _toml({**table, **settings})
+        table |= settings
+        # "off" is left out, because earlier releases refuse a file with this key.
+        if (watching := _watching(table.pop("down_after", None), table.get("validator"))).down_after:
+            table["down_after"] = watching.down_after
+        text = _toml(table)
         config = _checked(draft / FILE_NAME, text)
         private_key = new_private_key()
         for name, content in {
@@ -119,7 +135,20 @@ def write_setup(
             raise
         with suppress(OSError):
             system.sync_directory(file.parent)
-    return Setup(file, config, earlier)
+    return Setup(file, config, earlier, watching)
+
+
+def _watching(wanted: Value | None, validator: Value | None) -> Watching:
+    # `join` learns the validator only by using up the invitation, so it is too late to refuse the flag.
+    if validator == "ed25519":
+        return Watching("", "because with ed25519 no node can sign a notice")
+    if wanted is not None:
+        return Watching(str(wanted) if down_after_s(str(wanted)) else "", "as you asked")
+    if (has_battery := machine.has_battery()) is None:
+        return Watching("", "because it may be a laptop, which sleeps")
+    if has_battery:
+        return Watching("", "because it has a battery, so it may sleep or travel")
+    return Watching(USUAL_DOWN_AFTER, "because it has no battery")
 
 
 def _closed(folder: Path, data_dir: Path) -> dict[str, Value]:

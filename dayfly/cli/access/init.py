@@ -2,7 +2,7 @@
 
 import secrets
 import ssl
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,11 +11,26 @@ import click
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
 from node.client.connection import fingerprint_of
 from node.inputs.names import plain
-from node.settings.sources import standing_file
+from node.settings.sources import SettingText, read_setting, standing_file
 from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
 
 if TYPE_CHECKING:
     from node.settings.setup import Setup
+
+down_after_option = click.option(
+    "--down-after",
+    metavar="DURATION",
+    help="If this machine is missing for so long, other watched machines post that it is down. At least 10s, "
+    "or off.  [default: 30s on Linux without a battery, otherwise off]",
+)
+
+
+def checked_flags(given: Mapping[str, str | None]) -> dict[str, str]:
+    """Return the settings that were given. Raises ConfigError."""
+    settings = {key: text for key, text in given.items() if text is not None}
+    for key, text in settings.items():
+        read_setting({key: [SettingText(text, f"--{key.replace('_', '-')}")]}, key)
+    return settings
 
 
 @click.command()
@@ -24,6 +39,7 @@ if TYPE_CHECKING:
 @click.option("--http", metavar="HOST:PORT", help="Address for clients.  [default: [::]:8080]")
 @click.option("--peer", metavar="HOST:PORT", help="Address for other nodes.  [default: [::]:7946]")
 @click.option("--ttl", metavar="DURATION", help="How long a record lives.  [default: 24h]")
+@down_after_option
 @click.option("--force", is_flag=True, help="Replace an earlier set-up, and so leave its cluster.")
 @click.option(
     "--certificate", is_flag=True, help="Only renew the certificate, for this machine's present addresses."
@@ -37,7 +53,7 @@ def init(force: bool, certificate: bool, **given: str | None) -> None:
     """
     from node.settings.setup import SetupError, write_setup
 
-    settings = {key: text for key, text in given.items() if text is not None}
+    settings = checked_flags(given)
     if certificate and (force or settings):
         end("--certificate changes nothing else; give it alone", EXIT_USAGE)
     try:
@@ -67,6 +83,21 @@ def _fingerprint(certificate: Path | None) -> list[str]:
     return ["`dayfly login` and browsers will show this SHA-256 fingerprint:", fingerprint_of(der)]
 
 
+def _watched(setup: "Setup") -> list[str]:
+    from node.settings.setup import USUAL_DOWN_AFTER
+
+    down_after, why = setup.watching
+    lines = [f"Watched:     {'yes' if down_after else 'no'}, {why}"]
+    if down_after:
+        lines += [f"Other watched machines post a notice if it is missing for {down_after}."]
+    else:
+        lines += ["Nobody is told when it is down."]
+    if setup.config.validator != "ed25519":
+        other = "off" if down_after else USUAL_DOWN_AFTER
+        lines += [f'To change that, set down_after = "{other}" in the settings.']
+    return [lines[0], *(" " * 13 + line for line in lines[1:])]
+
+
 def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
     """Say what was written and what to type next. `more` follows the paths."""
     config = setup.config
@@ -77,6 +108,7 @@ def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
         f"Certificate: {config.http_cert}",
         f"Data:        {config.data_dir}",
         *more,
+        *_watched(setup),
         *_fingerprint(config.http_cert),
     ]
     if setup.earlier is not None:

@@ -12,13 +12,12 @@ import click
 
 from cluster.keys.cluster_key import KeyTextError, parse_cluster_keys
 from cluster.keys.invitation import Invitation, parse_invitation
-from dayfly.cli.access.init import report
+from dayfly.cli.access.init import checked_flags, down_after_option, report
 from dayfly.cli.access.invite import ask, hint, node_option, own_node, report_key
 from node.client.admin_messages import RekeyRequest, RekeyView
 from node.client.request import BadOption
 from node.inputs.text import decode
 from node.settings.folders import data_folder
-from node.settings.sources import SettingText, read_setting
 from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_UNREACHABLE, end
 
 if TYPE_CHECKING:
@@ -38,6 +37,7 @@ SHARED_SETTINGS = ("cluster", "ttl", "validator", "mesh_max", "video_max", "mult
 @click.option("--name", metavar="NAME", help="Name of this node.  [default: the host's]")
 @click.option("--http", metavar="HOST:PORT", help="Address for clients.  [default: [::]:8080]")
 @click.option("--peer", metavar="HOST:PORT", help="Address for other nodes.  [default: [::]:7946]")
+@down_after_option
 @click.option("--force", is_flag=True, help="Replace an earlier set-up, and so leave its cluster.")
 @click.option("--rekey", is_flag=True, help="Give the running node its cluster's new key, and keep the rest.")
 @node_option
@@ -48,9 +48,7 @@ def join(words: tuple[str, ...], force: bool, rekey: bool, wanted: str, **given:
     needs no flag. Without INVITATION, it reads the line from standard input, which other users of this
     machine cannot see.
     """
-    settings = {key: text for key, text in given.items() if text is not None}
-    for key, text in settings.items():
-        read_setting({key: [SettingText(text, f"--{key}")]}, key)
+    settings = checked_flags(given)
     try:
         invitation = parse_invitation(_read_line() if words in ((), ("-",)) else " ".join(words))
     except ValueError as error:
@@ -58,7 +56,9 @@ def join(words: tuple[str, ...], force: bool, rekey: bool, wanted: str, **given:
     if not (rekey or invitation.rekey):
         _set_up(invitation, settings, force=force)
     elif force or settings:
-        raise BadOption("--rekey keeps the set-up; leave out --force, --name, --http and --peer")
+        raise BadOption(
+            "--rekey keeps the set-up; leave out --force, --name, --http, --peer, --down-after"
+        )
     else:
         _take_key(invitation, wanted)
 
