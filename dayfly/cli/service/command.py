@@ -4,6 +4,7 @@ import os
 from collections.abc import Generator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -11,7 +12,10 @@ from node.inputs.names import plain
 from node.settings.folders import config_folder, data_folder, for_writing
 from node.settings.sources import FILE_NAME, usual_file
 from node.settings.table import SETTINGS
-from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end
+from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end, tell
+
+if TYPE_CHECKING:
+    from dayfly.cli.service.managers import Manager
 
 EXIT_NOT_INSTALLED = 4  # as from `systemctl status`
 
@@ -86,7 +90,8 @@ def install(
     """Start a node, or an inbox, now and at each login.
 
     The node uses the dayfly.toml that `dayfly up` would find here, and keeps its records on disk. Run the
-    command again to apply new settings. The exit code is 0 only if the node answers.
+    command again to apply new settings. The exit code is 0 only if the node answers. On Linux it enables
+    lingering, so that the node runs from boot on and after you log out, or warns that it cannot.
     """
     from dayfly.cli.service import inbox_service, node_service
 
@@ -115,7 +120,8 @@ def install(
     if folder:
         with _reported():
             saving = f"The inbox saves files in {inbox_service.install(manager).folder}, from each login on."
-        _say(saving, f"Log:      {manager.log}", f"Service:  {manager.place}", manager.advice())
+        _say(saving, f"Log:      {manager.log}", f"Service:  {manager.place}")
+        _finish(manager)
         return
     with _reported():
         config = node_service.checked_config(file)
@@ -127,8 +133,18 @@ def install(
         f"Data:     {data_dir}",
         f"Log:      {manager.log}",
         f"Service:  {manager.place}",
-        manager.advice(),
     )
+    _finish(manager)
+
+
+def _finish(manager: "Manager") -> None:
+    from dayfly.cli.service.texts import ServiceError
+
+    try:
+        _say(*manager.finish().splitlines())
+    except ServiceError as error:
+        for line in f"warning: {error}".splitlines():
+            tell(line)
 
 
 @service.command()

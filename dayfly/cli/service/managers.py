@@ -65,8 +65,8 @@ class Manager(ABC):
         """Of the log, since `install`."""
 
     @abstractmethod
-    def advice(self) -> str:
-        """What the user may still have to do."""
+    def finish(self) -> str:
+        """Call this once the service works. Return advice for the user, or raise if it is not to last."""
 
 
 def manager_of(service: Service, ask_to_stop: Callable[[], None]) -> Manager:
@@ -188,8 +188,21 @@ class Systemd(Manager):
         options = ("--lines=6", "--since=-1min", "--output=cat", "--quiet")
         return _run("journalctl", "--user", "-u", self._unit, *options, check=False).stdout.splitlines()
 
-    def advice(self) -> str:
-        return "To run it from boot on, and after you log out: loginctl enable-linger"
+    def finish(self) -> str:
+        """Without lingering, systemd ends a user's units at the last logout, and starts none at boot."""
+        user, lasts = str(system.user_id()), "It runs from boot on, and after you log out."
+        try:
+            shown = _run("loginctl", "show-user", user, "--property=Linger", check=False)
+            if shown.stdout.strip() == "Linger=yes":
+                return lasts
+            # By default polkit lets users do this for themselves. Without polkit, only root can.
+            _run("loginctl", "enable-linger", user, "--no-ask-password")
+        except (ServiceError, OSError) as error:
+            raise ServiceError(
+                "the service stops when you log out, and does not start at boot\n"
+                f"{error}\nTo keep it running: sudo loginctl enable-linger {user}"
+            ) from None
+        return f"{lasts}\nFor that, lingering is now on for this user. To undo that: loginctl disable-linger"
 
 
 class _WithLogFile(Manager):
@@ -255,7 +268,7 @@ class Launchd(_WithLogFile):
     def unregister(self) -> None:
         self._path.unlink(missing_ok=True)
 
-    def advice(self) -> str:
+    def finish(self) -> str:
         return "With `lan = true`, allow Python under Privacy & Security > Local Network."
 
 
@@ -295,5 +308,5 @@ class RunKey(_WithLogFile):
     def unregister(self) -> None:
         system.set_run_value(self._service.name, None)
 
-    def advice(self) -> str:
+    def finish(self) -> str:
         return "Windows does not restart it after a crash. `dayfly service status` tells."

@@ -1,4 +1,4 @@
-"""A stand-in for `systemctl --user` and `launchctl`, which really starts what the unit or agent says."""
+"""A stand-in for `systemctl --user`, `loginctl` and `launchctl`, which really starts the unit or agent."""
 
 import fcntl
 import os
@@ -87,4 +87,15 @@ def journalctl(*arguments):
     print(JOURNAL.read_text())
 
 
-{"systemctl": systemctl, "launchctl": launchctl, "journalctl": journalctl}[sys.argv[1]](*sys.argv[2:])
+def loginctl(verb, user, *rest):
+    assert user == str(os.geteuid())
+    if verb == "show-user":
+        print("Linger=yes" if (HOME / "lingers").exists() else "Linger=no")
+    elif (HOME / "no-polkit").exists():
+        sys.exit("Could not enable linger: Access denied")
+    else:
+        assert (verb, *rest) == ("enable-linger", "--no-ask-password")
+        (HOME / "lingers").touch()
+
+
+globals()[sys.argv[1]](*sys.argv[2:])

@@ -9,10 +9,12 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from click.testing import CliRunner
 
-from dayfly.cli.service import texts
+from dayfly.cli.service import command, node_service, texts
 from dayfly.cli.service.node_service import node_manager, service_settings
 from dayfly.cli.service.texts import Service, ServiceError
 from node.client import Client
@@ -85,7 +87,7 @@ class User:
             else "Library/LaunchAgents/dayfly.plist"
         )
         (tools := home / "bin").mkdir()
-        for tool in ("systemctl", "journalctl", "launchctl"):
+        for tool in ("systemctl", "journalctl", "loginctl", "launchctl"):
             stand_in = Path(__file__).with_name("service_stand_in.py")
             (tools / tool).write_text(f'#!/bin/sh\nexec "{sys.executable}" -I "{stand_in}" {tool} "$@"\n')
             (tools / tool).chmod(0o755)
@@ -117,12 +119,39 @@ def user(tmp_path, request):
     user.service("remove")
 
 
+@pytest.mark.parametrize(
+    ("state", "said", "warned"),
+    [
+        ("off", "To undo that: loginctl disable-linger", ""),
+        ("lingers no-polkit", "It runs from boot on, and after you log out.\n", ""),
+        ("no-polkit", "", "Access denied"),
+        ("no-loginctl", "", "there is no loginctl"),
+    ],
+)
+def test_install_enables_lingering_or_warns(tmp_path, monkeypatch, state, said, warned):
+    user = User(tmp_path, "systemd")
+    for name in state.split():
+        (tmp_path / name).touch()
+    if state == "no-loginctl":
+        (tmp_path / "bin/loginctl").unlink()
+    for name, value in user.environment.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(node_service, "install", lambda *_: SimpleNamespace(name="pi", url="http://pi"))
+    done = CliRunner().invoke(command.install, catch_exceptions=False)
+    assert (done.exit_code, (tmp_path / "lingers").exists()) == (0, not warned)
+    assert (said in done.stdout, "from boot on" in done.stdout) == (True, not warned)
+    assert (warned in done.stderr, "sudo loginctl enable-linger " in done.stderr) == (True, bool(warned))
+
+
 @pytest.mark.heavy
 def test_the_life_of_a_service(user):
     user.configure('write_token = "s3cret"')
     printed = user.service("install", "--print").out
     assert (user.service("status").code, user.written.exists()) == (4, False)
+    assert not (user.home / "lingers").exists()
     Client(user.install(), token="s3cret").post("kept")
+    assert (user.home / "lingers").exists() == (user.manager == "systemd")
     assert user.written.read_text() == printed
     assert "s3cret" not in printed
     assert (user.home / "enabled").exists()
