@@ -101,7 +101,7 @@ class NodeView(msgspec.Struct, frozen=True):
     `members` counts every node that can be reached, this one included, and `peers_up` the direct links.
     `isolated` is true if the node should have peers and has none. `default_prefix` goes before the ids that
     are made for this client: the first prefix under which its token may post. `member` is the id under which
-    the cluster remembers this machine, or empty. `down_after_s` is null if it is not watched."""
+    the cluster remembers this machine, or empty. It is watched if it also has a `down_after_s`."""
 
     id: str
     name: str
@@ -351,7 +351,7 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, a
         admission={**node.admission.totals},
         gossip=status.totals,
         member=machines.own_id if machines.own else "",
-        down_after_s=node.config.down_after_s if machines.own else None,
+        down_after_s=node.config.down_after_s,
         loop_lag=node.lag.view(),
         clients=statistics,
         feeds=feeds.statistics,

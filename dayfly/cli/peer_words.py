@@ -11,6 +11,8 @@ from node.terminal import tell
 
 ISOLATED = "this node should have peers and has none"
 
+FORGET_HINT = "if a node is gone for good: dayfly forget NAME"
+
 NAMES_MAX = 8
 
 
@@ -31,6 +33,8 @@ class Peer(msgspec.Struct):
     drops: int = 0
     http: str = ""
     access: NodeAccess | None = None
+    member: str = ""
+    down_after_s: float | None = None
 
     @property
     def departed(self) -> bool:
@@ -39,12 +43,15 @@ class Peer(msgspec.Struct):
     @property
     def departure(self) -> str:
         why = self.error or "no answer yet"
-        if self.left_s is None:
+        if self.left_s is None and not self.name:
             return f"{self.address} is not connected: {why}"
+        notes = [self.address if self.state == "lost" else "", "watched" if self.down_after_s else ""]
+        who = f"{self.name} ({', '.join(filter(None, notes))})" if any(notes) else self.name
+        if self.left_s is None:  # a member that this node did not see go
+            return f"{who} is missing: {why}"
         if self.state == "stopped":
-            return f"{self.name} stopped {_ago(self.left_s)}"
-        where = f" ({self.address})" if self.address else ""
-        return f"{self.name}{where} was lost {_ago(self.left_s)}: {why}"
+            return f"{who} stopped {_ago(self.left_s)}"
+        return f"{who} was lost {_ago(self.left_s)}: {why}"
 
 
 class Peers(msgspec.Struct):
@@ -56,6 +63,7 @@ class Peers(msgspec.Struct):
     other_clusters: list[str] = []
     heard_in_vain: dict[str, str] = {}
     isolated: bool = False
+    optional_joins: list[str] = []
 
 
 def listed(names: Collection[str]) -> str:
@@ -95,6 +103,8 @@ def undialable(errors: Mapping[str, str]) -> str:
 def _ago(seconds: float) -> str:
     if seconds < 60:
         return f"{seconds // 1:.0f} s ago"
+    if seconds >= 2 * 86_400:
+        return f"{seconds // 86_400:.0f} days ago"
     return f"{seconds // 60:.0f} min ago" if seconds < 3600 else f"{seconds // 3600:.0f} h ago"
 
 

@@ -7,7 +7,7 @@ import click
 import msgspec
 
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
-from dayfly.cli.peer_words import ISOLATED, Peer, Peers, open_peers, undialable, unknown_peers
+from dayfly.cli.peer_words import FORGET_HINT, ISOLATED, Peer, Peers, open_peers, undialable, unknown_peers
 from dayfly.cli.table import print_table, wrapped
 from node.client import Client
 from node.inputs.names import plain
@@ -22,6 +22,7 @@ class _PeersAsSent(msgspec.Struct):
 
 class _Forgotten(msgspec.Struct):
     forgotten: list[Peer]
+    unconfirmed: list[str] = []
 
 
 @click.command()
@@ -35,17 +36,18 @@ def peers(client: Client, as_json: bool) -> None:
         for peer in shown.peers:
             click.echo(json.dumps(peer))
         return
+    has_members = any(p.member for p in found.peers)
     print_table(
-        ["name", "address", "state", "in sync", "records", "rtt", "clock"],
-        [_row(p) for p in found.peers if not p.departed],
+        ["name", "address", "state", *["watched"] * has_members, "in sync", "records", "rtt", "clock"],
+        [_row(p, has_members) for p in found.peers if not p.departed],
         spare=("clock", "rtt", "records", "in sync"),
         empty=ISOLATED if found.isolated else "no peers",
     )
     for p in found.peers:
         if p.departed:
             click.echo(wrapped(p.departure))
-    if any(p.state == "lost" and p.name for p in found.peers):
-        click.echo("if a node is gone for good: dayfly forget NAME")
+    if any((p.state == "lost" and p.name) or (p.departed and p.member) for p in found.peers):
+        click.echo(FORGET_HINT)
     if found.heard_in_vain:
         click.echo(wrapped(undialable(found.heard_in_vain)))
     click.echo(f"links: {plain(found.links)}")
@@ -56,11 +58,12 @@ def peers(client: Client, as_json: bool) -> None:
         click.echo(wrapped(f"other clusters here: {others} (another --key-file or --cluster)"))
 
 
-def _row(p: Peer) -> list[str]:
+def _row(p: Peer, has_members: bool) -> list[str]:
     return [
         p.name or "-",
         f"through {p.via}" if p.via else p.address,
         "up" if p.via else p.state,
+        *["yes" if p.down_after_s else "no"] * has_members,
         {True: "yes", False: "no", None: "-"}[p.in_sync],
         "-" if p.records is None else str(p.records),
         "-" if p.rtt_ms is None else f"{p.rtt_ms:.0f} ms",
@@ -86,6 +89,10 @@ def forget(name: str, client: Client, as_json: bool) -> None:
         found, shown = response.decode(_Forgotten), response.decode(object)
     if wants_json(as_json):
         click.echo(json.dumps(shown))
-        return
-    for peer in found.forgotten:
-        click.echo(wrapped(f"{peer.name or peer.address} is forgotten"))
+    else:
+        for each in dict.fromkeys(peer.name or peer.address for peer in found.forgotten):
+            click.echo(wrapped(f"{each} is forgotten"))
+    if names := ", ".join(found.unconfirmed):
+        click.echo(
+            wrapped(f"warning: not confirmed by {names}; they forget it once they have linked"), err=True
+        )

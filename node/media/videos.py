@@ -93,7 +93,7 @@ class Videos:
                 began_s = time.thread_time()
                 if self._cluster.ready:
                     peers = self._cluster.status().peers
-                    self._scheduler.poll({peer.id for peer in peers if peer.left_s is None}, self._clock())
+                    self._scheduler.poll({peer.id for peer in peers if peer.is_running}, self._clock())
                 self._polled.notify()
                 await trio.sleep(min((time.thread_time() - began_s) / JOB_POLL_SHARE, JOB_POLL_S))
 

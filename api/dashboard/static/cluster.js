@@ -1,12 +1,18 @@
 // The cluster panel: a map or a table of all nodes, and a card with details of the selected node.
 
-import { count, measured } from "./format.js";
+import { count, duration, measured } from "./format.js";
 import { Map as ClusterMap } from "./map.js";
 import { stateWords } from "./states.js";
 
 const $ = (id) => document.getElementById(id);
 const ms = (value) => (value === null || value === undefined ? "–" : `${value.toFixed(1)} ms`);
 const same = (value) => (value === true ? "yes" : value === false ? "no" : "–");
+const watched = ({ member, down_after_s: s }) => (member && s ? `yes, down after ${duration(s * 1000)}` : member ? "no" : "");
+
+/** The command that forgets a departed node. Its id stands in for a name that a shell or the command would misread. */
+function forget({ state, id, name }) {
+  return id && (state === "lost" || state === "stopped") ? `dayfly forget ${/^\w[\w.-]*$/.test(name) ? name : id}` : "";
+}
 
 const COLUMNS = [
   { title: "Node", of: (node) => node.name, text: (node) => node.name },
@@ -67,6 +73,7 @@ export class Cluster {
     if (!node) return;
     const lines = [
       ["State", stateWords(node)],
+      ["Watched", watched(node)],
       ["Address for nodes", node.address],
       ["Address for clients", node.http],
       ["Round trip", node.rtt_ms == null ? "" : ms(node.rtt_ms)],
@@ -78,6 +85,7 @@ export class Cluster {
       ["Encryption key", node.link],
       ["Version", node.version ?? ""],
       ["Problem", node.error ?? ""],
+      ["If it is gone for good", forget(node)],
     ].filter(([, text]) => text);
     const key = JSON.stringify([node.name, lines]);
     if (key === this.drawn) return;

@@ -99,7 +99,7 @@ export class Status {
   }
 
   #remember(node, peers) {
-    const own = { key: node.id, id: node.id, name: node.name, address: node.peer, http: location.origin, state: "self", in_sync: node.in_sync, records: node.records + node.withdrawals, version: node.version, link: node.links };
+    const own = { key: node.id, id: node.id, name: node.name, address: node.peer, http: location.origin, state: "self", in_sync: node.in_sync, records: node.records + node.withdrawals, version: node.version, link: node.links, member: node.member, down_after_s: node.down_after_s };
     const found = peers.map(shown).map((peer) => {
       const key = peer.id || peer.address;
       return { ...peer, key, link: peer.key, name: peer.name || peer.address };

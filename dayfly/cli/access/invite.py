@@ -103,6 +103,7 @@ def rekey(
             f"Not done yet: a removed machine can still read from {', '.join(view.staying)}. Paste one of "
             "these lines on each, within ten minutes. Later, get a line with: dayfly invite --rekey"
         )
+        hint("If one of them is gone for good: dayfly forget NAME")
         click.echo("\n".join(view.lines))
 
 

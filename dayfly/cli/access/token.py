@@ -14,6 +14,7 @@ import msgspec
 from cluster.tokens.entry import Entry, is_token, key_of, new_token
 from dayfly.cli.connect.local import admin_response
 from dayfly.cli.options import Command, json_option, text_to_send, wants_json
+from dayfly.cli.peer_words import FORGET_HINT
 from dayfly.cli.records import now_ms
 from dayfly.cli.reload import choose, own_node_option
 from dayfly.cli.table import print_table, wrapped
@@ -157,6 +158,8 @@ def revoke(name: str, wanted: str, as_json: bool) -> None:
         click.echo(wrapped(f"{name}{several} is revoked on {', '.join(confirmation.confirmed) or 'no node'}"))
         _say("Messages that it has scheduled are still sent; see: dayfly list --waiting")
     _name(confirmation.unconfirmed, "not confirmed by {}; the token may work there until they have linked")
+    if confirmation.unconfirmed:
+        _say(FORGET_HINT)
     _name(confirmation.unable, "unable to check tokens, because the release is too old: {}; upgrade")
     _name(confirmation.open, "open to clients without a token: {}; use --private there")
     if not confirmation.saved:

@@ -89,6 +89,7 @@ async def _gather_facts(config: Config, given: Collection[str], client: Client, 
         url=url,
         version=VERSION,
         open_meant=config.open,
+        watch_meant=bool(config.down_after_s) and is_here and target.port == config.http[1],
         settings={name: text for name, text in settings.items() if name in given},
         key_error=_key_error(config),
         group="" if config.multicast is None else format_address(*config.multicast),
@@ -127,6 +128,7 @@ def _ask(client: Client, url: str) -> Responses:
                 _status(client, "/readyz"),
                 other_clusters=peers.other_clusters,
                 heard_in_vain=peers.heard_in_vain,
+                optional_joins=peers.optional_joins,
             )
         why = "other JSON"
     except msgspec.ValidationError as error:

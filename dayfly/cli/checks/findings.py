@@ -7,6 +7,7 @@ from cluster.address import is_loopback
 from dayfly.cli.checks.access import access_findings
 from dayfly.cli.checks.certificate import certificate_findings
 from dayfly.cli.checks.finding import Finding, Level
+from dayfly.cli.checks.members import member_findings
 from dayfly.cli.checks.node_state import NodeState, Upstream
 from dayfly.cli.peer_words import ISOLATED, Peer, listed, undialable
 from dayfly.cli.table import byte_size
@@ -68,8 +69,8 @@ class Responses:
     Attributes:
         error: why there is no `node`.
         node: `/v1/node`.
-        peers, other_clusters, heard_in_vain: from `/v1/peers`. The last maps addresses from beacons to their
-            dial errors.
+        peers, other_clusters, optional_joins, heard_in_vain: from `/v1/peers`. The last maps addresses from
+            beacons to their dial errors.
         health, ready: the status of `/healthz` and `/readyz`.
         refused: the error code, if the node refused the request.
     """
@@ -82,6 +83,7 @@ class Responses:
     refused: str = ""
     other_clusters: list[str] = field(default_factory=list[str])
     heard_in_vain: dict[str, str] = field(default_factory=dict[str, str])
+    optional_joins: list[str] = field(default_factory=list[str])
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +93,7 @@ class Facts:
     Attributes:
         version: the locally installed version.
         open_meant: `--open` was given.
+        watch_meant: the settings are those of this node, and have `--down-after`.
         settings: `--cluster` and `--ttl`, if they were given to `dayfly doctor`.
         group: the multicast group; empty if multicast is off.
         sent_on, heard_on: interfaces on which the test beacon was sent, and came back.
@@ -118,6 +121,7 @@ class Facts:
     permission_needed: bool = False
     certificate: bytes | None = None
     addresses: list[str] = field(default_factory=list[str])
+    watch_meant: bool = False
 
 
 def findings(facts: Facts) -> Iterator[Finding]:
@@ -139,6 +143,7 @@ def findings(facts: Facts) -> Iterator[Finding]:
     yield from _permission(facts)
     if node is not None:
         yield from _peers(facts, node)
+        yield from member_findings(node, facts.responses.peers, watch_meant=facts.watch_meant)
         yield from _other_clusters(facts)
         yield from _clocks(facts)
         yield _links(facts, node)
@@ -241,6 +246,9 @@ def _joins(facts: Facts) -> Iterator[Finding]:
         if answered := [probe.address for probe in probes if not probe.error]:
             yield Finding("join", "good", f"{join} answers at {', '.join(answered)}")
             continue
+        if join in facts.responses.optional_joins:  # a member that is off has a finding of its own
+            yield Finding("join", "good", f"{join} does not answer, and the node no longer waits for it")
+            continue
         names = [stopped[probe.address] for probe in probes if probe.address in stopped]
         if names and _linked(facts.responses):
             yield Finding("join", "good", f"{join} is {names[0]}, which was stopped")
@@ -288,7 +296,8 @@ def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
         elif peer.state == "lost" and peer.name:
             name = shell_line([peer.name])
             fix = f"start it, or check its network; if it is gone for good: dayfly forget {name}"
-            yield Finding("peer", fault, peer.departure, fix)
+            level: Level = "bad" if peer.down_after_s else "warning" if peer.member else fault
+            yield Finding("peer", level, peer.departure, fix)
         elif peer.state == "lost":
             yield Finding(
                 "peer", fault, peer.departure, "start the node there, or allow this port in its firewall"

@@ -70,6 +70,8 @@ class NodeState(msgspec.Struct, frozen=True):
     gaps: dict[str, str] = {}
     lan: bool | None = None
     isolated: bool = False
+    member: str = ""
+    down_after_s: float | None = None
     # Release 0.1.0 has neither files nor videos.
     files: FilesView | None = None
     targets: list[TargetView] = []
