@@ -72,6 +72,9 @@ SOURCES = {
     "file of cluster keys": "node.settings.key_files:CLUSTER_KEY_FILE_BYTES_MAX",
     "file of signing keys": "validator.signing_keys:KEY_FILE_BYTES_MAX validator.signing_keys:KEYS_MAX",
     "`--http-cert`, `--http-key`, `--ca`, `--broker-ca`": "node.settings.certificates:PEM_BYTES_MAX",
+    "[members](machines.md#members) of a cluster": "cluster.registry.machines:MEMBERS_MAX",
+    "the registry": "cluster.registry.table:MERGED_MAX cluster.registry.table:MERGED_BYTES_MAX",
+    "`--down-after`": "node.settings.values:DOWN_AFTER_S_MIN",
     "`--target`": "node.settings.targets:TARGETS_MAX",
 }
 
