@@ -200,11 +200,14 @@ class Machines:
         return [] if value == held else [self._table.edit(f"{MEMBER}/{self.own_id}", value, now.wall_ms)]
 
     def forget(self, key: str, now: Now) -> list[RegistryEntry]:
-        """Return the tombstones for the absent members with this name, address or id."""
+        """Return the tombstones for the absent members with this name, address or id.
+
+        A notice stays, so that the machine still says that it is back if it ever returns.
+        """
         gone = [machine.id for machine in self.others() if not machine.is_present and machine.is_called(key)]
         return [
             self._table.tombstone(f"{kind}/{id}", now.wall_ms)
             for id in gone
-            for kind in (MEMBER, ABSENCE, NOTICE)
+            for kind in (MEMBER, ABSENCE)
             if id in self._table.of_kind(kind)
         ]

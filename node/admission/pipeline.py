@@ -196,6 +196,10 @@ class Admission:
             return Submission(PostResult.REFUSED, verdict=verdict)
         return record
 
+    def holds(self, id: str, wall_ms: int) -> bool:
+        """Whether the store has a record or a tombstone with this id."""
+        return self._store.get(id, wall_ms) is not None
+
     def store_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Submission:
         """Sign and store a record that other nodes make too. Like theirs, it is taken if the disk fails."""
         if isinstance(record := self.make_own(id, raw, label, time_stamp, wall_ms), Submission):

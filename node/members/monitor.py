@@ -28,8 +28,8 @@ from cluster.engine.contacts import Contacts
 from cluster.protocol import engine_io as io
 from cluster.protocol.engine_io import Now
 from cluster.protocol.messages import REGISTRY_FEATURE
-from cluster.protocol.table_messages import RegistryEntry
-from cluster.registry.machines import ABSENCE, NOTICE, Machine, Machines
+from cluster.protocol.table_messages import KeyVersion, RegistryEntry
+from cluster.registry.machines import ABSENCE, MEMBER, NOTICE, Machine, Machines
 from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
 from node.members.notices import Absence, back_notice, down_notice
@@ -94,12 +94,16 @@ class Monitor:
         observes = bool(own.down_after_ms) and not partial
         missing = [m for m in others if observes and m.value.down_after_ms and not m.is_present]
         self._follow(missing, contacts, now)
+        if unnoted := self._unnoted(now):  # before a link can bring the end of the absence
+            self._wake_in(POLL_S)
+            return [io.ChangeTable(REGISTRY_FEATURE, unnoted)]
         if not ready or self._admission.clock_error(now.wall_ms):
             self._wake_in(POLL_S if not ready else RETRY_S)
             return []
         changes: list[RegistryEntry] = []
         if contacts.peers or not missing:
-            changes += self._return(self._machines.own_id, contacts, now)
+            for id in (self._machines.own_id, *self._predecessors(own.name)):
+                changes += self._return(id, contacts, now)
         changes += self._stand_in(others, contacts, now)
         due_at: int | None = None
         for id, proposed in self._overdue(missing, others, contacts, now):
@@ -199,6 +203,16 @@ class Monitor:
             return [], None
         return [self._table.edit(f"{NOTICE}/{id}", absence, absence.due_at)], None
 
+    def _unnoted(self, now: Now) -> list[RegistryEntry]:
+        """Return the entries for notices that a crash has left in the journal, but not in the registry."""
+        return [
+            self._table.edit(f"{NOTICE}/{id}", absence, absence.due_at)
+            for id in self._table.of_kind(ABSENCE)
+            if (absence := self._read(ABSENCE, id))
+            and not self._table.holds(KeyVersion(f"{NOTICE}/{id}", absence.due_at))
+            and self._admission.holds(down_notice(id, absence).id, now.wall_ms)
+        ]
+
     def _store(self, draft: Draft, now: Now, *, is_repeat: bool = False) -> bool:
         """Return whether the store has the notice, or had it until it was retracted."""
         submission = self._admission.store_own(*draft, now.wall_ms)
@@ -213,6 +227,11 @@ class Monitor:
         return True
 
     # --- back -------------------------------------------------------------------------------------------
+
+    def _predecessors(self, name: str) -> list[str]:
+        """Return the forgotten members that were reported under this name, as before a reinstallation."""
+        forgotten = self._table.of_kind(NOTICE).keys() - self._table.of_kind(MEMBER).keys()
+        return sorted(id for id in forgotten if (notice := self._read(NOTICE, id)) and notice.name == name)
 
     def _return(self, id: str, contacts: Contacts, now: Now) -> list[RegistryEntry]:
         """Return the tombstones that end an absence, after storing the answer to its notice."""
