@@ -5,6 +5,7 @@ from tests.planted import (
     of_agreement,
     of_files,
     of_links,
+    of_members,
     of_plans,
     of_records,
     of_spreading,
@@ -21,4 +22,5 @@ BUGS = (
     *of_files.BUGS,
     *of_plans.BUGS,
     *of_tokens.BUGS,
+    *of_members.BUGS,
 )

@@ -86,7 +86,7 @@ class Host(StoreReplica):
         config = EngineConfig(
             world.ttl_ms, SYNC_INTERVAL_S, join, *world.mesh, saved, machine=machine.address
         )
-        self.engine = Engine(self.node_id, config, self, Random(self.node_id))
+        self.engine = self._new_engine(config)
         self.replica = MemberOverlay(self, self.engine.members, self.now)
         self._inbox: deque[io.Input] = deque()
         self._touched: dict[Endpoint, None] = {}  # peers with new data since the last write
@@ -106,6 +106,9 @@ class Host(StoreReplica):
         world.note(f"{self} starts")
         self.feed(io.Tick())
         self._sweep()
+
+    def _new_engine(self, config: EngineConfig) -> Engine:
+        return Engine(self.node_id, config, self, Random(self.node_id))
 
     def __str__(self) -> str:
         return self.name

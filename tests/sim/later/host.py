@@ -2,10 +2,8 @@
 node/series/driver.py and for the journal."""
 
 from functools import partial
-from math import inf
 
 from cluster.protocol import engine_io as io
-from cluster.service import LEAVING
 from eventbus import RecordExpired, RecordRetracted, RecordStored
 from node.admission import is_hidden
 from node.series.plan import read_plan
@@ -13,26 +11,22 @@ from node.series.planner import Planner
 from node.series.scheduler import Scheduler
 from node.series.values import Values
 from tests.sim import host
-from tests.sim.host import Host
+from tests.sim.driven import DrivenHost
 from validator.series import name_of, rank_of
 
 
-class PlanHost(Host):
+class PlanHost(DrivenHost):
     """`released`: like 1ab1b01, it stores and forwards plans without reading them.
 
     Attributes:
         seen: by name, when each rank first arrived. Unlike the index, it does not depend on the rule.
         shown: by id, when each message reached the feeds.
-        running_s: the start, or the end of the last pause.
     """
 
     def __init__(self, world, machine, promises, journal=(), saved=(), released=False):
         super().__init__(world, machine, saved=saved)
         self.promises, self.released = promises, released
         self.seen, self.shown, self.tombstones = {}, {}, {}
-        self.running_s = world.now_s
-        self._timer = None
-        self._suspend_s = None
         living = [record for record in journal if record.ends_at(self.ttl_ms) > self.wall_ms()]
         self.store.add_many(living, self.wall_ms())
         for record in living if released else journal:
@@ -47,55 +41,15 @@ class PlanHost(Host):
             self._keep_in(self.scheduler.wait_s(self.now()))
         self.bus.listen(self._on_events)
 
-    def journal(self):
-        """At time 0 nothing has expired, so this has the rows that the sweep has not reached."""
-        return [record for _, record in self.store.arrivals(0, 0, 10**9)]
-
     def holds(self, plan):
         """Whether the message is there, and not withdrawn."""
         record = self.store.get(plan.id, self.wall_ms())
         return record is not None and not record.is_tombstone
 
-    def leave(self):
-        self.feed(io.Stopping())
-        for link in self.links.values():
-            link.close("leaving", LEAVING)
-        self.crash(power=True)
-
-    def suspend(self):
-        """Like a closed laptop: no packets, and the monotonic clock stands still."""
-        self.pause()
-        self.world.dark.add(self.address)
-        self._suspend_s = self.world.now_s
-
-    def resume(self, *, timer_first):
-        if not (self.alive and self.paused):
-            return
-        self.running_s = self.world.now_s
-        if self._suspend_s is not None:
-            slept_s, self._suspend_s = self.world.now_s - self._suspend_s, None
-            self.suspended_s += slept_s
-            self.world.dark.discard(self.address)
-            self._wake_s = None
-            self._plan()
-            if self._timer is not None:
-                self._keep_in(self._timer[0] + slept_s - self.world.now_s)
-        elif timer_first and self._timer is not None and self._timer[0] <= self.world.now_s:
-            self._keep(self._timer)
-        super().resume(timer_first=timer_first)
-
-    def _keep_in(self, wait_s):
-        self._timer = timer = None if wait_s == inf else [self.world.now_s + wait_s]
-        if timer is not None:
-            # No real timer is finer than the wall clock's millisecond.
-            self.world.at(timer[0] + 0.001, partial(self.do, partial(self._keep, timer)))
-
-    def _keep(self, timer):
-        if timer is self._timer:
-            now = self.now()
-            if probe := self.scheduler.tick(self.engine.contacts(now), now):
-                self.feed(probe)
-            self._keep_in(self.scheduler.wait_s(now))
+    def _drive(self, now):
+        if probe := self.scheduler.tick(self.engine.contacts(now), now):
+            self.feed(probe)
+        self._keep_in(self.scheduler.wait_s(now))
 
     def _sweep(self):
         expired = self.store.expire(self.wall_ms(), 10**6)
@@ -114,9 +68,6 @@ class PlanHost(Host):
                     self.world.note(f"{self} stores {record.id}: {record.raw}")
                     self.world.posted.setdefault(record.digest, (record, self.world.now_s))
                     self._announce(io.RecordsPosted([record.digest]))
-
-    def _announce(self, posted):
-        self.world.at(self.world.now_s, partial(self.deliver, posted))
 
     def _see(self, record):
         now_s = self.world.now_s
