@@ -1,16 +1,14 @@
 """The `dayfly demo` command. Imports are deferred, because `dayfly --help` loads this module."""
 
 import os
-import shutil
-import tempfile
-from pathlib import Path
 
 import click
 
 from dayfly.demo.story import NAMES, Plan
 from node.settings.config import load
 from node.settings.key_files import KeyFileError
-from node.settings.sources import ConfigError, file_beside_setup, gather
+from node.settings.sources import ConfigError, SettingText, file_beside_setup, gather, read_setting
+from node.settings.values import DOWN_AFTER_S_MIN
 from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
 
 
@@ -70,9 +68,11 @@ def demo(
     dayfly demo                  three nodes; kill one, start it again, and see what happens
     dayfly demo -n 5 --ttl 60s   five nodes whose records expire after a minute
 
-    Other machines cannot reach these nodes. Ctrl-C stops all of them.
+    The nodes watch each other: ten seconds after one dies, the others post that under nodes/. Other machines
+    cannot reach these nodes. Ctrl-C stops all of them.
     """
-    from dayfly.demo.nodes import choose_ports, dayfly_command, plan_nodes
+    from dayfly.demo.folders import Folders
+    from dayfly.demo.nodes import Fleet, choose_ports, dayfly_command, plan_nodes
     from dayfly.demo.run import run_demo
 
     try:
@@ -89,7 +89,13 @@ def demo(
     }
     file = file_beside_setup()
     gathered = gather({key: [text] for key, text in given.items() if text is not None}, os.environ, file)
-    config = load(gathered)
+    config = load(
+        gathered | {"down_after": [SettingText("off", "default")]}
+    )  # the data directories come later
+    down_after_s = read_setting(gathered, "down_after")
+    if gathered["down_after"][-1].source == "default":
+        down_after_s = DOWN_AFTER_S_MIN
+    is_watched = down_after_s and count > 1 and config.validator != "ed25519"
     try:
         keys = config.read_cluster_keys()
     except KeyFileError as error:
@@ -101,13 +107,23 @@ def demo(
             )
     shared = {key: text for key in given if key != "data_dir" and (text := gathered[key][-1].text)}
     shared |= {"config": str(file)} if file else {}
-    logs = Path(tempfile.mkdtemp(prefix="dayfly-demo-"))
+    down_after = f"{down_after_s:.0f}s" if is_watched else ""
+    shared["down_after"] = down_after or "off"
+    folders = Folders()
     links = f"encrypted, key {keys[0].fingerprint}" if keys else "open"
     plan = Plan(
-        count, shared["ttl"], shared["cluster"], dayfly_command(short=True), logs, links, tuple(taken)
+        count,
+        shared["ttl"],
+        shared["cluster"],
+        dayfly_command(short=True),
+        folders.logs,
+        links,
+        tuple(taken),
+        down_after,
     )
-    nodes = plan_nodes(http_ports, peer_ports, shared, logs, config.data_dir)
-    failed = run_demo(nodes, plan, plain=plain, as_json=as_json)
+    data = config.data_dir or (folders.data if is_watched else None)
+    nodes = plan_nodes(http_ports, peer_ports, shared, folders.logs, data)
+    failed = run_demo(Fleet(nodes, folders.pipe), plan, plain=plain, as_json=as_json)
+    folders.close(keep_logs=failed is not None)
     if failed is not None:
         end(f"{failed.name} did not start. The end of {failed.log}:\n{failed.log_tail()}", EXIT_REFUSED)
-    shutil.rmtree(logs, ignore_errors=True)

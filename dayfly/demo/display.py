@@ -13,6 +13,7 @@ from rich.text import Text
 
 from dayfly.demo.story import Event, NodeSnapshot, Plan, State
 from node.inputs.names import plain
+from node.members.notices import RECOVERED_TAG
 from node.system import in_foreground, moves_cursor, single_keys
 
 # With three nodes, the whole display then fits into 24 lines.
@@ -67,6 +68,8 @@ class LiveTable:
         rows = [("page", f"{nodes[0].url}/")]
         rows += [("" if i else "try", t) for i, t in enumerate(self._plan.tries(nodes))]
         rows += [("logs", str(self._plan.logs)), ("links", self._plan.links)]
+        if self._plan.watching:
+            rows.append(("watch", self._plan.watching))
         if self.keys:
             digits = "1" if self._plan.count == 1 else f"1-{min(self._plan.count, 9)}"
             rows.append(("keys", f"{digits} select a node, k kill it, r start dead nodes again, q quit"))
@@ -82,9 +85,15 @@ class LiveTable:
             node_table(nodes, self.selected if self.keys else None, pids=pids),
             "",
             details,
-            # Leave out the long command that starts a node again, because the key r does the same.
-            *(Text.assemble((f"{e.node} ", "bold"), e.text.partition("; to start")[0]) for e in self._events),
+            *map(_event_line, self._events),
         )
+
+
+def _event_line(event: Event) -> Text:
+    if event.event == "notice":
+        return Text(event.text, "green" if event.fields["tags"] == RECOVERED_TAG else "bold red")
+    # Leave out the long command that starts a node again, because the key r does the same.
+    return Text.assemble((f"{event.node} ", "bold"), event.text.partition("; to start")[0])
 
 
 @contextmanager

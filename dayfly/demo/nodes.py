@@ -1,6 +1,5 @@
 """The demo's node processes. A killed node keeps its name and ports for its restart."""
 
-import os
 import signal
 import socket
 import subprocess
@@ -8,11 +7,15 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 import trio
 
+from dayfly.demo.folders import child_environment
 from dayfly.demo.story import LOOPBACK, NAMES, NodeSnapshot, State
+from node.client.progress import ReceivedRecord, RecordPage
+from node.members.notices import PREFIX
 from node.system import OWN_PROCESS_GROUP, ask_to_stop, runs_shell_scripts, shell_line
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -36,7 +39,9 @@ ANSWER_BYTES_MAX = 256 * 1024
 # From SIGTERM to SIGKILL. A node needs at most 4.5 s.
 DEMO_STOP_S = 5.0
 
-_REQUEST = b"GET /v1/node HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n"
+_REQUEST = "GET {} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n"
+
+_T = TypeVar("_T")
 
 
 # --- before the start -----------------------------------------------------------------------------------
@@ -89,6 +94,15 @@ class NodeStatus(msgspec.Struct, frozen=True):
     members: int
     in_sync: bool
     records: int
+    down_after_s: float | None = None
+
+
+class _Peer(msgspec.Struct, frozen=True):
+    down_after_s: float | None = None
+
+
+class _Peers(msgspec.Struct, frozen=True):
+    peers: list[_Peer]
 
 
 @dataclass(slots=True)
@@ -101,6 +115,7 @@ class DemoNode:
         status: None if the last poll failed.
         generation: grows at each start and exit of the process.
         answered: whether it has responded since its last start.
+        watches: how many other nodes it has learned to watch.
     """
 
     name: str
@@ -114,6 +129,7 @@ class DemoNode:
     generation: int = 0
     ever_up: bool = False
     answered: bool = False
+    watches: int = 0
 
     @property
     def command(self) -> str:
@@ -158,6 +174,7 @@ class DemoNode:
             members=0 if self.status is None else self.status.members,
             records=None if self.status is None else self.status.records,
             in_sync=None if self.status is None else self.status.in_sync,
+            watches=self.watches,
         )
 
     def log_tail(self, lines: int = 12) -> str:
@@ -186,23 +203,33 @@ def plan_nodes(
 # --- processes ------------------------------------------------------------------------------------------
 
 
-async def ask_status(port: int) -> NodeStatus | None:
+async def _ask(port: int, path: str, answer: type[_T]) -> _T | None:
     data = bytearray()
     try:
         with trio.move_on_after(ANSWER_TIMEOUT_S):
             async with await trio.open_tcp_stream(LOOPBACK, port) as stream:
-                await stream.send_all(_REQUEST)
+                await stream.send_all(_REQUEST.format(path).encode())
                 while len(data) <= ANSWER_BYTES_MAX and (chunk := await stream.receive_some()):
                     data += chunk
-        return msgspec.json.decode(data.partition(b"\r\n\r\n")[2], type=NodeStatus)
+        return msgspec.json.decode(data.partition(b"\r\n\r\n")[2], type=answer)
     except (OSError, trio.BrokenResourceError, msgspec.MsgspecError):
         return None
 
 
-async def poll_status(node: DemoNode) -> None:
+async def ask_notices(node: DemoNode) -> list[ReceivedRecord]:
+    """Return the latest notices, the oldest first."""
+    path = f"/v1/records?prefix={PREFIX}&before=now&limit={2 * len(NAMES)}"
+    page = await _ask(node.http_port, path, RecordPage)
+    return sorted(page.records, key=lambda record: record.time_stamp) if page else []
+
+
+async def poll_status(node: DemoNode, others: int) -> None:
     while True:
         generation = node.generation
-        status = await ask_status(node.http_port)
+        status = await _ask(node.http_port, "/v1/node", NodeStatus)
+        is_learning = status and status.down_after_s and node.watches < others
+        if is_learning and (view := await _ask(node.http_port, "/v1/peers", _Peers)):
+            node.watches = sum(bool(peer.down_after_s) for peer in view.peers)
         # Otherwise the answer is from before the process started or ended.
         if generation == node.generation:
             node.update(status)
@@ -213,21 +240,24 @@ async def poll_status(node: DemoNode) -> None:
 # node that reads it stops. A node that is paused (SIGSTOP) cannot read it, so Linux kills that node
 # (`die_with_parent` in node/system.py). This works only if the main thread has started the node.
 class Fleet:
-    """Starts and stops the processes of all nodes in a demo. Use it only in the main thread."""
+    """Starts and stops the processes of all nodes in a demo. Use it only in the main thread.
 
-    def __init__(self, nodes: Sequence[DemoNode]) -> None:
+    `sweeper_pipe` is `Folders.pipe`. Nodes write nothing to standard output, so they hold it there.
+    """
+
+    def __init__(self, nodes: Sequence[DemoNode], sweeper_pipe: int) -> None:
         self.nodes = nodes
+        self._sweeper_pipe = sweeper_pipe
 
     def start(self, node: DemoNode) -> None:
-        path = os.pathsep.join(sys.path)  # so that the node finds all packages where this process found them
         quiet = ("--log-format", "json", "--log-level", "info", "--parent-pipe", "0")
         with node.log.open("ab") as log:
             node.process = subprocess.Popen(  # noqa: S603 - starts only Dayfly itself
                 [sys.executable, "-P", "-m", "dayfly", "up", *node.arguments, *quiet],
                 stdin=subprocess.PIPE,  # never written to; it closes when the demo dies
-                stdout=log,
+                stdout=self._sweeper_pipe,
                 stderr=log,
-                env={**os.environ, "PYTHONPATH": path},
+                env=child_environment(),
                 # With its own process group, the node does not get Ctrl-C. Only the demo does, and then stops
                 # its nodes. It is not a new session, because in the same session POSIX wakes a paused node
                 # with SIGHUP and SIGCONT when the demo dies.

@@ -5,8 +5,11 @@ from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
+from node.client.progress import ReceivedRecord
+from node.inputs.names import plain
 from node.system import CURL, KILL, shell_line
 from node.version import VERSION
+from validator.series import name_in
 
 LOOPBACK = "127.0.0.1"
 
@@ -49,6 +52,7 @@ class NodeSnapshot:
         command: the shell command that restarts the node.
         reason: how its last process ended; empty while it runs.
         members: the cluster size that it sees, itself included.
+        watches: how many other nodes it would miss.
     """
 
     name: str
@@ -61,6 +65,7 @@ class NodeSnapshot:
     members: int = 0
     records: int | None = None
     in_sync: bool | None = None
+    watches: int = 0
 
     @property
     def url(self) -> str:
@@ -94,6 +99,7 @@ class Plan:
         ttl: as the user wrote it.
         links: `open`, or `encrypted` and the key's fingerprint.
         taken: HTTP ports that were skipped because they are in use.
+        down_after: empty if the nodes do not watch each other.
     """
 
     count: int
@@ -103,11 +109,16 @@ class Plan:
     logs: Path
     links: str = "open"
     taken: tuple[int, ...] = ()
+    down_after: str = ""
 
     @property
     def headline(self) -> str:
         nodes = "1 node" if self.count == 1 else f"{self.count} nodes"
         return f"dayfly {VERSION}: {nodes} on this machine, records live {self.ttl}"
+
+    @property
+    def watching(self) -> str:
+        return self.down_after and f"if a node is missing for {self.down_after}, the others post a notice"
 
     def opening(self) -> list[Event]:
         fields: dict[str, object] = {
@@ -117,9 +128,10 @@ class Plan:
             "ttl": self.ttl,
             "links": self.links,
             "logs": str(self.logs),
+            "down_after": self.down_after or "off",
         }
         logs = f"logs are in {self.logs} until the demo ends"
-        text = f"{self.headline}   Ctrl-C stops all\n{logs}\nlinks are {self.links}"
+        text = f"{self.headline}   Ctrl-C stops all\n{logs}\nlinks are {self.links}\n{self.watching}".rstrip()
         skipped = [
             Event(DEMO, "skipped", f"port {port} is in use, so the demo uses another port", {"port": port})
             for port in self.taken
@@ -138,13 +150,15 @@ class Plan:
 
 
 class Story:
-    """Diffs successive snapshots into events."""
+    """Diffs successive snapshots into events. Notices from before `started_ms` belong to an earlier demo."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: Plan, started_ms: int = 0) -> None:
         self._plan = plan
+        self._started_ms = started_ms
+        self._notices: set[str] = set()
         self._states: dict[str, State] = {}
         self._statuses: dict[str, tuple[object, ...]] = {}
-        self._all_ready = False
+        self.all_ready = False
 
     def update(self, nodes: Sequence[NodeSnapshot]) -> list[Event]:
         events: list[Event] = []
@@ -153,14 +167,26 @@ class Story:
             if node.state.answers:
                 events += self._status(node)
             self._states[node.name] = node.state
-        if not self._all_ready and all(self._complete(node) for node in nodes):
-            self._all_ready = True
+        if not self.all_ready and all(self._complete(node) for node in nodes):
+            self.all_ready = True
             events += self._ready(nodes)
         return events
 
+    def notices(self, records: Sequence[ReceivedRecord]) -> list[Event]:
+        events: list[Event] = []
+        for record in records:
+            series = name_in(record.id, record.attributes.get("series", ""))
+            tags = record.attributes.get("tags", "")
+            if record.time_stamp >= self._started_ms and record.id not in self._notices:
+                self._notices.add(record.id)
+                fields: dict[str, object] = {"series": series, "raw": record.raw, "tags": tags}
+                events.append(Event(DEMO, "notice", plain(f"notice under {series}: {record.raw}"), fields))
+        return events
+
     def _complete(self, node: NodeSnapshot) -> bool:
-        ready = node.state in (State.UP, State.BY_HAND)
-        return ready and node.peers is not None and node.peers >= self._plan.count - 1
+        ready, others = node.state in (State.UP, State.BY_HAND), self._plan.count - 1
+        watches_all = not self._plan.down_after or node.watches >= others
+        return ready and watches_all and node.peers is not None and node.peers >= others
 
     def _change(self, old: State, node: NodeSnapshot) -> list[Event]:
         if old is node.state or (old.answers and node.state in (State.UP, State.CATCHING_UP)):

@@ -70,6 +70,11 @@ class Demo:
         """Return what the demo wrote to standard error."""
         return self._errors.read_text()
 
+    @property
+    def folders(self) -> list[Path]:
+        """Return the temporary folders of the demo and its nodes."""
+        return list(Path(self._folder.name).glob("dayfly-*"))
+
     def events(self, kind: str, node: str | None = None) -> list[Event]:
         """Return the events of this kind so far, from one node or from all."""
         lines = self._output.read_text().splitlines(keepends=True)

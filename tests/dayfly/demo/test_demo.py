@@ -52,6 +52,7 @@ def test_three_nodes_find_each_other_and_a_record_reaches_the_last() -> None:
         demo.wait_ready()
         urls = [demo.wait_for("up", name)["http"] for name in NAMES[:3]]
         assert all(ask(url, "/v1/node")["peers_up"] == 2 for url in urls)
+        assert [peer["down_after_s"] for peer in ask(urls[0], "/v1/peers")["peers"]] == [10, 10]
         ask(urls[0], "/v1/records", "hello")
         wait_until(lambda: raws(urls[2]) == ["hello"], "the third node lists the record")
         assert demo.wait_for("status", "cedar", records=1)["of"] == 2
@@ -76,19 +77,23 @@ def test_a_node_killed_and_started_by_hand_comes_back_as_itself() -> None:
         down = demo.wait_for("down", "birch")
         assert down["reason"] == "SIGKILL"
         ask(amber["http"], "/v1/records", "missed")
+        demo.wait_for("notice", series="nodes/birch", raw="birch is down", tags="node-down")
         command = shlex.split(down["command"])
         by_hand = subprocess.Popen(command, cwd="/", env=demo_environment(), stderr=subprocess.DEVNULL)
         try:
             demo.wait_for("up", "birch", count=2)
-            demo.wait_for("status", "birch", peers=2, records=1)
-            assert raws(birch["http"]) == ["missed"]
+            demo.wait_for("status", "birch", peers=2, records=3)
+            back = demo.wait_for("notice", tags="recovered")["raw"]
+            assert set(raws(birch["http"])) == {"missed", "birch is down", back}
             demo.process.send_signal(signal.SIGINT)
             assert demo.process.wait(STOP_TIMEOUT_S + 5) == 0
             assert demo.wait_for("stopped")["by_hand"] == ["birch"]
             assert is_alive(by_hand.pid), "the demo must not stop a node that it did not start"
+            assert Path(ask(birch["http"], "/v1/node")["journal"]["path"]).exists()
         finally:
             by_hand.kill()
             by_hand.wait()
+        wait_until(lambda: not demo.folders, "the data directories are deleted after the last node")
 
 
 @pytest.mark.parametrize(
@@ -108,6 +113,7 @@ def test_a_signal_to_stop_ends_every_node_and_is_success(number: signal.Signals)
         demo.process.send_signal(number)
         assert demo.process.wait(STOP_TIMEOUT_S + 5) == 0
         assert not any(map(is_alive, pids))
+        assert demo.folders == []
 
 
 @pytest.mark.heavy
@@ -115,8 +121,10 @@ def test_no_node_outlives_a_demo_that_is_killed() -> None:
     """If the demo is killed, its nodes notice that and stop."""
     with running_demo() as demo:
         pids = demo.wait_ready()
+        assert demo.folders
         demo.process.kill()
         wait_gone(pids)
+        wait_until(lambda: not demo.folders, "the logs and data directories are deleted")
 
 
 @pytest.mark.heavy
@@ -198,6 +206,7 @@ def test_a_node_that_does_not_start_ends_the_demo_with_its_last_words(tmp_path: 
         assert demo.process.wait(30) == 1
         assert "cedar did not start" in demo.errors
         assert "no luck today" in demo.errors
+        assert demo.folders == [Path(demo.wait_for("start")["logs"])]
         assert not any(map(is_alive, demo.pids))
 
 

@@ -104,6 +104,16 @@ def test_keys_mark_a_node_kill_it_and_start_it_again(environment: dict[str, str]
         assert len(set(before) | set(pids(terminal))) == 4
 
 
+@pytest.mark.heavy
+def test_a_kill_right_after_the_start_shows_both_notices(environment: dict[str, str]) -> None:
+    with in_terminal(demo_command(free_port(count=8)), environment) as terminal:
+        wait_shown(terminal, r"> birch")
+        terminal.press("k")
+        wait_shown(terminal, r"nodes/birch: birch is down")
+        terminal.press("r")
+        wait_shown(terminal, r"(?s)nodes/birch: birch is down.*nodes/birch: birch is back after \d+")
+
+
 def test_no_color_means_no_colour(environment: dict[str, str]) -> None:
     """The table has colours unless NO_COLOR is set."""
     colour = re.compile(r"\x1b\[(?:\d+;)*(?:3[0-7]|9[0-7]|38;)")

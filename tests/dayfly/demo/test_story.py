@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from dayfly.demo.story import Event, NodeSnapshot, Plan, State, Story
+from node.client.progress import ReceivedRecord
 
 PLAN = Plan(count=2, ttl="24h", cluster="demo-8080", command=("./scripts/dayfly",), logs=Path("logs"))
 AMBER = NodeSnapshot("amber", 8080, 11, State.UP, "again amber", peers=1, records=0, in_sync=True)
@@ -32,6 +33,20 @@ def test_the_ready_line_waits_for_all_and_comes_once() -> None:
     assert ("demo", "ready") not in told(story.update([AMBER, replace(BIRCH, state=State.CATCHING_UP)]))
     assert ("demo", "ready") in told(story.update([AMBER, BIRCH]))
     assert story.update([AMBER, BIRCH]) == []
+
+
+def test_the_ready_line_waits_until_each_node_would_be_missed() -> None:
+    story, amber = Story(replace(PLAN, down_after="10s")), replace(AMBER, watches=1)
+    assert ("demo", "ready") not in told(story.update([amber, BIRCH]))
+    assert ("demo", "ready") in told(story.update([amber, replace(BIRCH, watches=1)]))
+
+
+def test_a_notice_is_told_once_and_not_if_it_is_from_an_earlier_demo() -> None:
+    story = Story(PLAN, started_ms=5)
+    series = {"series": "birch"}
+    records = [ReceivedRecord(f"nodes/{ms}", "birch is down", "", ms, 9, "", 13, "", series) for ms in (4, 6)]
+    assert [e.text for e in story.notices(records)] == ["notice under nodes/birch: birch is down"]
+    assert story.notices(records) == []
 
 
 def test_only_what_changed_is_told(story: Story) -> None:
