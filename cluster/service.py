@@ -84,6 +84,7 @@ class ClusterService:
         self._replica = MemberOverlay(replica, self.engine.members, clock)
         self.links: dict[bytes, Link] = {}
         self.on_link_up: Callable[[], None] = lambda: None
+        self.on_forget: Callable[[str], None] = lambda _address: None
         self._posts = OwnPosts(self.feed, self.links)
         bus.listen(self._posts.on_events)
         self.backpressure = Backpressure(lambda: [link.window for link in self.links.values()])
@@ -190,6 +191,7 @@ class ClusterService:
         for view in self.status().peers:
             if view.is_called(key):
                 self._connector.refusals.pop(view.address, None)
+                self.on_forget(view.address)
         self.feed(io.Forget(key))
 
     @property

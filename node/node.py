@@ -146,6 +146,7 @@ class Node(StoreReplica):
             self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
             self.cluster.registry.use_disk(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
         self.cluster.on_link_up = self._saved_peers.linked.notify
+        self.cluster.on_forget = self._saved_peers.forget
         self.waiters = Waiters(self.cluster, clock)
         self.files = Files(config, self._store, self._blob_store, self.cluster, self.wall_ms)
         # `Files.get` releases a file whose record is gone.

@@ -12,7 +12,9 @@ unencrypted.json                         hashes of the tokens that have come une
 tokens.jsonl                             the table of named tokens
 tokens-unreadable.jsonl                  the last such file that could not be read
 tokens-other-key.jsonl                   the last such file that was saved under another cluster key
-registry.jsonl                           the registry; set aside under the same two names as the tokens
+registry.jsonl                           the registry
+registry-unreadable.jsonl                the last such file that could not be read
+registry-other-key-1f2e3d4c.jsonl        one that was saved under another cluster key, until that key is back
 member.json                              the id under which the cluster remembers this machine
 signature.txt                            the validator that the records have passed
 """

@@ -26,7 +26,8 @@ class SavedPeers:
 
     def __init__(self, data_dir: Path | None) -> None:
         self._path = None if data_dir is None else data_dir / PEERS_NAME
-        self._written: Sequence[str] = ()
+        self._written: Sequence[str] = self.read()
+        self._forgotten: set[str] = set()
         self._saver = Saver(
             lambda why: _log.warning("cannot save the addresses of peers", path=str(self._path), error=why)
         )
@@ -34,6 +35,11 @@ class SavedPeers:
 
     def read(self) -> tuple[str, ...]:
         return () if self._path is None else tuple(a for a in read_peers(self._path) if _is_address(a))
+
+    def forget(self, address: str) -> None:
+        """Drop this address from the file, even if the node has no link."""
+        self._forgotten.add(address)
+        self._saver.changed.notify()
 
     async def keep(self, known: Callable[[], Sequence[str]]) -> None:
         """Save `known()` after each new link and periodically, until cancelled."""
@@ -60,7 +66,9 @@ class SavedPeers:
 
     async def write(self, addresses: Sequence[str]) -> None:
         # Without connections, the old addresses are needed to find the cluster again.
-        if self._path is None or not addresses or addresses == self._written:
+        self._forgotten.difference_update(addresses)
+        addresses = tuple(addresses or (a for a in self._written if a not in self._forgotten))
+        if self._path is None or addresses == self._written:
             return
         if await self._saver.write(partial(write_peers, self._path, addresses)):
             self._written = addresses

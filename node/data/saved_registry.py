@@ -4,12 +4,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Literal
+from zlib import crc32
 
 import msgspec
+import structlog
 
 from cluster.protocol.table_messages import RegistryEntry
 from node.data.saved_table import UNREADABLE, SavedTable
 from storage.data_dir import MEMBER_NAME, REGISTRY_NAME, read_text, replace_file
+
+_log = structlog.get_logger("dayfly.node")
 
 
 class SavedRegistry(SavedTable[RegistryEntry]):
@@ -23,15 +27,19 @@ class SavedRegistry(SavedTable[RegistryEntry]):
         self, data: bytes, saved_keys: list[str], entries: list[RegistryEntry]
     ) -> list[RegistryEntry]:
         """Also bring back what a start with a wrong key, or without one, has set aside."""
-        earlier: list[RegistryEntry] = []
-        with suppress(*UNREADABLE):
-            keys, aside = self._decode(self._other_key_path.read_bytes())
-            earlier = [] if set(keys).isdisjoint(self._keys()) else aside
-        entries = super()._under_new_keys(data, saved_keys, entries) + earlier
-        if earlier:
-            with suppress(OSError):  # the journal reports a bad disk
-                self.write(entries)
+        entries = super()._under_new_keys(data, saved_keys, entries)
+        for path in sorted(self.path.parent.glob(f"{self.path.stem}-other-key-*.jsonl")):
+            with suppress(*UNREADABLE):  # the journal reports a bad disk
+                keys, earlier = self._decode(path.read_bytes())
+                if not set(keys).isdisjoint(self._keys()):
+                    entries = [*entries, *earlier]
+                    self.write(entries)
+                    path.unlink()
         return entries
+
+    def _other_key_path(self, saved_keys: list[str]) -> Path:
+        """Each key has its own file, so that a second wrong start does not overwrite the first one's."""
+        return self.path.with_stem(f"{self.path.stem}-other-key-{crc32(saved_keys[0].encode()):08x}")
 
     def _valid_under_any_key(self, entries: list[RegistryEntry]) -> list[RegistryEntry]:
         return []
@@ -46,7 +54,14 @@ def read_member_id(data_dir: Path) -> str:
     """Return an empty text if the file is missing or damaged."""
     try:
         return msgspec.json.decode(read_text(data_dir / MEMBER_NAME), type=_MemberFile).id
-    except UNREADABLE:
+    except FileNotFoundError:
+        return ""
+    except UNREADABLE as error:
+        _log.error(
+            "cannot read this machine's id, so it is a new member; remove the old one with dayfly forget",
+            path=str(data_dir / MEMBER_NAME),
+            error=str(error),
+        )
         return ""
 
 

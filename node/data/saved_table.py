@@ -41,13 +41,15 @@ class SavedTable(ABC, Generic[E]):
 
     def __init__(self, path: Path, kind: type[E], keys: Callable[[], list[str]]) -> None:
         self.path = path
-        self._other_key_path = path.with_stem(f"{path.stem}-other-key")
         self._decoder = msgspec.json.Decoder(kind)
         self._keys = keys
 
     @abstractmethod
     def _valid_under_any_key(self, entries: list[E]) -> list[E]:
         """Return what stays of a file that was saved under another cluster key."""
+
+    def _other_key_path(self, saved_keys: list[str]) -> Path:
+        return self.path.with_stem(f"{self.path.stem}-other-key")
 
     def read(self) -> list[E]:
         """A file that cannot be read counts as empty, and is set aside."""
@@ -67,10 +69,11 @@ class SavedTable(ABC, Generic[E]):
     def _under_new_keys(self, data: bytes, saved_keys: list[str], entries: list[E]) -> list[E]:
         """Return the entries that still hold, and save them for the node's keys."""
         if saved_keys and set(saved_keys).isdisjoint(self._keys()):
-            _log.warning(self.of_other_key, path=str(self.path), set_aside=self._other_key_path.name)
+            aside = self._other_key_path(saved_keys)
+            _log.warning(self.of_other_key, path=str(self.path), set_aside=aside.name)
             entries = self._valid_under_any_key(entries)
             with suppress(OSError):
-                replace_file(self._other_key_path, data)
+                replace_file(aside, data)
         with suppress(OSError):  # the journal reports a bad disk
             self.write(entries)
         return entries

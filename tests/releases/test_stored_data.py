@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from node.data.saved_registry import SavedRegistry
 from node.data.saved_tokens import SavedTokens
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
 from tests.releases import write_data
@@ -114,6 +115,11 @@ def test_the_data_of_a_release_opens_whole(release, tmp_path):
         assert first_of_the_resumed_watch(node, tmp_path / "watch.json") == "after-the-watch"
         if "tokens" in noted:
             assert set(SavedTokens(tmp_path / "data").read()) == set(write_data.TOKENS)
+        if "member" in noted:
+            assert node.get("/v1/node")["member"] == noted["member"]
+            keys = node.get("/v1/node")["link_keys"]["accepted"]
+            assert set(SavedRegistry(tmp_path / "data", lambda: keys).read()) > set(write_data.REGISTRY)
+            assert "cellar" in [each["name"] for each in node.get("/v1/peers")["peers"]]
         if "downloads" in noted:
             check_files(node, noted)
 

@@ -26,6 +26,7 @@ from random import Random
 
 import msgspec
 
+from cluster.protocol.table_messages import RegistryEntry
 from cluster.tokens.entry import Entry, key_of
 from node.client.connection import fingerprint_of
 from tests.processes import NodeProcess, cluster, wait_until
@@ -53,6 +54,27 @@ import pathlib, sys, msgspec
 from cluster.tokens.entry import Entry
 from node.data.saved_tokens import SavedTokens
 SavedTokens(pathlib.Path(sys.argv[1])).write(msgspec.json.decode(sys.stdin.read(), type=list[Entry]))
+"""
+# `data/registry-v1.jsonl` holds these: each kind with all its fields, a tombstone, and an unknown kind.
+_ABSENCE = b'{"name":"cellar","since":5,"unseen":true,"due_at":7,"text":"cellar is down"}'
+REGISTRY = [
+    RegistryEntry(
+        "member/" + "c" * 16,
+        3,
+        b'{"name":"cellar","node":"%s","started":2,"address":"127.0.0.1:1","down_after_ms":30000,'
+        b'"earlier":["%s"],"optional_joins":["attic:7946"]}' % (b"d" * 32, b"e" * 32),
+    ),
+    RegistryEntry("absence/" + "c" * 16, 6, _ABSENCE),
+    RegistryEntry("notice/" + "c" * 16, 7, _ABSENCE),
+    RegistryEntry("member/" + "f" * 16, 2**42, b""),
+    RegistryEntry("later/tür", 1, '{"größe":1}'.encode()),
+]
+WRITE_REGISTRY = """
+import pathlib, sys, msgspec
+from cluster.protocol.table_messages import RegistryEntry
+from node.data.saved_registry import SavedRegistry
+entries = msgspec.json.decode(sys.stdin.read(), type=list[RegistryEntry])
+SavedRegistry(pathlib.Path(sys.argv[1])).write(entries)
 """
 # Stands before `python -m node ...`, so that no name or address of this machine gets into a set-up.
 ANONYMOUS = """
@@ -149,6 +171,9 @@ def write(code, release, folder):
         command = [sys.executable, "-B", "-c", WRITE_TOKENS, folder / "data"]
         subprocess.run(command, cwd=code, input=msgspec.json.encode(TOKENS), check=True)
         noted["tokens"] = True
+    if (code / "cluster" / "registry").exists():
+        command = [sys.executable, "-B", "-c", WRITE_REGISTRY, folder / "data"]
+        subprocess.run(command, cwd=code, input=msgspec.json.encode(REGISTRY), check=True)
     with cluster(*key_options(folder)) as c:
         c.code = code
         own = ("--data-dir", str(folder / "data"), "--http", f"127.0.0.1:{port}")
@@ -163,6 +188,8 @@ def write(code, release, folder):
         c.wait_linked()
         if (folder / "data" / "name.txt").exists():
             noted["name"] = node.get("/v1/node")["name"]
+        if (folder / "data" / "member.json").exists():
+            noted["member"] = node.get("/v1/node")["member"]
         noted["records"] = records(node)
         stop(node.process)
     return noted

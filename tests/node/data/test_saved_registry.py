@@ -1,0 +1,55 @@
+"""The registry and the member's id on the disk."""
+
+import pytest
+from structlog.testing import capture_logs
+
+from cluster.registry.machines import MemberValue
+from cluster.registry.table import read_value
+from node.data.saved_registry import SavedRegistry, read_member_id
+from node.members.notices import Absence
+from tests.releases.write_data import DATA, REGISTRY
+
+
+@pytest.fixture
+def folder(tmp_path):
+    """Provide a data directory in the first formats, saved under the key `one`."""
+    (tmp_path / "registry.jsonl").write_bytes((DATA / "registry-v1.jsonl").read_bytes())
+    (tmp_path / "member.json").write_bytes((DATA / "member-v1.txt").read_bytes())
+    return tmp_path
+
+
+def start(folder, keys):
+    return SavedRegistry(folder, keys.split).read()
+
+
+def test_the_first_formats_open_whole(folder):
+    assert read_member_id(folder) == "0123456789abcdef"
+    member, absence, *_ = entries = start(folder, "one")
+    assert entries == REGISTRY
+    assert read_value(member, MemberValue) == MemberValue(
+        "cellar", "d" * 32, 2, "127.0.0.1:1", 30_000, ("e" * 32,), ("attic:7946",)
+    )
+    assert read_value(absence, Absence) == Absence("cellar", 5, unseen=True, due_at=7, text="cellar is down")
+
+
+def test_a_rotation_over_restarts_keeps_all(folder):
+    for keys in ("one two", "two one", "two"):
+        assert start(folder, keys) == REGISTRY
+
+
+@pytest.mark.parametrize("wrong", [["two"], [""], ["two", ""], ["", "two"], ["two", "three", "two"]], ids=str)
+def test_starts_with_wrong_keys_or_none_show_nothing_and_lose_nothing(folder, wrong):
+    for keys in wrong:
+        assert start(folder, keys) == []
+    for _ in range(2):
+        assert start(folder, "one") == REGISTRY
+
+
+def test_damaged_files_count_as_missing_and_are_reported(folder):
+    damaged = (folder / "registry.jsonl").read_bytes()[:-9]
+    (folder / "registry.jsonl").write_bytes(damaged)
+    (folder / "member.json").write_bytes(b"\xff{")
+    with capture_logs() as logs:
+        assert (start(folder, "one"), read_member_id(folder)) == ([], "")
+    assert [line["log_level"] for line in logs] == ["error", "error"]
+    assert (folder / "registry-unreadable.jsonl").read_bytes() == damaged

@@ -1,0 +1,80 @@
+"""A member that is off counts over restarts, key changes and time, until it is forgotten."""
+
+import contextlib
+
+import pytest
+import trio
+
+from cluster.engine import readiness
+from cluster.keys.cluster_key import ClusterKey
+from cluster.protocol.engine_io import Now
+from cluster.tokens.entry import Entry, key_of
+from dayfly.cli.running.members import Members
+from node.client.admin_messages import RekeyRequest
+from node.node import Node, system_clock
+from storage import open_store
+from storage.data_dir import replace_file
+from tests.cluster.peer import config, until
+
+OLD, NEW = ClusterKey(b"o" * 32), ClusterKey(b"n" * 32)
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    monkeypatch.setattr(readiness, "ALONE_GRACE_S", 0.05)
+
+    @contextlib.asynccontextmanager
+    async def start(name, *joined, days=0):
+        def clock():
+            now = system_clock()
+            return Now(now.s, now.wall_ms + days * 86_400_000)
+
+        if not (key := tmp_path / f"{name}.key").exists():
+            replace_file(key, OLD.line.encode())
+        flags = [("name", name), ("key_file", str(key)), ("data_dir", str(tmp_path / name))]
+        settings = config(("http", "127.0.0.1:0"), *flags, *(("join", node.peer_address) for node in joined))
+        with contextlib.closing(open_store(settings.ttl_ms, None, settings.data_dir)) as store:
+            node = Node(settings, clock, store)
+            async with trio.open_nursery() as nursery:
+                await nursery.start(node.run)
+                await until(lambda: node.tokens.is_ready, f"{name} is ready")
+                yield node
+                node.close()
+
+    return start
+
+
+async def meet(start, *names):
+    """Let `a` meet these machines, and stop all."""
+    async with start("a") as a, contextlib.AsyncExitStack() as others:
+        for name in names:
+            await others.enter_async_context(start(name, a))
+        machines = a.cluster.registry.machines
+        await until(lambda: sum(bool(m.value.address) for m in machines.others()) == len(names), "all enrol")
+
+
+def listed(node):
+    return sorted(peer.name or peer.address for peer in node.cluster.status().peers)
+
+
+async def test_a_machine_that_is_off_counts_after_a_month_a_rotation_and_a_rekey(start):
+    await meet(start, "b", "c")
+    async with start("a", days=30) as a:
+        told = await a.tokens.add(Entry(key_of("t"), "t"))
+        assert told.unconfirmed == ("b", "c")
+        for keys in ((NEW, OLD), (NEW,)):
+            replace_file(a.config.key_file, "\n".join(key.line for key in keys).encode())
+            a.rekey()
+    async with start("a", days=30) as a:
+        assert (await Members(a).rekey(RekeyRequest(remove=["b"]))).staying == ["c"]
+    async with start("a", days=30) as a:
+        assert listed(a) == ["c"]
+
+
+async def test_a_lone_node_forgets_its_only_peer_for_good(start):
+    await meet(start, "b")
+    async with start("a") as a:
+        assert listed(a) == ["b"]
+        a.cluster.forget_departed("b")
+    async with start("a") as a:
+        assert (listed(a), a.cluster.isolated) == ([], False)
