@@ -1,0 +1,67 @@
+"""Releases without a registry share a cluster, and a data directory, with this one."""
+
+import pytest
+
+from cluster.keys.cluster_key import ClusterKey
+from storage.data_dir import replace_file
+from tests.processes import ROOT, cluster, wait_until
+from tests.releases.wheels import unpack
+
+pytestmark = pytest.mark.heavy
+
+
+@pytest.fixture
+def keyed(tmp_path):
+    replace_file(tmp_path / "cluster.key", ClusterKey(b"k" * 32).line.encode())
+    with cluster("--key-file", str(tmp_path / "cluster.key")) as c:
+        yield c
+
+
+def add(c, name, folder):
+    return c.add("--name", name, "--data-dir", str(folder / name))
+
+
+def stop(node):
+    node.process.terminate()
+    assert node.process.wait(60) == 0
+
+
+def members(node):
+    return {peer["name"]: peer["member"] for peer in node.get("/v1/peers")["peers"] if peer["member"]}
+
+
+@pytest.mark.parametrize("release", ["1ab1b01", None], ids=["1ab1b01", "the last"])
+def test_an_older_node_links_with_members_and_is_none(release, keyed, tmp_path):
+    first = add(keyed, "first", tmp_path).wait_ready()
+    keyed.code = unpack(tmp_path / "code", release)
+    old = add(keyed, "old", tmp_path)
+    keyed.wait_linked()
+    # This changes the registry while the old node is linked.
+    keyed.code = ROOT
+    add(keyed, "second", tmp_path)
+    keyed.wait_linked()
+    wait_until(lambda: list(members(first)) == ["second"], "the second has enrolled")
+    for node in keyed.nodes:
+        node.post(f"from {node.port}")
+    keyed.wait_equal(3)
+    assert "protocol" not in old.log.read_text()
+
+
+def test_a_data_directory_goes_forward_back_and_forward_again(keyed, tmp_path):
+    off = add(keyed, "off", tmp_path).wait_ready()
+    keyed.code = last = unpack(tmp_path / "code")
+    node = add(keyed, "node", tmp_path)
+    keyed.wait_linked()
+    expected, ids = {"off": off.get("/v1/node")["member"]}, set()
+    for posted, code in enumerate((ROOT, last, ROOT), 1):
+        node.post(f"record {posted}")
+        stop(node)
+        node.code = code
+        node.start().wait_ready()
+        assert node.records == posted
+        if code == ROOT:
+            wait_until(lambda: members(node) == expected, "it knows the other member")
+            ids.add(node.get("/v1/node")["member"])
+            off.kill()
+    assert len(ids) == 1
+    assert all(ids)
