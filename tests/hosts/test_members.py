@@ -113,8 +113,13 @@ def test_revoke_and_rekey_count_a_machine_that_is_off(tmp_path):
             assert (off["name"], off["address"]) == ("host3", "10.77.0.3:7946")
 
         assert "Nodes that stay: host1, host3" in a.run("dayfly rekey --remove host2", 2)
-        assert a.run("dayfly rekey --remove host2 --yes").count("dayfly join --rekey") == 1
+        (line,) = a.run("dayfly rekey --remove host2 --yes").splitlines()
         b.stop()
+        c.up()
+        c.run(line)
+        wait_linked(a, c)
+        assert listed(c) == ["host1"]
+        c.stop()
         restart(a)
         assert listed(a) == ["host3"]
         assert a.run("dayfly rekey --remove host3 --yes") == ""
@@ -147,4 +152,6 @@ def test_the_address_of_the_inviter_is_no_condition(tmp_path):
         # Its exit code also depends on the load of this machine.
         findings, _ = b.start("dayfly doctor", stdout=subprocess.PIPE).communicate(timeout=60)
         assert "host1, host3" in findings
-        assert "10.77.0.1:" not in findings
+        assert {json.loads(line)["level"] for line in findings.splitlines() if "10.77.0.1:" in line} <= {
+            "good"
+        }

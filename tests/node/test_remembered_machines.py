@@ -78,3 +78,12 @@ async def test_a_lone_node_forgets_its_only_peer_for_good(start):
         a.cluster.forget_departed("b")
     async with start("a") as a:
         assert (listed(a), a.cluster.isolated) == ([], False)
+
+
+async def test_a_member_counts_when_the_roster_has_dropped_it(start, monkeypatch):
+    monkeypatch.setattr("cluster.membership.roster.MEMBER_FORGET_S", 0)
+    async with start("a") as a:
+        async with start("b", a):
+            await until(lambda: a.cluster.registry.machines.has_others, "b enrols")
+        await until(lambda: not (a.cluster.links or a.cluster.engine.roster.departed), "a day has passed")
+        assert (await a.tokens.add(Entry(key_of("t"), "t"))).unconfirmed == ("b",)
