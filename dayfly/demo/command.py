@@ -5,7 +5,7 @@ import os
 import click
 
 from dayfly.demo.story import NAMES, Plan
-from node.settings.config import load
+from node.settings.config import Config, load
 from node.settings.key_files import KeyFileError
 from node.settings.sources import ConfigError, SettingText, file_beside_setup, gather, read_setting
 from node.settings.values import DOWN_AFTER_S_MIN
@@ -89,13 +89,26 @@ def demo(
     }
     file = file_beside_setup()
     gathered = gather({key: [text] for key, text in given.items() if text is not None}, os.environ, file)
-    config = load(
-        gathered | {"down_after": [SettingText("off", "default")]}
-    )  # the data directories come later
-    down_after_s = read_setting(gathered, "down_after")
-    if gathered["down_after"][-1].source == "default":
-        down_after_s = DOWN_AFTER_S_MIN
-    is_watched = down_after_s and count > 1 and config.validator != "ed25519"
+    config, links = _checked(gathered)
+    shared = {key: text for key in given if key != "data_dir" and (text := gathered[key][-1].text)}
+    shared |= {"config": str(file)} if file else {}
+    down_after = _down_after(gathered) if count > 1 and config.validator != "ed25519" else ""
+    shared["down_after"] = down_after or "off"
+    folders = Folders()
+    command, logs = dayfly_command(short=True), folders.logs
+    plan = Plan(count, shared["ttl"], shared["cluster"], command, logs, links, tuple(taken), down_after)
+    data = config.data_dir or (folders.data if down_after else None)
+    nodes = plan_nodes(http_ports, peer_ports, shared, logs, data)
+    failed = run_demo(Fleet(nodes, folders.pipe), plan, plain=plain, as_json=as_json)
+    folders.close(keep_logs=failed is not None)
+    if failed is not None:
+        end(f"{failed.name} did not start. The end of {failed.log}:\n{failed.log_tail()}", EXIT_REFUSED)
+
+
+def _checked(gathered: dict[str, list[SettingText]]) -> tuple[Config, str]:
+    """Return the common settings and `Plan.links`. Raises ConfigError."""
+    # `down_after` needs a data directory, which the nodes get later.
+    config = load(gathered | {"down_after": [SettingText("off", "default")]})
     try:
         keys = config.read_cluster_keys()
     except KeyFileError as error:
@@ -105,25 +118,11 @@ def demo(
             raise ConfigError(
                 f"the demo works only without a token and without HTTPS; remove the setting {name}"
             )
-    shared = {key: text for key in given if key != "data_dir" and (text := gathered[key][-1].text)}
-    shared |= {"config": str(file)} if file else {}
-    down_after = f"{down_after_s:.0f}s" if is_watched else ""
-    shared["down_after"] = down_after or "off"
-    folders = Folders()
-    links = f"encrypted, key {keys[0].fingerprint}" if keys else "open"
-    plan = Plan(
-        count,
-        shared["ttl"],
-        shared["cluster"],
-        dayfly_command(short=True),
-        folders.logs,
-        links,
-        tuple(taken),
-        down_after,
-    )
-    data = config.data_dir or (folders.data if is_watched else None)
-    nodes = plan_nodes(http_ports, peer_ports, shared, folders.logs, data)
-    failed = run_demo(Fleet(nodes, folders.pipe), plan, plain=plain, as_json=as_json)
-    folders.close(keep_logs=failed is not None)
-    if failed is not None:
-        end(f"{failed.name} did not start. The end of {failed.log}:\n{failed.log_tail()}", EXIT_REFUSED)
+    return config, f"encrypted, key {keys[0].fingerprint}" if keys else "open"
+
+
+def _down_after(gathered: dict[str, list[SettingText]]) -> str:
+    """Return the shortest time, unless the user has set another. Empty for off."""
+    is_default = gathered["down_after"][-1].source == "default"
+    seconds = DOWN_AFTER_S_MIN if is_default else read_setting(gathered, "down_after")
+    return f"{seconds:.0f}s" if seconds else ""
