@@ -29,6 +29,7 @@ class House:
     def add(self, name, wait_s=10, offset_ms=0, disk=None):
         machine = Machine(f"10.0.0.{len(self.boxes) + 1}:7946", offset_ms)
         self.boxes.append(box := Box(machine, name, wait_s, disk or Disk(self.world.rng.randbytes(8).hex())))
+        self.promises.offsets_ms.append(offset_ms)
         self.start(box)
         return box
 
@@ -78,6 +79,13 @@ class House:
     def heal(self):
         self._fault()
         self.world.cut.clear()
+
+    def set_clock(self, box, offset_ms):
+        """A node takes a jump of its clock for a pause."""
+        self._fault()
+        self.world.steps_ms[box.machine.address] = offset_ms - box.machine.offset_ms
+        self.promises.offsets_ms.append(offset_ms)
+        box.host.running_s = self.world.now_s
 
     def skip(self, seconds):
         """Move all clocks forward, as if that time had passed. Use it while no node runs."""

@@ -55,9 +55,14 @@ class Promises:
         self.world, self.boxes = world, boxes
         self.notices = {}  # by digest, in the order of their making
         self.fault_s = 0.0  # the last change of the network or of a node
+        self.offsets_ms = []  # all that any clock has had
         self._sights = defaultdict(Sight)  # by host and box
         self._rejoined_s = defaultdict(float)  # by host: the last time without a link, if it has one again
         self._alone = set()
+
+    @property
+    def skew_s(self):
+        return (max(self.offsets_ms) - min(self.offsets_ms)) / 1000
 
     def look(self):
         """Call this about once a second, and at each change of a link."""
@@ -137,8 +142,7 @@ class Promises:
 
     def check_punctual(self):
         self.look()
-        offsets_ms = [box.machine.offset_ms for box in self.boxes]
-        now_s = self.world.now_s - (max(offsets_ms) - min(offsets_ms)) / 1000
+        now_s = self.world.now_s - self.skew_s
         if now_s < self.fault_s + CALM_S:
             return
         for host in self.world.living():

@@ -9,8 +9,21 @@ from tests.sim.members.promises import GOODBYE, UNSEEN
 FAULTS_S = 150.0
 SKEWS_MS = (0, 300, 5_000, 20_000)
 WAITS_S = (10, 10, 10, 10, 14, 0)
-FAULTS = ("cut", "isolate", "freeze", "suspend", "kill", "power", "leave", "blackout", "restore", "downgrade")
-DURATIONS_S = (0.5, 2.0, 5.0, 9.0, 11.0, 16.0, 20.0, 45.0, 120.0)
+FAULTS = (
+    "cut",
+    "isolate",
+    "freeze",
+    "suspend",
+    "kill",
+    "power",
+    "leave",
+    "blackout",
+    "restore",
+    "downgrade",
+    "step",
+)
+# Many end just as a notice is due: after the wait, or after it and the 6 s until a silent link is closed.
+DURATIONS_S = (0.5, 2.0, 5.0, 9.0, 10.0, 11.0, 15.0, 16.0, 20.0, 30.0, 45.0, 120.0)
 
 # The longest pause between two dials, and time to compare.
 RELINK_S = 45.0
@@ -33,7 +46,7 @@ class Run:
         self._backups = {box: [self.house.backup(box)] for box in self.house.boxes}
         self._retired, self._forgotten = [], []
         self._end_s = self.world.now_s + FAULTS_S
-        self._skew_s = 2 * skew_ms / 1000
+        self._skew_ms = skew_ms
 
     def run(self):
         """Raises `Violation`. Returns the totals."""
@@ -44,13 +57,15 @@ class Run:
         house.run(FAULTS_S)
         house.heal()
         if rng.random() < 0.3:
+            for box in self._forgotten:
+                box.released = False  # a node without the registry cannot enrol
             self._retired, self._forgotten = [], []
         for box in house.boxes:
             house.resume(box)
             self._start(box)
         waits_s = [box.down_after_s for box in self._retired if box not in self._forgotten]
         has_left = any(host.has_left and host.box in self._retired for host in self.world.hosts)
-        house.run(RELINK_S + self._skew_s + (GOODBYE if has_left else UNSEEN) * sum(waits_s))
+        house.run(RELINK_S + house.promises.skew_s + (GOODBYE if has_left else UNSEEN) * sum(waits_s))
         house.promises.check_end(self._forgotten)
         return self.world.totals
 
@@ -98,13 +113,15 @@ class Run:
         elif fault in ("freeze", "suspend"):
             house.pause(box, suspend=fault == "suspend")
             self._after(seconds, partial(house.resume, box, rng.random() < 0.5))
+        elif fault == "step":
+            house.set_clock(box, rng.randint(-self._skew_ms, self._skew_ms))
         elif fault == "blackout":
             house.stop(*running)
             for each in running:
                 self._after(seconds + rng.uniform(0, 30), partial(self._start, each))
         else:
             house.stop(box, how={"restore": "power", "downgrade": "leave"}.get(fault, fault))
-            box.released = fault == "downgrade" and box is not house.boxes[0]
+            box.released = fault == "downgrade" and box is not house.boxes[0] and not _has_reported(box)
             if fault == "restore" and box is not house.boxes[0]:
                 box.disk = rng.choice(self._backups[box])
             self._after(seconds, partial(self._start, box))
@@ -112,3 +129,8 @@ class Run:
     def _note(self, fault):
         self.world.note(f"fault: {fault}")
         self.world.totals[fault.split()[0]] += 1
+
+
+def _has_reported(box):
+    """A release without the registry passes on such a notice, but not the entry that asks for its answer."""
+    return any(entry.value and not entry.key.startswith("member/") for entry in box.disk.entries)
