@@ -80,17 +80,17 @@ def test_records_of_peers_are_kept_too(tmp_path: Path) -> None:
     """A node also saves records that it received from other nodes."""
     with cluster() as c:
         writer = wait_answers(c.add())
-        scheduler = wait_answers(c.add("--data-dir", str(tmp_path)))
-        wait_peers(scheduler, 1)
+        holder = wait_answers(c.add("--data-dir", str(tmp_path)))
+        wait_peers(holder, 1)
         assert writer.get("/v1/node")["journal"] is None
         writer.post("from a peer", "id")
-        wait_until(lambda: scheduler.records == 1, "the record has arrived")
-        wait_until(lambda: scheduler.get("/v1/node")["journal"]["waiting"] == 0, "it is saved")
+        wait_until(lambda: holder.records == 1, "the record has arrived")
+        wait_until(lambda: holder.get("/v1/node")["journal"]["waiting"] == 0, "it is saved")
         writer.kill()
-        scheduler.kill()
-        wait_answers(scheduler.start())
-        assert [r["raw"] for r in scheduler.listing()] == ["from a peer"]
-        assert scheduler.get("/v1/node")["journal"]["restored"] == 1
+        holder.kill()
+        wait_answers(holder.start())
+        assert [r["raw"] for r in holder.listing()] == ["from a peer"]
+        assert holder.get("/v1/node")["journal"]["restored"] == 1
 
 
 def test_a_node_finds_its_cluster_again_by_the_saved_peers(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ from validator.manifest import FILE_TYPE, Manifest
 TUS = {"tus_resumable": "1.0.0", "content_type": "application/offset+octet-stream"}
 
 
-def scheduler(c: Cluster, data_dir: Path, *options: str) -> NodeProcess:
+def holder(c: Cluster, data_dir: Path, *options: str) -> NodeProcess:
     return c.add("--data-dir", str(data_dir), *options)
 
 
@@ -46,8 +46,8 @@ def nodes(home: Path) -> Iterator[list[NodeProcess]]:
     """Four nodes with a cluster key: two keep all files, one has 8 MiB on demand, and one keeps none."""
     subprocess.run([*COMMAND, "keygen", "-o", home / "key"], cwd=ROOT, check=True, capture_output=True)
     with cluster("--key-file", str(home / "key")) as c:
-        scheduler(c, home / "a")
-        scheduler(c, home / "b")
+        holder(c, home / "a")
+        holder(c, home / "b")
         for temporary in (home, home / "missing"):
             with pytest.MonkeyPatch.context() as patch:
                 patch.setenv("TMPDIR", str(temporary))
@@ -113,7 +113,7 @@ def test_a_flipped_bit_is_found_and_mended(nodes: list[NodeProcess], home: Path,
 @pytest.mark.heavy
 def test_a_file_ends_with_its_record(tmp_path: Path) -> None:
     with cluster("--ttl", "5s") as c:
-        node = scheduler(c, tmp_path).wait_ready()
+        node = holder(c, tmp_path).wait_ready()
         put(node, "short", b"lived")
         wait_until(lambda: not folders(tmp_path), "the copy is deleted")
         assert node.ask("GET", "/v1/files/short").status == 404
@@ -123,7 +123,7 @@ def test_a_file_ends_with_its_record(tmp_path: Path) -> None:
 def test_an_upload_goes_on_after_ten_kills_of_its_node(tmp_path: Path) -> None:
     data, rng = noise(24 * MIB), Random(1)
     with cluster("--join-timeout", "0") as c:
-        node = scheduler(c, tmp_path).wait_ready()
+        node = holder(c, tmp_path).wait_ready()
         path = node.ask("POST", "/v1/uploads?id=long", upload_length=str(len(data)), **TUS).headers[
             "location"
         ]
@@ -155,7 +155,7 @@ def test_an_upload_goes_on_after_ten_kills_of_its_node(tmp_path: Path) -> None:
 def test_a_transfer_goes_on_after_ten_kills(tmp_path: Path, victim: str) -> None:
     rng = Random(victim)
     with cluster("--file-rate", "20MB") as c:
-        origin, receiver = scheduler(c, tmp_path / "a"), scheduler(c, tmp_path / "b")
+        origin, receiver = holder(c, tmp_path / "a"), holder(c, tmp_path / "b")
         c.wait_linked()
         for id in map(str, range(10)):
             put(origin, id, data := noise(10 * MIB, id))
@@ -172,7 +172,7 @@ def test_a_transfer_goes_on_after_ten_kills(tmp_path: Path, victim: str) -> None
 def test_a_part_can_be_read_early_and_a_lost_part_is_reported(tmp_path: Path) -> None:
     data = noise(64 * MIB)  # takes two minutes at this rate
     with cluster() as c:
-        origin, receiver = scheduler(c, tmp_path / "a", "--file-rate", "500kB"), scheduler(c, tmp_path / "b")
+        origin, receiver = holder(c, tmp_path / "a", "--file-rate", "500kB"), holder(c, tmp_path / "b")
         c.wait_linked()
         put(origin, "film", data)
         wait_chunks(receiver, "film", 1)
@@ -185,7 +185,7 @@ def test_a_part_can_be_read_early_and_a_lost_part_is_reported(tmp_path: Path) ->
         assert "of 64 chunks of this file are on no linked node" in lost.json()["detail"]
         with pytest.raises(http.client.IncompleteRead):
             receiver.ask("GET", "/v1/files/film")
-        scheduler(c, tmp_path / "a")
+        holder(c, tmp_path / "a")
         wait_state(receiver, "film")
         assert totals(receiver)["bytes_in"] <= 62 * MIB
 
@@ -204,7 +204,7 @@ runpy.run_module("node", run_name="__main__")
 def test_neither_a_lying_nor_a_frozen_peer_stops_a_file(tmp_path: Path) -> None:
     data = noise(MIB)
     with cluster() as c:
-        liar, frozen, honest = (scheduler(c, tmp_path / name) for name in "abc")
+        liar, frozen, honest = (holder(c, tmp_path / name) for name in "abc")
         reader = c.add()
         liar.kill()
         liar.prefix = (sys.executable, "-c", LIAR)
@@ -227,7 +227,7 @@ def test_neither_a_lying_nor_a_frozen_peer_stops_a_file(tmp_path: Path) -> None:
 def test_a_full_disk_refuses_files_and_goes_on_when_there_is_room(tmp_path: Path) -> None:
     (tmp_path / "small").mkdir()
     with mounted(tmp_path / "small", "size=64m") as disk, cluster("--files-max", "1GiB") as c:
-        origin, small = scheduler(c, tmp_path / "a"), scheduler(c, disk / "data")
+        origin, small = holder(c, tmp_path / "a"), holder(c, disk / "data")
         c.wait_linked()
         with begin_request(small, "PUT /v1/files/late", content_length=MIB, expect="100-continue") as client:
             assert status_of(client) == 100
@@ -250,7 +250,7 @@ def test_a_full_disk_refuses_files_and_goes_on_when_there_is_room(tmp_path: Path
 @pytest.mark.heavy
 def test_three_hundred_slow_readers_cost_little(tmp_path: Path) -> None:
     with cluster() as c, ExitStack() as stack:
-        node = scheduler(c, tmp_path).wait_ready()
+        node = holder(c, tmp_path).wait_ready()
         idle_mb = rss_mb(node)
         put(node, "film", noise(64 * MIB))
         sources = [f"127.0.0.{2 + number % 10}" for number in range(300)]
@@ -282,13 +282,13 @@ def test_neither_forged_manifests_nor_files_off_delete_a_living_file(tmp_path: P
     raws = (Manifest("a", 1, "text/plain", f"{number:064}").text() for number in range(10_000))
     forged = "\n".join(json.dumps({"raw": r, "ttl": "1h", "attributes": {"type": FILE_TYPE}}) for r in raws)
     with cluster() as c:
-        node = scheduler(c, tmp_path).wait_ready()
+        node = holder(c, tmp_path).wait_ready()
         put(node, "before", b"before")
         assert node.ask("POST", "/v1/records", forged, content_type="application/x-ndjson").status == 200
         put(node, "after", b"after")
         for mode in ("off", "all"):
             node.kill()
-            node = scheduler(c, tmp_path, "--files", mode).wait_ready()
+            node = holder(c, tmp_path, "--files", mode).wait_ready()
         assert [node.ask("GET", f"/v1/files/{id}").body for id in ("before", "after")] == [
             b"before",
             b"after",

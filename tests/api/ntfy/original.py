@@ -13,8 +13,8 @@ from tests.processes import NodeProcess, free_port, wait_until
 
 PATH = f"{TOOLS / 'bin'}{os.pathsep}{os.environ.get('PATH', '')}"
 _UNLIMITED = (
-    "--location-request-limit-exempt-hosts=127.0.0.0/8",
-    "--location-subscription-limit=1000000",
+    "--visitor-request-limit-exempt-hosts=127.0.0.0/8",
+    "--visitor-subscription-limit=1000000",
     "--global-topic-limit=1000000",
 )
 

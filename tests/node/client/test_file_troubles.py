@@ -69,10 +69,10 @@ def test_the_trouble_of_one_node_leads_to_the_next(node, status, code):
 def test_a_node_without_room_says_so_if_the_other_is_not_trusted(tmp_path):
     certificate, key = make_certificate(tmp_path)
     with cluster() as c:
-        scheduler = c.add("--http-cert", str(certificate), "--http-key", str(key))
+        holder = c.add("--http-cert", str(certificate), "--http-key", str(key))
         small = c.add("--files-max", "1MiB").wait_ready()
         wait_until(lambda: len(small.peers) == 1, "they are linked")
-        url = f"https://127.0.0.1:{scheduler.port}"
+        url = f"https://127.0.0.1:{holder.port}"
         send(Client(url, ca=certificate), "big.bin", noise(2_000_000), wait="all")
         with pytest.raises(NodeUnreachable, match=f"has no room for 'big.bin'.*dayfly login {url}"):
             Client(small.url).fetch("big.bin", io.BytesIO())

@@ -232,10 +232,10 @@ def test_a_file_without_a_size_is_read_like_a_pipe(node: NodeProcess) -> None:
 def test_only_a_named_node_gets_the_token_after_a_redirection() -> None:
     """If the user has not named it, the error says so."""
     with cluster("--read-token", "secret") as c:
-        off, scheduler = c.add("--files", "off").wait_ready(), c.add().wait_ready()
-        put(scheduler, "file", b"bytes")
+        off, holder = c.add("--files", "off").wait_ready(), c.add().wait_ready()
+        put(holder, "file", b"bytes")
         alone = Client(off.url, token="secret")
         wait_until(lambda: alone.get("file") is not None, "the record has arrived")
-        assert fetched(Client(off.url, scheduler.url, token="secret"), "file") == b"bytes"
+        assert fetched(Client(off.url, holder.url, token="secret"), "file") == b"bytes"
         with pytest.raises(NodeUnreachable, match="add it to --node"):
             fetched(alone, "file")
