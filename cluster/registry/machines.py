@@ -31,6 +31,8 @@ ABSENCE: Final = "absence"
 NOTICE: Final = "notice"
 
 MEMBERS_MAX = 256
+# An entry with a longer id is ignored, because the key of its absence might not fit a `RegistryKey`.
+ID_CHARS_MAX = 64
 # How many earlier nodes and optional `--join` values an entry keeps.
 EARLIER_MAX, JOINS_MAX = 4, 16
 
@@ -156,7 +158,8 @@ class Machines:
         before = self._values
         if (entries := self._table.of_kind(MEMBER)) != self._entries:
             self._entries = dict(entries)
-            self._values = {id: v for id in sorted(entries) if (v := read_value(entries[id], MemberValue))}
+            ids = sorted(id for id in entries if 0 < len(id) <= ID_CHARS_MAX)
+            self._values = {id: v for id in ids if (v := read_value(entries[id], MemberValue))}
             self._known = {id: known for id, known in self._known.items() if id in self._values}
         if before or self._values:
             self._drop_ended(before)

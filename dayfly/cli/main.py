@@ -6,6 +6,7 @@ import os
 import re
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -218,10 +219,11 @@ def doctor(
         # Only a plain HOST:PORT can also be an address to listen on. The client judges the URL.
         listener = re.fullmatch(r"\w+://([^/@]+:[0-9]+)/?", url)
         flags["http"] = [listener[1]] if listener else []
-    # The node may have its data directory from elsewhere, as a service does, and says if it is watched.
-    flags.setdefault("down_after", ["off"])
     gathered = gather(flags, os.environ, file)
-    config = load(gathered)
+    # `load` refuses `down_after` without a data directory, but a service gets that from elsewhere.
+    config = load(gathered | {"down_after": [SettingText("off", "default")]})
+    if config.validator != "ed25519":
+        config = replace(config, down_after_s=read_setting(gathered, "down_after"))
     given = {key for key, texts in gathered.items() if texts and texts[-1].source != "default"}
     from dayfly.cli.checks.doctor import run_checks
 

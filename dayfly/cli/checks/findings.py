@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from math import inf
 
 from cluster.address import is_loopback
 from dayfly.cli.checks.access import access_findings
@@ -13,6 +14,7 @@ from dayfly.cli.peer_words import ISOLATED, Peer, listed, undialable
 from dayfly.cli.table import byte_size
 from node.files.views import FilesView, TargetView
 from node.media.views import MediaView
+from node.members.monitor import STOPPED_FACTOR
 from node.system import shell_line
 from node.terminal import EXIT_UNREACHABLE
 
@@ -287,7 +289,10 @@ def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
     else:
         yield Finding("peers", "good", "no other node is connected")
     for peer in known:
-        if peer.state == "stopped":
+        if peer.state == "stopped" and (peer.left_s or 0) > STOPPED_FACTOR * (peer.down_after_s or inf):
+            fix = f"start it; if it is gone for good: dayfly forget {shell_line([peer.name])}"
+            yield Finding("peer", "bad", peer.departure, fix)
+        elif peer.state == "stopped":
             yield Finding("peer", "good", peer.departure)
         elif peer.state == "lost" and peer.code:
             yield Finding(

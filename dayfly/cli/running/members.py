@@ -155,10 +155,11 @@ class Members:
         return RekeyView(cluster.security.fingerprint, sorted(set(revoked)), unchanged=secrets_left)
 
     def _with_addresses(self, names: Sequence[str], path: Path) -> _Removed:
+        """Leave out an address that a staying node has too, as when it has replaced a member that is off."""
         peers, earlier = self._node.cluster.status().peers, _removed(path)
-        return {
-            name: [p.address for p in peers if p.is_called(name)] or earlier.get(name, []) for name in names
-        }
+        taken = {p.address for p in peers if p.id and not any(map(p.is_called, names))}
+        found = {n: [p.address for p in peers if p.is_called(n)] or earlier.get(n, []) for n in names}
+        return {name: [a for a in addresses if a not in taken] for name, addresses in found.items()}
 
     def _drop_inviter(self, address: str) -> None:
         """Else it stays lost for ever, and no revocation is confirmed by all."""

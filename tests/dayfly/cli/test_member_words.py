@@ -62,9 +62,15 @@ def test_forget_names_who_has_not_confirmed():
 
 @pytest.mark.parametrize(
     ("changed", "levels"),
-    [({}, ["bad"]), (UNWATCHED, ["warning"]), ({"state": "stopped", "left_s": 5}, [])],
+    [
+        ({}, ["bad"]),
+        (UNWATCHED, ["warning"]),
+        ({"state": "stopped", "left_s": 899}, []),
+        ({"state": "stopped", "left_s": 901}, ["bad"]),
+        (UNWATCHED | {"state": "stopped", "left_s": 901}, []),
+    ],
 )
-def test_only_a_watched_machine_that_is_lost_is_bad(shown, changed, levels):
+def test_only_a_watched_machine_that_is_lost_or_long_stopped_is_bad(shown, changed, levels):
     known = facts(shown, DESK, NAS | changed)
     found = faults(known)
     assert [(f.level, f.fix.endswith("dayfly forget nas")) for f in found] == [(x, True) for x in levels]
