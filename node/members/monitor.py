@@ -162,7 +162,7 @@ class Monitor:
         uses = Counter(names.values())
         names = {id: f"{name[:64]}-{id[:4]}" if uses[name] > 1 else name for id, name in names.items()}
         newly = [m for m in missing if self._read(NOTICE, m.id) is None]
-        causes = [m for m in overdue if m in newly]
+        causes = [m for m in overdue if self._read(NOTICE, m.id) is None]
         if self._is_cut_off or (not contacts.peers and len(newly) > 1 and causes):
             text = f"{names[own_id]} has lost contact with all other machines"
             return [(own_id, self._absence(own_id, names[own_id], text, (causes or overdue)[0], now))]

@@ -56,9 +56,7 @@ def join(words: tuple[str, ...], force: bool, rekey: bool, wanted: str, **given:
     if not (rekey or invitation.rekey):
         _set_up(invitation, settings, force=force)
     elif force or settings:
-        raise BadOption(
-            "--rekey keeps the set-up; leave out --force, --name, --http, --peer, --down-after"
-        )
+        raise BadOption("--rekey keeps the set-up; leave out --force, --name, --http, --peer, --down-after")
     else:
         _take_key(invitation, wanted)
 
