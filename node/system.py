@@ -17,6 +17,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
+    from pathlib import Path
     from socket import socket
     from subprocess import Popen
 
@@ -353,6 +354,14 @@ def user_id() -> int | None:
         return None
     else:
         return os.geteuid()
+
+
+def is_login_owner(path: "Path") -> bool:
+    """Return whether the user who logged in owns `path`, also after `su`. Raises OSError, KeyError."""
+    if sys.platform == "win32":
+        return False
+    else:
+        return os.getlogin() == path.owner()
 
 
 # --- start at login -------------------------------------------------------------------------------------

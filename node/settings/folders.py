@@ -12,7 +12,7 @@ from pathlib import Path
 
 from platformdirs import PlatformDirs
 
-from node.system import user_id
+from node.system import is_login_owner, user_id
 
 # Not roaming: a node's data and keys belong to one machine.
 _FOLDERS = PlatformDirs("dayfly", appauthor=False)
@@ -38,7 +38,7 @@ def sudo_problem(path: Path) -> str:
 def _owner_became_root(home: Path) -> bool:
     """Ownership alone says too little: in a container, root's HOME is often a volume of another uid."""
     owner = home.stat().st_uid
-    return owner != 0 and (os.environ.get("SUDO_UID") == str(owner) or os.getlogin() == home.owner())
+    return owner != 0 and (os.environ.get("SUDO_UID") == str(owner) or is_login_owner(home))
 
 
 def for_writing(path: Path) -> Path:
