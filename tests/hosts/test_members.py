@@ -20,9 +20,7 @@ from tests.releases.test_stored_data import SET_BACK
 
 pytestmark = [pytest.mark.heavy, pytest.mark.timeout(600)]
 
-# OpenSSL reads the real clock, so the certificates of links must last until today.
-LONG_LIVED = "from cluster.keys import certificate; certificate.VALIDITY_MS *= 60"
-A_MONTH_AGO = (sys.executable, "-c", LONG_LIVED + SET_BACK, str(30 * 86_400 * 10**9))
+A_MONTH_AGO = (sys.executable, "-c", SET_BACK, str(30 * 86_400 * 10**9))
 
 
 @contextmanager
