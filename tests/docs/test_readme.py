@@ -89,7 +89,7 @@ def test_a_node_is_set_up_and_a_token_posts_until_it_is_revoked(installed: Insta
         return installed.run("/bin/sh", "-ec", lines.replace(":8080", f":{port}"), folder=tmp_path, **home)
 
     init, up, invite = (commands(f"dayfly {word}")[0].partition("#")[0] for word in ("init", "up", "invite"))
-    type_in(f"{init} --http 127.0.0.1:8080 --peer 127.0.0.1:{free_port()}")
+    type_in(f"{init} --down-after 30s --http 127.0.0.1:8080 --peer 127.0.0.1:{free_port()}")
     env, log = installed.environment | home | {"DAYFLY_MULTICAST": "off"}, tmp_path / "log"
     with log.open("w") as file, subprocess.Popen(up.split(), env=env, cwd=tmp_path, stderr=file) as node:
         try:
@@ -102,6 +102,9 @@ def test_a_node_is_set_up_and_a_token_posts_until_it_is_revoked(installed: Insta
                 assert (output.count('"message":"done"'), '"http":401' in output) == (1, True), output
             output = installed.run("python", *PATIENT_DOCTOR, "--no-multicast", folder=tmp_path, **home)
             found = map(json.loads, output.splitlines())
-            assert [f for f in found if f["level"] != "good"] == []
+            # No second machine is there yet to report this one.
+            assert [(f["check"], f["level"]) for f in found if f["level"] != "good"] == [
+                ("watched", "warning")
+            ]
         finally:
             node.terminate()

@@ -91,7 +91,7 @@ def test_peers_are_listed_with_what_is_known_of_them() -> None:
         assert set(peer) == {
             *("id", "name", "address", "http", "state", "version", "in_sync", "synced_s"),
             *("rtt_ms", "offset_ms", "lag_ms", "records", "heard_s", "error", "code", "key"),
-            *("via", "left_s", "drops", "access"),
+            *("via", "left_s", "drops", "access", "member", "down_after_s"),
         }
         assert peer["version"] == shown["version"]
         assert one.get("/v1/node")["peers_up"] == 1
@@ -104,6 +104,7 @@ def test_a_node_alone_has_no_peers(node: NodeProcess) -> None:
     assert node.get("/v1/peers") == {
         "former_names": {},
         "links": "open",
+        "optional_joins": [],
         "peers": [],
         "other_clusters": [],
         "heard_in_vain": {},
