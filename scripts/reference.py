@@ -13,7 +13,7 @@ from pathlib import Path
 from textwrap import indent
 
 ROOT = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(ROOT), str(ROOT / "scripts" / "wheel")]
+sys.path.insert(0, str(ROOT))
 
 import click  # noqa: E402
 

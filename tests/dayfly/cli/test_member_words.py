@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from dayfly.cli import peers as commands
 from dayfly.cli.checks.findings import Facts, Probe, Responses, exit_code, findings
 from dayfly.cli.checks.node_state import NodeState
+from dayfly.cli.main import cli
 from dayfly.cli.peer_words import Peer
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import answering
@@ -41,7 +42,7 @@ def run(command, answer, *arguments):
     body = json.dumps(answer).encode()
     head = f"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
     with answering(head.encode() + body) as url:
-        return CliRunner().invoke(command, [*arguments, "--node", url], env={"COLUMNS": "80"})
+        return CliRunner().invoke(cli, [command.name, *arguments, "--node", url], env={"COLUMNS": "80"})
 
 
 def test_peers_names_a_member_that_is_off_and_shows_who_is_watched(monkeypatch):
