@@ -23,6 +23,7 @@ from api.access.rules import Access
 from api.errors import Problem, refusal_problem
 from api.http.state import CURRENT_SLOT
 from node.admission import PostedRecord, PostResult, Submission
+from node.checks.schedule import Schedule
 from node.new_id import new_id
 from node.node import Node
 from node.reach import Reach
@@ -147,6 +148,7 @@ async def schedule(
     wait: Wait | None = None,
     failure: str = "",
     report_id: str | None = None,
+    lasting: Schedule | None = None,
 ) -> tuple[Plan, Reach]:
     """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
     if (grant := CURRENT_GRANT.get(None)) is not None:
@@ -157,7 +159,7 @@ async def schedule(
     brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
     with begin_wait(node, 1, wait or brief) as waiter:
         assert waiter is not None
-        made = node.plans.schedule(name, posted, due_ms, back, failure, report_id)
+        made = node.plans.schedule(name, posted, due_ms, back, failure, report_id, lasting)
         if isinstance(made, Submission):
             accepted(node, made)
             raise AssertionError("a plan was refused without a reason; this is a bug")

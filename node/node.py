@@ -128,9 +128,6 @@ class Node(StoreReplica):
         self.series = Values(store, self.bus, admission, self.wall_ms)
         self._candidates = candidates_of(store)
         self._durability = durability_of(store)
-        expired = () if self._durability is None else self._durability.report.take_expired_plans()
-        scheduler = Scheduler(store, self.bus, admission, self.series, config.ttl_ms, self.wall_ms, expired)
-        self.plans = Planner(scheduler, store, admission, self.series, self.wall_ms)
         self._clock = clock
         self._commits = None if self._durability is None else Commits(self._durability.writer)
         data_dir = config.data_dir if self._commits else None
@@ -145,6 +142,8 @@ class Node(StoreReplica):
         if data_dir is not None:
             self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
             self.cluster.registry.use_disk(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
+        self.plans = self._make_planner()
+        self.checks = self.plans.scheduler.checks
         self.cluster.on_link_up = self._saved_peers.linked.notify
         self.cluster.on_forget = self._saved_peers.forget
         self.waiters = Waiters(self.cluster, clock)
@@ -158,6 +157,15 @@ class Node(StoreReplica):
         self.uploads = Uploads(self.files, self.admission, self.wall_ms, self.series)
         self.videos = Videos(config, self._store, self.admission, self.uploads, self.cluster, clock)
         self.files.on_record, self.files.on_whole = self.videos.note, self.videos.notify
+
+    def _make_planner(self) -> Planner:
+        """Call this after the registry is loaded."""
+        store, registry = self._store, self.cluster.registry
+        expired = () if self._durability is None else self._durability.report.take_expired_plans()
+        parts = store, self.bus, self.admission, self.series, self.config.ttl_ms, self.wall_ms
+        scheduler = Scheduler(*parts, expired, registry.table, registry.write)
+        registry.listeners.append(scheduler.on_entries)
+        return Planner(scheduler, store, self.admission, self.series, self.wall_ms)
 
     @property
     def ready(self) -> bool:

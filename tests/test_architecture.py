@@ -59,6 +59,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "cluster/registry": ("service",),
     "cluster/tables": ("service",),
     "cluster/tokens": ("service",),
+    "node/checks": (),
     "node/members": ("driver",),
     "node/inputs": (),
     "node/series": ("driver",),

@@ -44,10 +44,15 @@ def write_label(attributes: Mapping[str, str]) -> str:
     for name in attributes:
         if name not in ATTRIBUTE_NAMES:
             raise LabelError(f"there is no attribute {name[:32]!r}; use {', '.join(ATTRIBUTE_NAMES)}")
-    label = "".join(f"{name}: {attributes[name]}\n" for name in sorted(attributes))
+    label = join_label(attributes)
     if label and (error := _attributes_error(label, list(attributes.items()))):
         raise LabelError(error)
     return label
+
+
+def join_label(attributes: Mapping[str, str]) -> str:
+    """Encode attributes without checking them."""
+    return "".join(f"{name}: {attributes[name]}\n" for name in sorted(attributes))
 
 
 def read_label(label: str) -> dict[str, str]:

@@ -31,6 +31,12 @@ PLAN_PREFIX: Final = ".later/plan-v1/"
 # On a failure, and on the plan that follows it. The next report reads it there, because the failure can
 # expire before a daily job runs again.
 FAILED_TAG: Final = "command-failed"
+# On an alarm for a missing report. A reminder has both tags.
+MISSING_TAG, REMINDER_TAG = "report-missing", "reminder"
+ENDED_TAG: Final = "check-ended"
+DOWN_TAG: Final = "node-down"
+RECOVERED_TAG: Final = "recovered"
+NOTICE_TAGS: Final = frozenset((FAILED_TAG, MISSING_TAG, ENDED_TAG, DOWN_TAG, RECOVERED_TAG))
 
 _ENDINGS: Final[dict[str, Ending]] = {"clear": "clear", "delete": "delete"}
 _TOKEN_BYTES_MAX: Final = 32
@@ -76,6 +82,16 @@ def ending_of(record: Record) -> Ending | None:
     return _ENDINGS.get(_value_after("\nends: ", label)) if "ends: " in label else None
 
 
+def tags_in(attributes: Mapping[str, str]) -> list[str]:
+    return attributes["tags"].split(",") if attributes.get("tags") else []
+
+
+def is_notice(record: Record) -> bool:
+    """Whether the record tells of the state of a check or a machine."""
+    label = record.label
+    return "tags: " in label and not NOTICE_TAGS.isdisjoint(_value_after("\ntags: ", label).split(","))
+
+
 def rank_of(record: Record) -> Rank:
     """The highest is the newest. A message from a plan ranks by when it was planned, not when it was due."""
     planned = _PLANNED.search(record.label) if "planned: " in record.label else None
@@ -102,6 +118,11 @@ def member(name: str, token: str) -> tuple[str, str]:
     if last and last == last.strip(" ") and head.startswith(topic + slash):
         return f"{head}~{token}", last
     return f"{head}~{token}", WHOLE + name.replace("%", "%25").replace(" ", "%20")
+
+
+def id_under(name: str, token: str) -> str:
+    """Return an id that begins with as much of the name as fits."""
+    return f"{_head(name, token)}~{token}"
 
 
 def _value_after(start: str, label: str) -> str:

@@ -15,7 +15,10 @@ from cluster.tables.service import TableService
 
 
 class Registry(TableService[RegistryEntry]):
-    """`on_change` is called when an entry has changed, or a member has come or gone. It must not block."""
+    """Each of `listeners` gets the entries that have changed, or none if a member has come or gone.
+
+    A listener must not block.
+    """
 
     def __init__(
         self,
@@ -27,11 +30,14 @@ class Registry(TableService[RegistryEntry]):
         super().__init__(config, engine, engine.registry, feed, peers)
         self.table: RegistryTable = engine.registry_table
         self.machines: Machines = engine.machines
-        self.on_change: Callable[[], None] = lambda: None
+        self.listeners: list[Callable[[Sequence[RegistryEntry]], None]] = []
 
     @property
     def is_ready(self) -> bool:
         return self._engine.ready and not self._exchange.awaited
+
+    def write(self, entries: Sequence[RegistryEntry]) -> None:
+        self._feed(io.ChangeTable(REGISTRY_FEATURE, entries))
 
     async def confirm(self, keys: Sequence[str]) -> Confirmation:
         """Ask all nodes whether they hold what this node holds under these keys."""
@@ -52,4 +58,5 @@ class Registry(TableService[RegistryEntry]):
         return {node.hex() for node, its in features.items() if REGISTRY_FEATURE not in its}
 
     def _changed(self, effect: io.TableChanged) -> None:
-        self.on_change()
+        for listener in self.listeners:
+            listener(effect.entries)

@@ -32,6 +32,9 @@ TOMBSTONES_MAX = 16_384
 # Beyond these, a node ignores what peers add.
 MERGED_MAX, MERGED_BYTES_MAX = 65_536, 32 * 1024 * 1024
 
+# The kind of the lazy entries: the newest report of each check (`node.checks`).
+REPORT = "report"
+
 _VERSION_MAX = 2**63 - 1
 
 _Value = TypeVar("_Value", bound=msgspec.Struct)
@@ -85,6 +88,9 @@ class RegistryTable(Table[RegistryEntry]):
             version, key = self._tombstones[0]
             self._remove(RegistryEntry(key, version, b""))
         return changed
+
+    def is_lazy(self, entry: RegistryEntry) -> bool:
+        return bool(entry.value) and entry.key.startswith(f"{REPORT}/")
 
     def bucket_of(self, key: str) -> int:
         return crc32(key.encode())

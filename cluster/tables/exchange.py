@@ -1,8 +1,8 @@
 """Keep a table equal on all nodes.
 
-Changes are flooded. On a new link each side sends the buckets that differ from the other's `Hello`, and each
-sync round compares a hash. The outbox sends entries before records, so a node has merged all that its peer
-knew before it gets a record from it.
+Changes are flooded, unless all are lazy. On a new link each side sends the buckets that differ from the
+other's `Hello`, and each sync round compares a hash. The outbox sends entries before records, so a node has
+merged all that its peer knew before it gets a record from it.
 """
 
 from collections.abc import Iterable, Sequence
@@ -37,6 +37,7 @@ class Exchange(Generic[E]):
         """Load what the disk holds, before the first link. From now on, changes are saved."""
         for entry in entries:
             self.table.merge(entry, bounded=False)
+        self.table.flush()
         self.polls.saved_version = self.table.version
 
     def link_up(self, event: io.LinkUp, now: Now, *, awaited: bool) -> list[Effect]:
@@ -112,6 +113,8 @@ class Exchange(Generic[E]):
             return []
         wire = [self.table.to_wire(entry) for entry in changed]
         name = self.table.feature
+        if all(map(self.table.is_lazy, changed)):
+            return [io.TableChanged(name, changed, replaced)]
         pushes = [io.SendEntries(peer, name, wire) for peer in self._peers if peer != sender]
         return [
             io.TableChanged(name, changed, replaced),

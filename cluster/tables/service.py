@@ -31,6 +31,8 @@ READY_S, CONFIRM_S = 4.0, 4.0
 RECHECK_S = 0.05
 SAVE_AGAIN_S = 5.0
 LAST_SAVE_S = 2.0
+# Lazy changes are saved this often. Until then the journal has the records that they follow from.
+FLUSH_S = 600.0
 
 
 class Disk(Protocol[E]):
@@ -150,20 +152,32 @@ class TableService(ABC, Generic[E]):
         self._running = True
         task_status.started()
         try:
-            await self._saver.run(self._save, retry_s=SAVE_AGAIN_S)
+            await self._save()  # what was derived at the start, from rows that the journal now deletes
+            await self._saver.run(self._save, retry_s=SAVE_AGAIN_S, every_s=FLUSH_S)
         finally:
             self._running = False
             with trio.move_on_after(LAST_SAVE_S) as scope:
                 scope.shield = True
                 await self._save(report=False)
 
+    async def wait_until_saved(self) -> str:
+        """Return "" once this node's disk, if any, has all changes but the lazy ones; or else why not."""
+        version = self._table.version
+        while self._running and (saved := self._polls.saved_version) is not None and saved < version:
+            if self._saver.error:
+                return self._saver.error
+            await self._pause()
+        return ""
+
     async def _save(self, *, report: bool = True) -> None:
+        self._table.flush()
         version = self._table.version
         if self._disk is None or version == self._polls.saved_version:
             return
         ok = await self._saver.write(partial(self._write, self._disk, version, list(self._table)))
         if report:
             self._feed(io.TableSaved(self._table.feature, version, ok=ok))
+            self._news.notify()
 
     def _write(self, disk: Disk[E], version: int, entries: Sequence[E], keys: Sequence[str] = ()) -> None:
         with self._writing:  # an abandoned thread may still run, or even start after a later one

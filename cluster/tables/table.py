@@ -37,7 +37,7 @@ class Table(ABC, Generic[E]):
 
     Attributes:
         feature: in the `Hello` of a node that has this table. It also names the table in `engine_io`.
-        version: rises with each change.
+        version: rises with each change. A lazy one counts only at the next `flush`.
     """
 
     feature: ClassVar[str]
@@ -50,6 +50,7 @@ class Table(ABC, Generic[E]):
         self._hashes = [0] * BUCKETS  # each the XOR of its entries' digests
         self._count = 0
         self.version = 0
+        self._has_lazy = False
         for entry in entries:
             self.merge(entry, bounded=False)
 
@@ -103,8 +104,18 @@ class Table(ABC, Generic[E]):
         if held is not None:
             self._remove(held)
         self._insert(entry)
-        self.version += 1
+        self._has_lazy = self.is_lazy(entry) or self._has_lazy
+        self.version += not self.is_lazy(entry)
         return True
+
+    def is_lazy(self, entry: E) -> bool:
+        """Whether each node derives this entry by itself, so that it need not be flooded or saved at once."""
+        return False
+
+    def flush(self) -> None:
+        """Count the lazy changes as one, so that the table is due to be saved."""
+        self.version += self._has_lazy
+        self._has_lazy = False
 
     def _insert(self, entry: E) -> None:
         at = self.bucket_of(entry.key) % BUCKETS

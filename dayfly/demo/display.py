@@ -13,8 +13,8 @@ from rich.text import Text
 
 from dayfly.demo.story import Event, NodeSnapshot, Plan, State
 from node.inputs.names import plain
-from node.members.notices import RECOVERED_TAG
 from node.system import in_foreground, moves_cursor, single_keys
+from validator.series import RECOVERED_TAG
 
 # With three nodes, the whole display then fits into 24 lines.
 EVENTS_MAX = 4

@@ -50,3 +50,23 @@ def _sum(text: str) -> float | None:
             return None
         total, at = total + float(number) * _UNITS_S[unit.lower()], term.end()
     return total if text and at == len(text) else None
+
+
+def duration_text(ms: int) -> str:
+    """Return whole seconds as `duration_s` reads them, such as 1d2h."""
+    seconds = max(ms, 0) // 1000
+    parts = zip(
+        (seconds // 86_400, seconds // 3600 % 24, seconds // 60 % 60, seconds % 60), "dhms", strict=True
+    )
+    return "".join(f"{count}{unit}" for count, unit in parts if count) or "0s"
+
+
+def rough_duration_text(ms: int) -> str:
+    """Return a duration for a sentence, such as 12 min."""
+    seconds = max(ms, 0) // 1000
+    minutes, hours = seconds // 60, seconds // 3600
+    if seconds < 120:
+        return f"{seconds} s"
+    if minutes < 120:
+        return f"{minutes} min"
+    return f"{hours} h" if hours < 48 else f"{hours // 24} days"

@@ -48,7 +48,7 @@ async def run_monitor(
     machines, wakeup, limit = cluster.registry.machines, Wakeup(), LogLimit()
     saver = Saver(lambda why: _log.error("cannot save this machine's new id", error=why))
     saved_id = machines.own_id
-    cluster.registry.on_change = wakeup.notify
+    cluster.registry.listeners.append(lambda _: wakeup.notify())
     while True:
         with trio.move_on_after(min(monitor.wait_s, RETRY_S) if saver.error else monitor.wait_s):
             await wakeup.take()

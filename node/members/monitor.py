@@ -15,6 +15,7 @@ The version of `notice/ID` is the time stamp of the latest notice, down or back.
 after a cut, the key has a value exactly if the last word on that member is "down".
 
 An observer that reaches nobody and newly misses several members reports itself instead, under its own id.
+A pause of `nodes/NAME` holds back steps 1 and 2.
 
 A driver calls `tick` after each change of the registry or its members, and when `wait_s` has passed.
 """
@@ -32,7 +33,8 @@ from cluster.protocol.table_messages import KeyVersion, RegistryEntry
 from cluster.registry.machines import ABSENCE, MEMBER, NOTICE, Machine, Machines
 from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
-from node.members.notices import Absence, back_notice, down_notice
+from node.checks.pauses import Pauses
+from node.members.notices import Absence, back_notice, down_notice, series_name
 from node.series import firing
 from node.series.plan import Draft
 from validator import FUTURE_MS_MAX
@@ -76,6 +78,7 @@ class Monitor:
         self.stored: list[str] = []
         self.refusal = ""
         self._table = table
+        self._pauses = Pauses(table)
         self._machines = machines
         self._admission = admission
         self._stale_ms = min(STALE_MS, ttl_ms // 2)
@@ -154,7 +157,7 @@ class Monitor:
         for machine in missing:
             if (left_s := self._end_s(machine) - AHEAD_S - now.s) > 0:
                 self._wake_in(left_s)
-            else:
+            elif not self._is_paused(machine.value.name, now):
                 overdue.append(machine)
         if own is None or not overdue:
             return []
@@ -164,12 +167,19 @@ class Monitor:
         newly = [m for m in missing if self._read(NOTICE, m.id) is None]
         causes = [m for m in overdue if self._read(NOTICE, m.id) is None]
         if self._is_cut_off or (not contacts.peers and len(newly) > 1 and causes):
+            if self._is_paused(own.name, now):
+                return []
             text = f"{names[own_id]} has lost contact with all other machines"
             return [(own_id, self._absence(own_id, names[own_id], text, (causes or overdue)[0], now))]
         doubt = "" if contacts.peers else f", or {names[own_id]} is cut off"
         return [
             (m.id, self._absence(m.id, names[m.id], f"{names[m.id]} is down{doubt}", m, now)) for m in overdue
         ]
+
+    def _is_paused(self, name: str, now: Now) -> bool:
+        if until_ms := self._pauses.until(series_name(name), now.wall_ms):
+            self._wake_in(min((until_ms - now.wall_ms) / 1000, RETRY_S))  # the wall clock may jump
+        return bool(until_ms)
 
     def _absence(self, id: str, name: str, text: str, cause: Machine, now: Now) -> Absence:
         missed, last = self._missed[cause.id], self._table.get(f"{NOTICE}/{id}")

@@ -6,14 +6,13 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from cluster.registry.machines import Name, TimeMs
+from node.inputs.duration import rough_duration_text
 from node.new_id import make_id
 from node.series.plan import Draft
 from validator import write_label
-from validator.series import member
+from validator.series import DOWN_TAG, RECOVERED_TAG, member
 
 PREFIX: Final = "nodes/"
-DOWN_TAG: Final = "node-down"
-RECOVERED_TAG: Final = "recovered"
 
 
 class Absence(Struct, frozen=True):
@@ -33,6 +32,11 @@ class Absence(Struct, frozen=True):
     text: Annotated[str, Meta(min_length=1)]
 
 
+def series_name(machine: str) -> str:
+    """Return the name of a machine's notices. With a slash in it, they would leave the topic `nodes`."""
+    return PREFIX + machine.replace("/", "-")
+
+
 def down_notice(member_id: str, absence: Absence) -> Draft:
     attributes = {"priority": "high", "tags": DOWN_TAG}
     return _draft(member_id, absence, absence.due_at, absence.text, attributes, absence.due_at)
@@ -41,7 +45,7 @@ def down_notice(member_id: str, absence: Absence) -> Draft:
 def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:
     """Its id does not depend on `wall_ms`, so that an absence is answered only once."""
     time_stamp = max(wall_ms, absence.due_at + 1)
-    span = "more than " * absence.unseen + _span(time_stamp - absence.since)
+    span = "more than " * absence.unseen + rough_duration_text(time_stamp - absence.since)
     text = f"{absence.name} is back after {span}"
     return _draft(member_id, absence, absence.due_at + 1, text, {"tags": RECOVERED_TAG}, time_stamp)
 
@@ -50,16 +54,5 @@ def _draft(
     member_id: str, absence: Absence, id_ms: int, text: str, attributes: dict[str, str], time_stamp: int
 ) -> Draft:
     token = make_id(id_ms, int.from_bytes(sha256(member_id.encode()).digest()))
-    # With a slash in the name, the notice would leave the topic `nodes`.
-    id, series = member(PREFIX + absence.name.replace("/", "-"), token)
+    id, series = member(series_name(absence.name), token)
     return Draft(id, text, write_label(attributes | {"series": series}), time_stamp)
-
-
-def _span(ms: int) -> str:
-    seconds = max(ms, 0) // 1000
-    minutes, hours = seconds // 60, seconds // 3600
-    if seconds < 120:
-        return f"{seconds} s"
-    if minutes < 120:
-        return f"{minutes} min"
-    return f"{hours} h" if hours < 48 else f"{hours // 24} days"

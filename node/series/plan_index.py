@@ -4,12 +4,21 @@ from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
 from heapq import heappop, heappush
 
+from msgspec.structs import replace
+
 from node.series.plan import Plan
 
 
 def size_of(plan: Plan) -> int:
     """Return the size in characters. That is near the bytes that the store counts, and needs no encoding."""
     return len(plan.name) + len(plan.id) + len(plan.raw) + len(plan.label)
+
+
+def names_under(names: list[str], prefix: str, after: str) -> Iterator[str]:
+    """Yield those of the sorted names that begin with `prefix` and sort after `after`."""
+    start = max(bisect_left(names, prefix), bisect_right(names, after))
+    end = bisect_right(names, prefix, key=lambda name: name[: len(prefix)])
+    return map(names.__getitem__, range(start, end))
 
 
 class Timers:
@@ -85,10 +94,7 @@ class PlanIndex:
         return self._by_id.get(id)
 
     def under(self, prefix: str, after: str = "") -> Iterator[Plan]:
-        names = self._names
-        start = max(bisect_left(names, prefix), bisect_right(names, after))
-        end = bisect_right(names, prefix, key=lambda name: name[: len(prefix)])
-        return (self._plans[names[at]] for at in range(start, end))
+        return map(self._plans.__getitem__, names_under(self._names, prefix, after))
 
     def put(self, plan: Plan, copy_ms: int) -> None:
         if (old := self._plans.get(plan.name)) is None:
@@ -96,7 +102,7 @@ class PlanIndex:
         else:
             self._release(old)
             if old.planned < plan.since:
-                self._earlier[plan.name] = Plan(old.name, old.planned, old.since, old.gap, id=old.id)
+                self._earlier[plan.name] = replace(old, due_at=0, raw="", label="")
         self._plans[plan.name] = plan
         self.size += size_of(plan)
         self.copies.set(plan.name, copy_ms)

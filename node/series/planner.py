@@ -2,21 +2,27 @@
 
 from collections.abc import Callable
 from hashlib import sha256
-from itertools import islice
+from heapq import merge
+from itertools import groupby, islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from node.admission import Admission, PostedRecord, PostResult, Submission
+from node.checks.checks import Status
+from node.checks.entries import Check
+from node.checks.messages import own_attributes, tagged, token_of
+from node.checks.schedule import Schedule
+from node.inputs.duration import duration_text
 from node.series import order
 from node.series.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, LIFE_MS_MIN, TEXT_BYTES_MAX, Plan
 from node.series.scheduler import Scheduler
 from node.series.values import Values
 from storage import Store
 from validator import ID_BYTES_MAX, Outcome, Record, Verdict
-from validator.label import CONTROL, label_error
+from validator.label import CONTROL, join_label, label_error
 from validator.manifest import FILE_TYPE
-from validator.series import FAILED_TAG, is_planned, member, name_of, rank_of
+from validator.series import FAILED_TAG, MISSING_TAG, RECOVERED_TAG, is_planned, member, name_of, rank_of
 
 CLAIM_PREFIX = ".later/claim-v1/"
 
@@ -29,11 +35,13 @@ class Scheduled(NamedTuple):
     """A stored plan. Acknowledge it to the client only when all `records` are safe.
 
     The last record holds the plan, or its message if that is sent already. Before it comes the text `back` or
-    `failure`, if one was posted. For a repeated failure, that text is the only record.
+    `failure`, if one was posted. For a repeated failure, that text is the only record. `warning` is for the
+    client.
     """
 
     plan: Plan
     records: tuple[Record, ...]
+    warning: str = ""
 
 
 class Planner:
@@ -49,6 +57,7 @@ class Planner:
     ) -> None:
         self.scheduler = scheduler
         self._index = scheduler.index
+        self._checks = scheduler.checks
         self._store = store
         self._admission = admission
         self._values = values
@@ -56,8 +65,10 @@ class Planner:
 
     def get(self, name: str) -> Plan | None:
         """Return the plan whose message is still to be sent."""
-        plan = self._index.get(name)
-        return plan if plan is not None and plan.raw else None
+        if (plan := self._index.get(name)) is not None and plan.raw and not plan.expects:
+            return plan
+        status = self._checks.status(name, self._wall_ms())
+        return self._checks.plan_of(status) if status is not None and status.rung is None else None
 
     def with_message(self, id: str) -> Plan | None:
         """Like `get`, by the id of the future message."""
@@ -65,21 +76,24 @@ class Planner:
 
     def waiting(self, prefix: str = "") -> list[Plan]:
         """Return the plans whose messages are still to be sent, by name."""
-        return [plan for plan in self._index.under(prefix) if plan.raw]
+        return [plan for name in self.names(prefix) if (plan := self.get(name))]
 
     def late_since(self, name: str) -> int | None:
         """Return when the expected report was due, if its alarm was sent and nothing has come since."""
-        plan = self._index.get(name)
-        return plan.due_at if plan is not None and _is_late(plan) else None
+        status = self._checks.status(name, self._wall_ms())
+        return status.report.due_at if status is not None and status.rung is not None else None
 
     def names(self, prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
-        """Return the names that are waiting or late, sorted."""
-        names = (plan.name for plan in self._index.under(prefix, after) if plan.raw or _is_late(plan))
-        return list(islice(names, count_max))
+        """Return the names that have a check or a message for later, sorted."""
+        plans = self._index.under(prefix, after)
+        others = (plan.name for plan in plans if (plan.raw or plan.expects) and not self._checks.owns(plan))
+        names = groupby(merge(self._checks.names(prefix, after), others))
+        return [name for name, _ in islice(names, count_max)]
 
     def counts(self) -> tuple[int, int]:
-        """Return how many names are waiting, and how many are late."""
-        return len(self._index.due), sum(map(_is_late, self._index.under("")))
+        """Return how many names are waiting, and how many are late or have failed."""
+        checks = self._checks.under("", "", self._wall_ms())
+        return len(self.waiting()), sum(status.state in ("late", "failed") for status in checks)
 
     def schedule(
         self,
@@ -89,48 +103,96 @@ class Planner:
         back: str = "",
         failure: str = "",
         report_id: str | None = None,
+        lasting: Schedule | None = None,
     ) -> Scheduled | Submission:
         """Replace the plan of `name`, or return the refusal. With the same ids, a repeat posts nothing twice.
 
         Args:
             posted: the message. Without an id it gets one, and `series`. With an id it must belong to `name`.
-            back: makes the plan an expectation. Posted first if the report is late, or follows a failure.
+            back: makes the plan a report. Posted first if the report is late, or follows a failure.
             failure: posted first in place of `back`, with the attributes of the message.
             report_id: the id for `back` or `failure`. It must belong to `name`, with the message's `series`.
+            lasting: with `back`, defines the check. `due_ms` must follow from it.
         """
         wall_ms = self._wall_ms()
-        verdict = _name_error(name) or _message_error(posted, back) or self._time_error(due_ms, wall_ms)
+        status = self._checks.status(name, wall_ms)
+        verdict = _name_error(name) or _message_error(posted, back)
+        if lasting is None or not self._checks.has_room(name):
+            verdict = verdict or self._time_error(due_ms, wall_ms)
+        elif (status is None or lasting != status.check.schedule) and (error := lasting.error(wall_ms)):
+            verdict = verdict or _reject("bad-delay", error)
         if verdict := verdict or self._order_error(name, wall_ms):
             return self._admission.refuse(verdict)
         if repeated := self._repeated(name, posted, report_id, failure, wall_ms):
             return repeated
-        planned, value = self._rank(name, wall_ms), None
+        planned, first = self._rank(name, wall_ms), None
         attributes = posted.attributes or {}
-        if failure:
-            tags = ",".join(filter(None, (attributes.get("tags"), FAILED_TAG)))
-            posted = replace(posted, attributes={**attributes, "tags": tags})
-        if failure or (back and self._is_back(name, planned)):
-            bare = PostedRecord(back, attributes={"series": attributes.get("series", "")})
-            first = replace(posted if failure else bare, id=report_id, raw=failure or back)
-            value = self._admission.dry_run(_as_member(name, first, planned), wall_ms)
-            if isinstance(value, Submission):
-                return value
-            planned += 1  # the plan ranks after `back`, which would otherwise replace it
-        plan = self._make(name, posted, planned, due_ms, wall_ms, expects=bool(back))
+        is_held = bool(failure and self._checks.pauses.until(name, wall_ms))
+        if failure and not is_held:
+            first = replace(posted, id=report_id, raw=failure, attributes=tagged(attributes, FAILED_TAG))
+        elif back and not failure and self._is_back(name, status, planned):
+            bare = {"series": attributes.get("series", ""), "tags": RECOVERED_TAG}
+            first = PostedRecord(back, report_id, attributes=bare)
+        value = self._admission.dry_run(_as_member(name, first, planned), wall_ms) if first else None
+        if isinstance(value, Submission):
+            return value
+        if back:
+            tags = [MISSING_TAG] * (lasting is not None) + [FAILED_TAG] * bool(failure)
+            posted = replace(posted, attributes=tagged(attributes, *tags)) if tags else posted
+        # The plan ranks after `back`, which would otherwise replace it.
+        plan = self._make(name, posted, planned + (value is not None), due_ms, wall_ms, expects=bool(back))
         if isinstance(plan, Submission):
             return plan
         submission = self.scheduler.store(plan, wall_ms)
         if submission.verdict is not None or submission.record is None:
             return submission
-        if isinstance(value, Record):
-            # `back` is stored after the plan, so that a refused report never announces a recovery. If the
-            # store has no room for `back`, the alarm stays the newest value, and the next report posts it.
-            said = self._admission.store_own(value.id, value.raw, value.label, planned - 1, wall_ms)
-            if said.verdict is None and said.record is not None:
-                return Scheduled(plan, (said.record, submission.record))
-            if failure:  # the alarm waits, but the sender must learn that nobody was told
-                return said
-        return Scheduled(plan, (submission.record,))
+        warning = self._follow_up(plan, status, lasting, back, wall_ms) or _HELD * is_held
+        return self._after(Scheduled(plan, (submission.record,), warning), value, bool(failure), wall_ms)
+
+    def report(self, name: str, check: Check, failure: str = "", run: str = "") -> Scheduled | Submission:
+        """Report under a definition. A failure that is repeated with the same `run` is posted once."""
+        id, series = member(name, token_of(run, name, failure))
+        posted = PostedRecord(check.raw, attributes=check.attributes | {"series": series})
+        due_ms, report_id = check.schedule.due_ms(self._wall_ms()), id if run and failure else None
+        return self.schedule(name, posted, due_ms, check.back, failure, report_id, check.schedule)
+
+    def _follow_up(
+        self, plan: Plan, before: Status | None, lasting: Schedule | None, back: str, wall_ms: int
+    ) -> str:
+        """Define or end the check of a plan that was stored. Return the warning for the client, if any."""
+        if lasting is not None:
+            check = Check(lasting, plan.raw, back, own_attributes(plan.attributes))
+            return self._checks.define(plan, check, wall_ms)
+        if before is None or plan.expects:
+            return ""
+        warning = self._checks.interrupt(before, "a message for later has replaced its alarm", wall_ms)
+        self.scheduler.on_change()
+        return warning
+
+    def _after(
+        self, scheduled: Scheduled, value: Record | None, is_failure: bool, wall_ms: int
+    ) -> Scheduled | Submission:
+        """Store `back` or the failure after the plan, so that a refused report never announces a recovery.
+
+        If the store has no room for `back`, the alarm stays the newest value, and the next report posts it.
+        """
+        if value is None:
+            return scheduled
+        said = self._admission.store_own(
+            value.id, value.raw, value.label, scheduled.plan.planned - 1, wall_ms
+        )
+        if said.verdict is None and said.record is not None:
+            return scheduled._replace(records=(said.record, *scheduled.records))
+        return said if is_failure else scheduled  # the sender must learn that nobody was told
+
+    def end_check(self, name: str) -> list[str]:
+        """End the check of this name, if any, and return the keys that were written. Then call `cancel`."""
+        wall_ms = self._wall_ms()
+        if (status := self._checks.status(name, wall_ms)) is None:
+            return []
+        if status.fault and self._index.get(name) is not None:  # no cancel could outrank that plan
+            self.scheduler.forget(name)
+        return self._checks.end(name, wall_ms)
 
     def cancel(self, name: str) -> Submission | None:
         """Store an empty plan, even if no plan is known: one may be on its way.
@@ -195,37 +257,41 @@ class Planner:
                 return replace(message, verdict=_UNSIGNED)
             return message
         attributes = message.attributes | {"planned": str(planned)}
-        label = "".join(f"{key}: {attributes[key]}\n" for key in sorted(attributes))
+        label = join_label(attributes)
         life_ms = message.ends_at(self.scheduler.lifetimes.ttl_ms) - message.time_stamp
         if verdict := self._id_error(name, message, wall_ms) or _label_error(label) or _ttl_error(life_ms):
             return self._admission.refuse(verdict)
-        since, gap = order.continuity(self._index.get(name), planned)
+        previous = (expects and self._checks.last_plan(name, wall_ms)) or self._index.get(name)
+        since, gap = order.continuity(previous, planned)
         return Plan(name, planned, since, gap, due_ms, message.id, message.raw, label, expects)
 
     def _rank(self, name: str, wall_ms: int) -> int:
         """Return `planned` for a new plan: now, or just after the name's last post if that is later."""
         return max(wall_ms, self._admission.series_order.newest_ms(name) + 1)
 
-    def _is_back(self, name: str, planned: int) -> bool:
+    def _is_back(self, name: str, status: Status | None, planned: int) -> bool:
         """Whether a report at `planned` ends an outage: it is late, or follows a failure or an alarm."""
-        previous, newest = self._index.get(name), self._values.newest(name)
-        if previous is not None and previous.id and previous.due_at <= planned:
+        if status is not None and (status.state == "late" or self._checks.was_told(status, planned)):
             return True
-        for line in previous.label.split("\n") if previous else ():
-            if line.startswith("tags: ") and FAILED_TAG in line.removeprefix("tags: ").split(","):
-                return True
+        previous, newest = self._index.get(name), self._values.newest(name)
+        if previous is not None and not previous.expects and previous.id and previous.due_at <= planned:
+            return True
         return newest is not None and is_planned(newest)
 
     def _time_error(self, due_ms: int, wall_ms: int) -> Verdict | None:
         delay_ms, most_ms = due_ms - wall_ms, self.scheduler.lifetimes.delay_ms_max
-        allowed = f"choose a time from {DELAY_MS_MIN // 1000}s to {_span(most_ms)} ahead"
+        allowed = f"choose a time from {DELAY_MS_MIN // 1000}s to {duration_text(most_ms)} ahead"
         if delay_ms < -_SLACK_MS:
-            return _reject("bad-delay", f"the time is {_span(-delay_ms)} in the past; {allowed}")
+            return _reject("bad-delay", f"the time is {duration_text(-delay_ms)} in the past; {allowed}")
         if delay_ms < DELAY_MS_MIN - _SLACK_MS:
-            return _reject("bad-delay", f"the time is too near, only {_span(delay_ms)} ahead; {allowed}")
+            return _reject(
+                "bad-delay", f"the time is too near, only {duration_text(delay_ms)} ahead; {allowed}"
+            )
         if delay_ms > most_ms:
             limit = f"{DELAY_TTLS_MAX} times --ttl"
-            return _reject("bad-delay", f"the time is too far, {_span(delay_ms)} ahead; {allowed} ({limit})")
+            return _reject(
+                "bad-delay", f"the time is too far, {duration_text(delay_ms)} ahead; {allowed} ({limit})"
+            )
         return None
 
     def _order_error(self, name: str, wall_ms: int) -> Verdict | None:
@@ -242,15 +308,10 @@ class Planner:
         return None
 
 
-def _is_late(plan: Plan) -> bool:
-    return plan.expects and not plan.raw
-
-
 def _as_member(name: str, posted: PostedRecord, planned: int) -> PostedRecord:
     if posted.id is not None:
         return posted
-    token = sha256(f"{planned} {name} {posted.raw}".encode(errors="replace")).hexdigest()[:16]
-    id, series = member(name, token)
+    id, series = member(name, token_of(planned, name, posted.raw))
     return replace(posted, id=id, attributes={**(posted.attributes or {}), "series": series})
 
 
@@ -281,23 +342,17 @@ def _label_error(label: str) -> Verdict | None:
 def _ttl_error(life_ms: int) -> Verdict | None:
     if life_ms >= LIFE_MS_MIN:
         return None
-    need = f"a message for later needs a TTL of at least {_span(LIFE_MS_MIN)}, because clocks differ"
+    need = f"a message for later needs a TTL of at least {duration_text(LIFE_MS_MIN)}, because clocks differ"
     return _reject(
-        "bad-ttl", f"{need}, and this one has {_span(life_ms)}; raise its ttl, or the nodes' --ttl"
+        "bad-ttl", f"{need}, and this one has {duration_text(life_ms)}; raise its ttl, or the nodes' --ttl"
     )
-
-
-def _span(ms: int) -> str:
-    seconds = max(ms, 0) // 1000
-    parts = zip(
-        (seconds // 86_400, seconds // 3600 % 24, seconds // 60 % 60, seconds % 60), "dhms", strict=True
-    )
-    return "".join(f"{count}{unit}" for count, unit in parts if count) or "0s"
 
 
 def _reject(code: str, reason: str) -> Verdict:
     return Verdict(Outcome.REJECT, code, reason)
 
+
+_HELD = "the check is paused, so the failure was noted but not posted"
 
 _ID_TAKEN = Verdict(Outcome.IGNORE, "id-conflict", "a record already has this id; use another id")
 

@@ -4,17 +4,18 @@ It follows the bus, so it holds nothing that the store does not. A record whose 
 a value; the store finds that one, so plain records cost the index nothing.
 """
 
-from bisect import bisect_left, bisect_right, insort
+from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from heapq import merge
-from itertools import islice
+from itertools import islice, takewhile
 
 from eventbus import Event, EventBus, RecordExpired, RecordStored, RecordSuperseded
 from node.admission import Admission, is_hidden
+from node.series.plan_index import names_under
 from storage import Store, candidates_of
 from validator import Record
-from validator.series import Rank, ending_of, is_member, name_of, rank_of
+from validator.series import Rank, ending_of, is_member, is_notice, is_planned, name_of, rank_of
 
 __all__ = ["Values", "name_of", "rank_of"]
 
@@ -25,9 +26,13 @@ _Members = dict[str, list[Record]]
 
 
 class Values:
-    """The values of all series. Create it before other listeners of the bus, so they find it up to date."""
+    """The values of all series. Create it before other listeners of the bus, so they find it up to date.
+
+    `takes_values` says whether a name is a check whose values are reports. Its notices are then no values.
+    """
 
     def __init__(self, store: Store, bus: EventBus, admission: Admission, wall_ms: Callable[[], int]) -> None:
+        self.takes_values: Callable[[str], bool] = lambda name: False
         self._store = store
         self._wall_ms = wall_ms
         self._values: _Members = {}
@@ -41,6 +46,9 @@ class Values:
     def newest(self, name: str) -> Record | None:
         """Return the current value; None if there is none, or `ends: delete` came after it."""
         value, delete = self.last_value(name), self._last(self._deletes, name)
+        if value is not None and is_notice(value) and self.takes_values(name):
+            values = filter(self._lives, reversed(self._values.get(name, ())))
+            value = next((each for each in values if not is_notice(each)), None)
         return None if value is None or (delete and rank_of(delete) > rank_of(value)) else value
 
     def last_value(self, name: str) -> Record | None:
@@ -52,6 +60,11 @@ class Values:
         """Return the newest value or delete that has the attribute `series`."""
         lasts = self._last(self._values, name), self._last(self._deletes, name)
         return max(filter(None, lasts), key=rank_of, default=None)
+
+    def newest_messages(self, name: str) -> list[Record]:
+        """Return the messages of plans that no other value follows, with the latest time stamp first."""
+        found = takewhile(is_planned, reversed(self._values.get(name, ())))
+        return sorted(filter(self._lives, found), key=lambda record: -record.time_stamp)
 
     def newest_ms(self, name: str) -> int:
         """Return the time in the highest rank of a value or a delete; 0 if there is neither."""
@@ -73,10 +86,7 @@ class Values:
 
     def names(self, prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
         """Return the names that have a value with the attribute `series`, sorted."""
-        names = self._names
-        start = max(bisect_left(names, prefix), bisect_right(names, after))
-        end = bisect_right(names, prefix, key=lambda name: name[: len(prefix)])
-        return names[start : end if count_max is None else min(end, start + count_max)]
+        return list(islice(names_under(self._names, prefix, after), count_max))
 
     def is_unused(self, name: str) -> bool:
         """Whether the name has no member, and is free as an id."""

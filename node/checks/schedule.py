@@ -1,0 +1,113 @@
+"""When the next report of a check is due."""
+
+from collections.abc import Iterator
+from datetime import UTC, datetime, tzinfo
+from typing import Final
+from zoneinfo import ZoneInfo
+
+from msgspec import Struct
+
+from cluster.registry.machines import TimeMs
+from node.inputs.duration import duration_text
+
+DAY_MS: Final = 86_400_000
+# The bounds of a period, a grace time, the time between reminders and a pause.
+SPAN_MS_MIN, SPAN_MS_MAX = 10_000, 366 * DAY_MS
+GRACE_MS_DEFAULT: Final = 3_600_000
+
+# A sender whose clock is fast may report this long before the time at which its job was to start.
+EARLY_MS: Final = 60_000
+
+CRON_CHARS_MAX: Final = 200
+_MACROS: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+
+
+class Schedule(Struct, frozen=True):
+    """A report is due `within_ms` after the last one, or `grace_ms` after the next match of `cron` in `tz`.
+
+    Attributes:
+        remind_ms: the time between reminders; 0 for none.
+        values: each value of the name is a report too.
+    """
+
+    within_ms: TimeMs = 0
+    cron: str = ""
+    grace_ms: TimeMs = 0
+    tz: str = ""
+    remind_ms: TimeMs = DAY_MS
+    values: bool = False
+
+    def due_ms(self, report_ms: int) -> int:
+        """Return when the report after this one is overdue.
+
+        The result is a day later if this node cannot read an expression or a zone that another has accepted.
+        """
+        if not self.cron:
+            return report_ms + self.within_ms
+        try:
+            return self._next_match_ms(report_ms) + self.grace_ms
+        except ValueError:
+            return report_ms + DAY_MS + self.grace_ms
+
+    def error(self, wall_ms: int) -> str:
+        """Return why a check cannot have this schedule, or an empty text."""
+        if self.remind_ms and (error := span_error("remind", self.remind_ms)):
+            return f"{error}, or off"
+        if not self.cron:
+            return span_error("the period", self.within_ms)
+        try:
+            ahead_ms = self._next_match_ms(wall_ms) - wall_ms
+        except ValueError as error:
+            return str(error)
+        if ahead_ms > SPAN_MS_MAX + EARLY_MS:
+            return f"cron: {self.cron!r} next matches in {ahead_ms // DAY_MS} days; the limit is a year"
+        return span_error("grace", self.grace_ms)
+
+    def _next_match_ms(self, report_ms: int) -> int:
+        matches = self._matches(report_ms)
+        first = next(matches)
+        if first - report_ms > EARLY_MS:
+            return first
+        second = next(matches)
+        return second if first - report_ms <= (second - first) // 2 else first
+
+    def _matches(self, after_ms: int) -> Iterator[int]:
+        """Raises ValueError instead of ending."""
+        from cronsim import CronSim, CronSimError
+
+        start, shown = datetime.fromtimestamp(after_ms // 1000, _zone(self.tz)), repr(self.cron[:60])
+        example = "write minute, hour, day, month and weekday, such as '30 2 * * 1-5', or @daily"
+        if len(self.cron) > CRON_CHARS_MAX or not (self.cron.isascii() and self.cron.isprintable()):
+            raise ValueError(f"cron: {shown} is not up to {CRON_CHARS_MAX} plain characters; {example}")
+        try:
+            for match in CronSim(_MACROS.get(self.cron.lower(), self.cron), start):
+                # In the hour that a change of daylight saving time repeats, cronsim can return a past time.
+                if (match_ms := int(match.timestamp()) * 1000) > after_ms:
+                    yield match_ms
+        except CronSimError as error:
+            raise ValueError(f"cron: {shown} is not valid ({str(error).lower()}); {example}") from None
+        raise ValueError(f"cron: {shown} never matches")
+
+
+def span_error(what: str, span_ms: int) -> str:
+    if SPAN_MS_MIN <= span_ms <= SPAN_MS_MAX:
+        return ""
+    allowed = f"choose from {duration_text(SPAN_MS_MIN)} to {duration_text(SPAN_MS_MAX)}"
+    return (
+        f"{what} is too {'short' if span_ms < SPAN_MS_MIN else 'long'}: {duration_text(span_ms)}; {allowed}"
+    )
+
+
+def _zone(name: str) -> tzinfo:
+    try:
+        return ZoneInfo(name) if name else UTC
+    except (KeyError, ValueError, OSError):
+        raise ValueError(f"tz: there is no zone {name[:64]!r}; write one such as Europe/Berlin") from None
