@@ -63,7 +63,7 @@ class Checks:
     Attributes:
         due: when each defined check rings next.
         drafts: notices and recoveries that wait to be stored. A listener of the bus must not store them.
-        warnings: by the digest of a posted record, what to tell the client whose post has ended a check.
+        warnings: by the digest of a posted record, what to tell its client, as that it has ended a check.
     """
 
     def __init__(
@@ -121,7 +121,7 @@ class Checks:
         until = self.pauses.until(name, wall_ms)
         fault = _FROM_THE_FUTURE if _is_ahead(report.planned, wall_ms) else ""
         state: State = "failed" if report.has_failed or fault else "up"
-        state = "paused" if until else "late" if report.due_at <= wall_ms else state
+        state = "paused" if until else "late" if rung or report.due_at <= wall_ms else state
         return Status(name, state, check, report, rung, until, fault)
 
     def under(self, prefix: str, after: str, wall_ms: int) -> Iterator[Status]:

@@ -35,13 +35,12 @@ class Scheduled(NamedTuple):
     """A stored plan. Acknowledge it to the client only when all `records` are safe.
 
     The last record holds the plan, or its message if that is sent already. Before it comes the text `back` or
-    `failure`, if one was posted. For a repeated failure, that text is the only record. `warning` is for the
-    client.
+    `failure`, if one was posted. For a repeated failure, that text is the only record. A warning for the client
+    is in `Checks.warnings`, under the digest of the last record.
     """
 
     plan: Plan
     records: tuple[Record, ...]
-    warning: str = ""
 
 
 class Planner:
@@ -147,7 +146,8 @@ class Planner:
         if submission.verdict is not None or submission.record is None:
             return submission
         warning = self._follow_up(plan, status, lasting, back, wall_ms) or _HELD * is_held
-        return self._after(Scheduled(plan, (submission.record,), warning), value, bool(failure), wall_ms)
+        self._checks.warn(submission.record, warning)
+        return self._after(Scheduled(plan, (submission.record,)), value, bool(failure), wall_ms)
 
     def report(self, name: str, check: Check, failure: str = "", run: str = "") -> Scheduled | Submission:
         """Report under a definition. A failure that is repeated with the same `run` is posted once."""
