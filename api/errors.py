@@ -40,6 +40,8 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "cannot-reload": (409, "The node has not reloaded everything"),
     "cannot-change-tokens": (409, "The node has no table of tokens, or it is full"),
     "cannot-invite": (409, "The node cannot invite, or change its key"),
+    "cannot-pause": (409, "The cluster has too many pauses"),
+    "still-paused": (409, "The pause of a prefix still holds for this name"),
     "upload-offset": (409, "The upload is at another position"),
     "retracted": (410, "The text with this id was retracted"),
     "changed": (412, "The file is not the one that you expect"),
@@ -89,7 +91,8 @@ class ProblemView(msgspec.Struct, frozen=True, omit_defaults=True):
     tells people what is wrong and what to do. Only the error `retracted` has `expires_at`: the time from
     which the id can be used again, in Unix milliseconds. `stored` has the ids of the files of a form that
     were stored before the error, in the order of the form. `subcode` tells cases of one code apart:
-    `no-route` (of `not-found`), `files-max` (of `too-large`) and `unchanged` (of `not-durable`)."""
+    `no-route` (of `not-found`), `files-max` (of `too-large`), `unchanged` (of `not-durable`), and
+    `failure-posted` (a report's alarm was refused, but its failure was taken)."""
 
     type: str
     title: str

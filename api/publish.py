@@ -23,11 +23,12 @@ from api.access.rules import Access
 from api.errors import Problem, refusal_problem
 from api.http.state import CURRENT_SLOT
 from node.admission import PostedRecord, PostResult, Submission
+from node.checks.entries import Check
 from node.checks.schedule import Schedule
 from node.new_id import new_id
 from node.node import Node
 from node.reach import Reach
-from node.series.plan import Plan
+from node.series.planner import Scheduled
 from node.waiting import TooManyWaiters, Waiter
 from validator import ID_BYTES_MAX, Record
 from validator.manifest import FILE_TYPE
@@ -149,17 +150,40 @@ async def schedule(
     failure: str = "",
     report_id: str | None = None,
     lasting: Schedule | None = None,
-) -> tuple[Plan, Reach]:
+) -> tuple[Scheduled, Reach]:
     """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
     if (grant := CURRENT_GRANT.get(None)) is not None:
         grant.require_post(name)
         grant.require_post(report_id or name)
     if posted.id is not None:  # else the planner makes one for the name
         permitted(node, posted)
+    return await _plan(
+        node, lambda: node.plans.schedule(name, posted, due_ms, back, failure, report_id, lasting), wait
+    )
+
+
+async def report(
+    node: Node, name: str, check: Check, failure: str = "", run: str = "", wait: Wait | None = None
+) -> tuple[Scheduled, Reach]:
+    """Like `schedule`, under a definition (see `Planner.report`)."""
+    if (grant := CURRENT_GRANT.get(None)) is not None:
+        grant.require_post(name)
+    return await _plan(node, lambda: node.plans.report(name, check, failure, run), wait)
+
+
+async def wait_for_registry(node: Node) -> None:
+    """Wait until a change of the registry may be acknowledged. Raises Problem."""
+    if error := await node.cluster.registry.wait_until_saved():
+        raise Problem("not-durable", f"{error}; the change holds, but a restart of this node may undo it")
+
+
+async def _plan(
+    node: Node, act: Callable[[], Scheduled | Submission], wait: Wait | None
+) -> tuple[Scheduled, Reach]:
     brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
     with begin_wait(node, 1, wait or brief) as waiter:
         assert waiter is not None
-        made = node.plans.schedule(name, posted, due_ms, back, failure, report_id, lasting)
+        made = act()
         if isinstance(made, Submission):
             accepted(node, made)
             raise AssertionError("a plan was refused without a reason; this is a bug")
@@ -167,8 +191,9 @@ async def schedule(
         waiter.ask([digest])
         if error := await node.wait_until_safe(made.records, hand_off=_needs_handoff(wait)):
             raise _not_saved(error)
+        await wait_for_registry(node)
         await waiter.wait()
-        return made.plan, waiter.reaches(timed=wait is not None)[digest]
+        return made, waiter.reaches(timed=wait is not None)[digest]
 
 
 async def publish_batch(

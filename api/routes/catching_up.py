@@ -37,6 +37,13 @@ async def require_ready(node: Node) -> None:
         raise Problem("catching-up", detail, {"retry-after": "1"})
 
 
+async def await_registry(node: Node) -> None:
+    """Wait through the first seconds after the start. It never refuses, because a report must not be lost."""
+    with trio.move_on_at(node.started.s + HOLD_S):
+        while not node.cluster.registry.is_ready:  # noqa: ASYNC110 - readiness has no event
+            await trio.sleep(POLL_S)
+
+
 async def require_ready_if_preferred(node: Node) -> None:
     if not node.ready and "caught-up" in request.headers.get("prefer", ""):
         await require_ready(node)

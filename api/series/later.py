@@ -1,4 +1,4 @@
-"""Messages for later over HTTP: `in`, `at` and `back`, and the warning of routes that cannot wait."""
+"""Messages for later over HTTP: `in`, `at` and reports, and the warning of routes that cannot wait."""
 
 from typing import Final
 
@@ -13,10 +13,15 @@ from api.http.params import Query, header_text
 from api.http.reply import json_response
 from api.openapi.declare import JSON, TEXT, Parameter, operation_of
 from api.publish import Wait, schedule
+from api.routes.catching_up import await_registry
+from api.routes.misplaced import warning_header, warning_of
 from api.routes.posting import posted_text, requested_wait
+from api.series.checks import implies_back, post_failure, requested_schedule
 from api.series.values import as_value
-from api.series.views import PlanView, ScheduledView, plan_view
+from api.series.views import PlanView, ScheduledView, check_view, plan_view
 from node.admission import PostedRecord
+from node.checks.messages import back_text
+from node.checks.schedule import Schedule
 from node.inputs.json_text import DELAY_NAMES
 from node.inputs.times import EXAMPLES, future_ms
 from node.node import Node
@@ -32,19 +37,6 @@ IN: Final = Parameter(
     _TIME,
 )
 AT: Final = Parameter("at", "query", f"Like `in`: {EXAMPLES}. Words are in the node's time zone.", _TIME)
-BACK: Final = Parameter(
-    "back",
-    "query",
-    "With `in` or `at`: makes it an alarm for a missing report. Posted first if this report is late.",
-    {**TEXT, "minLength": 1},
-)
-
-FAILURE: Final = Parameter(
-    "failure",
-    "query",
-    "With `back`: this report is a failure. Posted first, and the next report posts `back`.",
-    {**TEXT, "minLength": 1},
-)
 
 ONE_COPY: Final = (
     "no other node has confirmed the plan and this node has no disk, so nothing is sent if it stops;"
@@ -53,16 +45,27 @@ ONE_COPY: Final = (
 
 
 def wants_later() -> bool:
-    return bool(_delays()) or any(name in Query(request.query_string) for name in ("back", "failure"))
+    query = Query(request.query_string)
+    return bool(_delay_names()) or "back" in query or "failure" in query or implies_back(query)
 
 
 async def answer_later(node: Node, name: str, body: bytes) -> Response:
     """Replace the plan of `name` with that of the current request. Raises Problem."""
-    due_ms, wait, posted = _due_ms(node.wall_ms()), requested_wait(), posted_text(body)
-    back = Query(request.query_string).get("back")
+    query, posted = Query(request.query_string), PostedRecord("", request.headers.get("dayfly-id"))
+    await await_registry(node)
+    try:
+        posted = posted_text(body)
+        return await _answer(node, name, posted, query)
+    except Problem as problem:
+        await post_failure(node, name, query.get("failure", ""), posted, problem)
+        raise
+
+
+async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> Response:
+    back, failure = query.get("back", back_text(name) if implies_back(query) else None), query.get("failure")
+    (due_ms, lasting), wait = _timing(query, node.wall_ms(), is_report=back is not None), requested_wait()
     if back is not None and not back.strip():
         raise Problem("empty-field", "`back` is empty; write the text for a late report, or leave it out")
-    failure = Query(request.query_string).get("failure")
     if failure is not None and not (back and failure.strip()):
         raise Problem("empty-field", "`failure` needs a text, and `back` for the next good report")
     report_id = None
@@ -72,17 +75,22 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
             report_id, posted = as_value(name, posted, node.wall_ms()).id, replace(posted, id=None)
         posted = as_value(name, posted, due_ms)
     may_repeat = node.get((report_id if failure else posted.id) or "") is not None
-    plan, reach = await schedule(node, name, posted, due_ms, back or "", wait, failure or "", report_id)
-    shown = plan_view(plan)
-    if may_repeat and not current_grant().may_read(name):
-        shown = _as_requested(node, plan, posted, due_ms, report_id if failure else None)
+    made, reach = await schedule(node, name, posted, due_ms, back or "", wait, failure or "", report_id, lasting)
+    shown, status = plan_view(made.plan), node.checks.status(name, node.wall_ms())
+    check = check_view(status) if back and status else None
+    if not current_grant().may_read(name):
+        if may_repeat:
+            shown = _as_requested(node, made.plan, posted, due_ms, report_id if failure else None)
+        if check and lasting:
+            own = msgspec.structs.asdict(lasting)
+            check = replace(check, **own, last_report=shown.planned, due_at=shown.due_at, results=[])
+    warning = warning_of([made.warning, ONE_COPY if reach.ok < 2 and node.journal is None else ""])
     view = ScheduledView(
-        **msgspec.structs.asdict(shown),
-        name=name,
-        warning=ONE_COPY if reach.ok < 2 and node.journal is None else "",
-        reach=reach if wait else None,
+        **msgspec.structs.asdict(shown), name=name, warning=warning, reach=reach if wait else None, check=check
     )
     response = json_response(view, {"content-type": JSON})
+    if made.warning:
+        response.headers["warning"] = warning_header(made.warning)
     response.status_code = 202 if _falls_short(reach, wait) else 201
     return response
 
@@ -142,8 +150,9 @@ def _delays() -> list[tuple[str, str]]:
     ]
 
 
-def _due_ms(now_ms: int) -> int:
-    delays = _delays()
+def _timing(query: Query, now_ms: int, *, is_report: bool) -> tuple[int, Schedule | None]:
+    """Return the due time, and the schedule that a report defines."""
+    delays = _delays() + [("cron", "")] * ("cron" in query)
     if not delays:
         raise Problem(
             "bad-request",
@@ -154,7 +163,11 @@ def _due_ms(now_ms: int) -> int:
             "bad-request", f"there are two times, `{delays[0][0]}` and `{delays[1][0]}`; remove one"
         )
     ((name, text),) = delays
+    if name == "cron":
+        lasting = requested_schedule(query, None)
+        return lasting.due_ms(now_ms), lasting
     try:
-        return future_ms(text, now_ms)
+        due_ms = future_ms(text, now_ms)
     except ValueError as error:
         raise Problem("bad-delay", f"{name}: {error}") from None
+    return due_ms, requested_schedule(query, due_ms - now_ms) if is_report else None

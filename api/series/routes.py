@@ -22,10 +22,9 @@ from api.routes.catching_up import PREFER, misses_need_ready, require_ready_if_p
 from api.routes.listing import PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.posting import body_bytes, post_one, posted_text, requested_wait
 from api.routes.records import CACHE_HEADERS, ID, LOCATION, RETRACT_PROBLEMS, STORED, TEXT_BODY
+from api.series.checks import CHECK_PARAMETERS
 from api.series.later import (
     AT,
-    BACK,
-    FAILURE,
     IN,
     answer_later,
     refuse_delay,
@@ -35,7 +34,7 @@ from api.series.later import (
 from api.series.values import (
     FRESH,
     RANK,
-    SWITCHES,
+    SWITCH,
     answer_value,
     as_value,
     check_name,
@@ -50,6 +49,7 @@ from api.series.views import (
     ScheduledView,
     SeriesPageView,
     SeriesView,
+    check_view,
     plan_view,
 )
 from node.node import Node
@@ -57,7 +57,6 @@ from node.node import Node
 BRIEF_CHARS = 200
 
 _NAME = ID._replace(name="name", text="Name of the series, percent-encoded. The rules for ids apply.")
-_SWITCH = {**TEXT, "enum": list(SWITCHES)}
 _LIMIT = Parameter(
     "limit",
     "query",
@@ -68,7 +67,7 @@ _CACHE = {**CACHE_HEADERS, "ETag": "Digest of the value, or of the page."}
 _BEFORE = {**TEXT, "pattern": f"^{RANK.pattern}$"}
 
 VALUE_PARAMETERS = (
-    Parameter("history", "query", "`1`: list all values, newest first.", _SWITCH),
+    Parameter("history", "query", "`1`: list all values, newest first.", SWITCH),
     _LIMIT,
     Parameter("before", "query", "With `history`: the `next` of the page before.", _BEFORE),
     PREFER._replace(text="`caught-up`: refuse with `catching-up` while a newer value may be missing."),
@@ -85,7 +84,7 @@ _put = operation(
     ResponseDoc(200, "The node already held the value with this `Dayfly-Id`.", {JSON: ReceiptView}, LOCATION),
     *(answer._replace(content={JSON: _STORED_OR_PLANNED}) for answer in STORED),
     problems=(*EXTENDED_RECORD, "bad-delay"),
-    parameters=(_NAME, IN, AT, BACK, FAILURE, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
+    parameters=(_NAME, IN, AT, *CHECK_PARAMETERS, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
     body={PLAIN: TEXT_BODY},
     example="curl -X PUT -d 21.5 {node}/v1/series/home/temp",
 )
@@ -100,8 +99,8 @@ _list = operation(
     problems=("catching-up",),
     parameters=(
         Parameter("prefix", "query", "Only names that begin with this text.", TEXT),
-        Parameter("waiting", "query", "`1`: only names that have a plan, or are late.", _SWITCH),
-        Parameter("brief", "query", f"`1`: cut each `raw` after {BRIEF_CHARS} characters.", _SWITCH),
+        Parameter("waiting", "query", "`1`: only names that have a plan, or are checks.", SWITCH),
+        Parameter("brief", "query", f"`1`: cut each `raw` after {BRIEF_CHARS} characters.", SWITCH),
         _LIMIT,
         Parameter("after", "query", "Only names that sort after this one.", TEXT),
         PREFER,
@@ -128,7 +127,8 @@ def make_blueprint(node: Node) -> Blueprint:
         """Store the request body as the newest value of this name.
 
         Each value is a record with an id of its own, and the attribute `series`. With `in` or `at`, the node
-        stores a plan instead, and any node sends the value when it is due."""
+        stores a plan instead, and any node sends the value when it is due. With `back` or `cron`, the request
+        defines a check and reports. If its alarm is refused, a `failure` is posted all the same."""
         check_name(name)
         current_grant().require_post(name)
         if wants_later():
@@ -151,7 +151,7 @@ def make_blueprint(node: Node) -> Blueprint:
     @needs(Need.READ)
     @_list
     async def list_series() -> Response:
-        """List the names that have values or a plan, each with its newest value."""
+        """List the names that have values, a plan or a check, each with its newest value."""
         await require_ready_if_preferred(node)
         return json_response(_page(node, Query(request.query_string)), FRESH)
 
@@ -159,7 +159,7 @@ def make_blueprint(node: Node) -> Blueprint:
     @needs(Need.RETRACT)
     @_delete
     async def delete_series(name: str) -> Response:
-        """Retract all values of this name, and cancel its plan.
+        """Retract all values of this name, cancel its plan, and end its check.
 
         You can safely repeat the request. If the nodes cannot sign, retract each value by its id."""
         refuse_delay()
@@ -182,10 +182,12 @@ def _page(node: Node, query: Query) -> SeriesPageView:
 
 def _row(node: Node, name: str, chars_max: int | None) -> SeriesView:
     newest, plan = node.series.newest(name), node.plans.get(name)
+    status = node.checks.status(name, node.wall_ms())
     return SeriesView(
         name,
         node.series.count(name),
         None if newest is None else replace(record_view(node, newest), raw=newest.raw[:chars_max]),
         None if plan is None else replace(plan_view(plan), raw=plan.raw[:chars_max]),
         node.plans.late_since(name),
+        None if status is None else check_view(status),
     )

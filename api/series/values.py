@@ -15,8 +15,8 @@ from api.errors import Problem
 from api.feeds.encodings import record_view
 from api.http.params import Query, check_utf8, parse_limit
 from api.http.reply import json_response, not_modified
-from api.openapi.declare import JSON
-from api.publish import SLICE_LINES, Wait, accepted, begin_wait
+from api.openapi.declare import JSON, TEXT
+from api.publish import SLICE_LINES, Wait, accepted, begin_wait, wait_for_registry
 from api.routes.catching_up import require_ready, require_ready_if_preferred
 from api.routes.listing import PAGE_BYTES_MAX, PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.records import record_response, visible_value
@@ -30,6 +30,7 @@ from validator.series import Rank, name_in, rank_of
 
 RANK: Final = re.compile(r"([0-9]{1,18})-((?:[0-9a-f]{2}){1,32})")
 SWITCHES: Final = {"1": True, "true": True, "yes": True, "": True, "0": False, "false": False, "no": False}
+SWITCH: Final = {**TEXT, "enum": list(SWITCHES)}
 FRESH: Final = {"content-type": JSON, "cache-control": "no-cache"}
 
 _View = TypeVar("_View")
@@ -113,6 +114,7 @@ async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int,
     )
     has_plan, stored = node.plans.get(name) is not None, list[Record]()
     with begin_wait(node, len(values) + len(plan_ids) + 1, wait) as waiter:
+        keys = node.plans.end_check(name)
         if (cancelled := node.plans.cancel(name)) is not None:
             if cancelled.verdict is not None and cancelled.verdict.code == "store-full":
                 await _retract_all(node, values)  # their tombstones need no room
@@ -129,7 +131,11 @@ async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int,
             await waiter.wait()
             reach = min(waiter.reaches().values(), key=lambda reach: reach.ok)
             status = 202 if waiter.falls_short(reach) else 200
-    return status, RetractedSeriesView(name, len(values), has_plan, reach)
+    unconfirmed = list[str]()
+    if keys:
+        await wait_for_registry(node)
+        unconfirmed += (await node.cluster.registry.confirm(keys)).unconfirmed
+    return status, RetractedSeriesView(name, len(values), has_plan or bool(keys), reach, unconfirmed)
 
 
 async def _retract_all(node: Node, ids: list[str], *, own: bool = False) -> list[Record]:

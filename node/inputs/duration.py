@@ -18,6 +18,7 @@ _UNITS_S = {
         ("h hr hrs hour hours", 3600),
         ("d day days", DAY_S),
         ("w week weeks", 7 * DAY_S),
+        ("y year years", 365 * DAY_S),
     )
     for name in names.split()
 }

@@ -188,7 +188,7 @@ class Planner:
     def end_check(self, name: str) -> list[str]:
         """End the check of this name, if any, and return the keys that were written. Then call `cancel`."""
         wall_ms = self._wall_ms()
-        if (status := self._checks.status(name, wall_ms)) is None:
+        if (status := self._checks.status(name, wall_ms)) is None or self._admission.clock_error(wall_ms):
             return []
         if status.fault and self._index.get(name) is not None:  # no cancel could outrank that plan
             self.scheduler.forget(name)

@@ -1,0 +1,89 @@
+"""Checks over HTTP: the definition in a request, and the failure that outlives a refused alarm."""
+
+import math
+from contextlib import suppress
+from typing import Final
+
+from api.errors import Problem
+from api.http.params import Query
+from api.openapi.declare import TEXT, Parameter
+from api.publish import publish, report
+from api.series.values import SWITCH, as_value, is_on
+from node.admission import PostedRecord
+from node.checks.messages import tagged
+from node.checks.schedule import DAY_MS, GRACE_MS_DEFAULT, Schedule
+from node.inputs.duration import duration_s
+from node.node import Node
+from validator.series import FAILED_TAG
+
+_GIVEN: Final = {**TEXT, "minLength": 1}
+
+CHECK_PARAMETERS: Final = tuple(
+    Parameter(name, "query", text, SWITCH if name == "values" else _GIVEN)
+    for name, text in {
+        "back": "Defines a check and reports; the body is its alarm. Posted first if this report is late.",
+        "failure": "This report is a failure. Posted first, and the next report posts `back`.",
+        "cron": "In place of `in`: the job's calendar, such as `30 2 * * 1-5` or `@daily`.",
+        "grace": "With `cron`: how long after each match the report may come, by default `1h`.",
+        "tz": "With `cron`: its time zone, such as `Europe/Berlin`, by default UTC.",
+        "remind": "The time between reminders while the check is late, by default `1d`; or `off`.",
+        "values": "`1`: each value of this name is a report too.",
+    }.items()
+)
+
+
+def implies_back(query: Query) -> bool:
+    """Whether the request defines a check even without `back`."""
+    return "cron" in query or "remind" in query or is_on(query, "values")
+
+
+def requested_schedule(query: Query, delay_ms: int | None) -> Schedule:
+    """`delay_ms` is None with `cron`. The planner checks the bounds. Raises Problem."""
+    remind_ms = 0 if query.get("remind", "").lower() == "off" else span_ms(query, "remind", DAY_MS)
+    values = is_on(query, "values")
+    if delay_ms is not None:
+        if name := next((name for name in ("grace", "tz") if name in query), ""):
+            raise Problem("bad-request", f"`{name}` belongs to `cron`; add that, or remove `{name}`")
+        return Schedule(period_ms(delay_ms), remind_ms=remind_ms, values=values)
+    if name := next((name for name in ("cron", "tz") if not query.get(name, "-").strip()), ""):
+        raise Problem("bad-delay", f"`{name}` is empty; give it a value, or leave it out")
+    cron, grace_ms = " ".join(query["cron"].split()), span_ms(query, "grace", GRACE_MS_DEFAULT)
+    return Schedule(0, cron, grace_ms, query.get("tz", ""), remind_ms, values)
+
+
+def period_ms(delay_ms: int) -> int:
+    """Round up to seconds: a client that names a time loses a moment before the node reads it."""
+    return math.ceil(delay_ms / 1000) * 1000
+
+
+def span_ms(query: Query, name: str, default_ms: int = 0) -> int:
+    """A given span is never 0, which means "none" in a schedule. Raises Problem."""
+    try:
+        return max(round(duration_s(query[name], 1e10) * 1000), 1) if name in query else default_ms
+    except ValueError as error:
+        raise Problem("bad-delay", f"{name}: {error}") from None
+
+
+async def post_failure(node: Node, name: str, failure: str, sent: PostedRecord, refusal: Problem) -> None:
+    """Post the failure of a report whose alarm was refused, and say so in `refusal`.
+
+    `sent` has the report's id, which makes a repeat harmless, and its attributes. Either may be the mistake.
+    """
+    if refusal.status not in (400, 413) or not failure.strip():
+        return
+    note = ""
+    if (status := node.checks.status(name, node.wall_ms())) is not None:  # a value would end this check
+        with suppress(Problem):
+            await report(node, name, status.check, failure, sent.id or "")
+            note = "noted, but the check is paused" if status.paused_until else "posted"
+            note += ", and the check stays as it was"
+    else:
+        for id, attributes in ((sent.id, sent.attributes or {}), (sent.id, {}), (None, {})):
+            posted = PostedRecord(failure, id, attributes=tagged(attributes, FAILED_TAG))
+            with suppress(Problem):
+                await publish(node, as_value(name, posted, node.wall_ms()))
+                note = "posted, but no alarm is set"
+                break
+    if note:
+        refusal.detail += f". The failure was {note}"
+        refusal.subcode = "failure-posted"

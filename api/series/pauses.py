@@ -1,0 +1,167 @@
+"""The routes of `/v1/pauses`."""
+
+from typing import Final
+
+import msgspec
+from quart import Blueprint, Response, request
+
+from api.access.grant import Need, current_grant, needs
+from api.errors import Problem
+from api.http.params import Query
+from api.http.reply import json_response
+from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
+from api.publish import wait_for_registry
+from api.routes.catching_up import PREFER, require_ready, require_ready_if_preferred
+from api.routes.records import ID
+from api.series.checks import span_ms
+from api.series.later import refuse_delay
+from api.series.values import FRESH, check_name
+from node.checks.entries import ENTRIES_MAX
+from node.checks.pauses import covers
+from node.checks.schedule import span_error
+from node.inputs.duration import duration_text
+from node.members.notices import series_name
+from node.node import Node
+
+
+class PausedView(msgspec.Struct, frozen=True):
+    """`checks` and `machines` count what the pause covers now. `unconfirmed` names the nodes that may still
+    ring: they have not confirmed the pause, or run a release that knows none."""
+
+    name: str
+    until: int
+    checks: int
+    machines: int
+    unconfirmed: list[str]
+
+
+class ResumedView(msgspec.Struct, frozen=True):
+    """`resumed` is the number of pauses that were ended. `unconfirmed` names the nodes that have not
+    confirmed it. They learn of it when they link."""
+
+    name: str
+    resumed: int
+    unconfirmed: list[str]
+
+
+class PauseView(msgspec.Struct, frozen=True):
+    """The pause of a name, or of all names under a prefix that ends with a slash."""
+
+    name: str
+    since: int
+    until: int
+
+
+class PausesView(msgspec.Struct, frozen=True):
+    """The pauses that hold now, by name."""
+
+    pauses: list[PauseView]
+
+
+_NAME: Final = ID._replace(name="name", text="A check, `nodes/MACHINE`, or a prefix that ends with a slash.")
+_FOR: Final = Parameter("for", "query", "How long, from `10s` to `1y`.", {**TEXT, "minLength": 1}, True)
+_PROBLEMS: Final = ("bad-id", "not-found", "catching-up", "wrong-clock", "not-durable")
+
+
+def make_blueprint(node: Node) -> Blueprint:
+    routes = Blueprint("pauses", __name__)
+
+    @routes.put("/v1/pauses/<any_id:name>")
+    @needs(Need.RETRACT)
+    @operation(
+        ResponseDoc(200, "The pause holds.", {JSON: PausedView}),
+        problems=(*_PROBLEMS, "bad-delay", "cannot-pause"),
+        parameters=(_NAME, _FOR),
+        example="curl -X PUT '{node}/v1/pauses/backups/?for=2h'",
+    )
+    async def put_pause(name: str) -> Response:
+        """Hold back alarms, reminders, failures and the notices about machines for a time.
+
+        Reports still count. What is late when the pause ends rings then."""
+        await _prepare(node, name)
+        return json_response(await _pause(node, name, Query(request.query_string)), FRESH)
+
+    @routes.delete("/v1/pauses/<any_id:name>")
+    @needs(Need.RETRACT)
+    @operation(
+        ResponseDoc(200, "The name is not paused.", {JSON: ResumedView}),
+        problems=(*_PROBLEMS, "still-paused"),
+        parameters=(_NAME,),
+        example="curl -X DELETE {node}/v1/pauses/backups/",
+    )
+    async def delete_pause(name: str) -> Response:
+        """End the pause of a name, or all pauses under a prefix."""
+        await _prepare(node, name)
+        return json_response(await _resume(node, name), FRESH)
+
+    @routes.get("/v1/pauses", strict_slashes=False)
+    @needs(Need.READ)
+    @operation(
+        ResponseDoc(200, "The pauses.", {JSON: PausesView}),
+        problems=("catching-up",),
+        parameters=(PREFER,),
+        example="curl {node}/v1/pauses",
+    )
+    async def list_pauses() -> Response:
+        """List the pauses that hold for names which the client may read."""
+        await require_ready_if_preferred(node)
+        grant = current_grant()
+        pauses = [
+            PauseView(name, pause.since, pause.until)
+            for name, pause in sorted(node.checks.pauses.active(node.wall_ms()).items())
+            if grant.may_read(name) or any(covers(name, prefix) for prefix in grant.read)
+        ]
+        return json_response(PausesView(pauses), FRESH)
+
+    return routes
+
+
+async def _prepare(node: Node, name: str) -> None:
+    check_name(name)
+    current_grant().require_retract(name)
+    refuse_delay()
+    await require_ready(node)
+    if error := node.admission.clock_error(node.wall_ms()):
+        raise Problem("wrong-clock", error)
+
+
+async def _pause(node: Node, name: str, query: Query) -> PausedView:
+    if "for" not in query:
+        raise Problem("bad-request", "a pause needs its length; add for example for=2h")
+    if error := span_error("the pause", length_ms := span_ms(query, "for")):
+        raise Problem("bad-delay", error)
+    checks, machines = _covered(node, name)
+    now_ms = node.wall_ms()
+    if not (keys := node.checks.pause(name, now_ms + length_ms, now_ms)):
+        raise Problem("cannot-pause", f"the cluster has {ENTRIES_MAX} pauses; resume some, or pause a prefix")
+    await wait_for_registry(node)
+    confirmation = await node.cluster.registry.confirm(keys)
+    unconfirmed = sorted((*confirmation.unconfirmed, *confirmation.unable))
+    return PausedView(name, now_ms + length_ms, checks, machines, unconfirmed)
+
+
+async def _resume(node: Node, name: str) -> ResumedView:
+    now_ms, unconfirmed = node.wall_ms(), list[str]()
+    if keys := node.checks.resume(name, now_ms):
+        await wait_for_registry(node)
+        unconfirmed += (await node.cluster.registry.confirm(keys)).unconfirmed
+    for prefix, pause in node.checks.pauses.over(name, now_ms).items():
+        left = f"for {duration_text(pause.until - now_ms)}, by the pause of {prefix!r}"
+        own = "its own pause has ended, but " * bool(keys)
+        raise Problem("still-paused", f"{own}{name[:80]!r} stays paused {left}; resume that prefix")
+    if not keys:
+        _covered(node, name)
+    return ResumedView(name, len(keys), unconfirmed)
+
+
+def _covered(node: Node, name: str) -> tuple[int, int]:
+    """Count the checks and the machines. Raises Problem if a name that is no prefix has neither."""
+    members, now_ms = node.cluster.registry.machines, node.wall_ms()
+    values = filter(None, (members.own, *(machine.value for machine in members.others())))
+    machines = sum(covers(name, series_name(value.name)) for value in values)
+    if name.endswith("/"):
+        return sum(1 for _ in node.checks.under(name, "", now_ms)), machines
+    if not ((checks := int(node.checks.status(name, now_ms) is not None)) or machines):
+        fix = "`dayfly status` lists them; a machine is nodes/NAME, and a prefix ends with a slash"
+        raise Problem("not-found", f"{name[:80]!r} is neither a check nor a machine; {fix}")
+    return checks, machines
