@@ -28,6 +28,7 @@ from node.checks.schedule import Schedule
 from node.new_id import new_id
 from node.node import Node
 from node.reach import Reach
+from node.series.plan import Plan
 from node.series.planner import Scheduled
 from node.waiting import TooManyWaiters, Waiter
 from validator import ID_BYTES_MAX, Record
@@ -80,6 +81,14 @@ class Wait(NamedTuple):
 
     nodes: int | None
     timeout_s: float
+
+
+class Planned(NamedTuple):
+    """A plan that may be acknowledged. `warning` is for the client."""
+
+    plan: Plan
+    reach: Reach
+    warning: str
 
 
 def permitted(node: Node, posted: PostedRecord, grant: Grant | None = None) -> PostedRecord:
@@ -150,7 +159,7 @@ async def schedule(
     failure: str = "",
     report_id: str | None = None,
     lasting: Schedule | None = None,
-) -> tuple[Scheduled, Reach]:
+) -> Planned:
     """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
     if (grant := CURRENT_GRANT.get(None)) is not None:
         grant.require_post(name)
@@ -164,7 +173,7 @@ async def schedule(
 
 async def report(
     node: Node, name: str, check: Check, failure: str = "", run: str = "", wait: Wait | None = None
-) -> tuple[Scheduled, Reach]:
+) -> Planned:
     """Like `schedule`, under a definition (see `Planner.report`)."""
     if (grant := CURRENT_GRANT.get(None)) is not None:
         grant.require_post(name)
@@ -177,9 +186,7 @@ async def wait_for_registry(node: Node) -> None:
         raise Problem("not-durable", f"{error}; the change holds, but a restart of this node may undo it")
 
 
-async def _plan(
-    node: Node, act: Callable[[], Scheduled | Submission], wait: Wait | None
-) -> tuple[Scheduled, Reach]:
+async def _plan(node: Node, act: Callable[[], Scheduled | Submission], wait: Wait | None) -> Planned:
     brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
     with begin_wait(node, 1, wait or brief) as waiter:
         assert waiter is not None
@@ -188,12 +195,13 @@ async def _plan(
             accepted(node, made)
             raise AssertionError("a plan was refused without a reason; this is a bug")
         digest = made.records[-1].digest
+        warning = node.checks.warnings.pop(digest, "")
         waiter.ask([digest])
         if error := await node.wait_until_safe(made.records, hand_off=_needs_handoff(wait)):
             raise _not_saved(error)
         await wait_for_registry(node)
         await waiter.wait()
-        return made, waiter.reaches(timed=wait is not None)[digest]
+        return Planned(made.plan, waiter.reaches(timed=wait is not None)[digest], warning)
 
 
 async def publish_batch(

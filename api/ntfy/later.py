@@ -34,7 +34,7 @@ async def send_later(node: Node, posted: PostedRecord | PostedFile, due_ms: int)
         raise Problem("bad-request", detail, ntfy=40014)
     name = name_in(posted.id or "", (posted.attributes or {}).get("series", ""))
     try:
-        made, _ = await schedule(node, name, posted, due_ms)
+        made = await schedule(node, name, posted, due_ms)
     except Problem as problem:
         if problem.code == "bad-delay":
             problem.ntfy = 40005 if due_ms - node.wall_ms() < DELAY_MS_MIN else 40006

@@ -75,7 +75,7 @@ async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> 
             report_id, posted = as_value(name, posted, node.wall_ms()).id, replace(posted, id=None)
         posted = as_value(name, posted, due_ms)
     may_repeat = node.get((report_id if failure else posted.id) or "") is not None
-    made, reach = await schedule(node, name, posted, due_ms, back or "", wait, failure or "", report_id, lasting)
+    made = await schedule(node, name, posted, due_ms, back or "", wait, failure or "", report_id, lasting)
     shown, status = plan_view(made.plan), node.checks.status(name, node.wall_ms())
     check = check_view(status) if back and status else None
     if not current_grant().may_read(name):
@@ -84,14 +84,18 @@ async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> 
         if check and lasting:
             own = msgspec.structs.asdict(lasting)
             check = replace(check, **own, last_report=shown.planned, due_at=shown.due_at, results=[])
-    warning = warning_of([made.warning, ONE_COPY if reach.ok < 2 and node.journal is None else ""])
+    warning = warning_of([made.warning, ONE_COPY if made.reach.ok < 2 and node.journal is None else ""])
     view = ScheduledView(
-        **msgspec.structs.asdict(shown), name=name, warning=warning, reach=reach if wait else None, check=check
+        **msgspec.structs.asdict(shown),
+        name=name,
+        warning=warning,
+        reach=made.reach if wait else None,
+        check=check,
     )
     response = json_response(view, {"content-type": JSON})
     if made.warning:
         response.headers["warning"] = warning_header(made.warning)
-    response.status_code = 202 if _falls_short(reach, wait) else 201
+    response.status_code = 202 if _falls_short(made.reach, wait) else 201
     return response
 
 

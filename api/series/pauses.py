@@ -63,9 +63,7 @@ _FOR: Final = Parameter("for", "query", "How long, from `10s` to `1y`.", {**TEXT
 _PROBLEMS: Final = ("bad-id", "not-found", "catching-up", "wrong-clock", "not-durable")
 
 
-def make_blueprint(node: Node) -> Blueprint:
-    routes = Blueprint("pauses", __name__)
-
+def add_pause_routes(routes: Blueprint, node: Node) -> None:
     @routes.put("/v1/pauses/<any_id:name>")
     @needs(Need.RETRACT)
     @operation(
@@ -113,8 +111,6 @@ def make_blueprint(node: Node) -> Blueprint:
         ]
         return json_response(PausesView(pauses), FRESH)
 
-    return routes
-
 
 async def _prepare(node: Node, name: str) -> None:
     check_name(name)
@@ -122,7 +118,7 @@ async def _prepare(node: Node, name: str) -> None:
     refuse_delay()
     await require_ready(node)
     if error := node.admission.clock_error(node.wall_ms()):
-        raise Problem("wrong-clock", error)
+        raise Problem("wrong-clock", f"{error}; nothing has changed; set the clock, or use another node")
 
 
 async def _pause(node: Node, name: str, query: Query) -> PausedView:

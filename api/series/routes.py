@@ -31,6 +31,7 @@ from api.series.later import (
     wants_later,
     warn_of_ignored_delay,
 )
+from api.series.pauses import add_pause_routes
 from api.series.values import (
     FRESH,
     RANK,
@@ -168,6 +169,7 @@ def make_blueprint(node: Node) -> Blueprint:
         response.status_code = status
         return response
 
+    add_pause_routes(routes, node)
     return routes
 
 
