@@ -35,7 +35,7 @@ from api.ntfy.publishing import Publishing
 from api.routes import admin, listing, metrics, phone, posting, records, status, stream, tokens
 from api.routes import topics as topic_routes
 from api.routes.docs import REFERENCE_PATHS, add_reference
-from api.series import plot
+from api.series import ping, plot
 from api.series import routes as series_routes
 from api.statistics import ServerStatistics
 from api.websockets import routes as websocket_routes
@@ -71,6 +71,7 @@ def create_app(
     app.register_blueprint(listing.make_blueprint(feeds))
     app.register_blueprint(stream.make_blueprint(feeds))
     app.register_blueprint(series_routes.make_blueprint(node))
+    app.register_blueprint(ping.make_blueprint(node))
     receiver, downloads = Receiver(node, limits), Downloads(node, limits)
     app.register_blueprint(file_routes.make_blueprint(feeds, receiver, downloads))
     app.register_blueprint(tus.make_blueprint(receiver))

@@ -16,6 +16,9 @@ from api.access.origin import SAFE_METHODS
 # These need the administrator's token, even on an open node. Loopback is not enough: proxies run there.
 ADMIN_PATHS_PREFIX: Final = "/v1/admin/"
 
+# The server keeps only the end of a body that is sent here, and logs refusals.
+PING_PATHS_PREFIX: Final = "/v1/ping/"
+
 # Clients choose the paths, so both bounds are needed to limit the memory of the cache.
 POLICIES_KEPT: Final = 4096
 KEPT_CHARS_MAX: Final = 200
@@ -34,6 +37,7 @@ class Policy(NamedTuple):
         is_probe: nothing but its host and origin is checked.
         is_public: it needs no credentials, but its body must be small.
         has_auth_in_query: the parameter `auth` can stand for the header `Authorization`.
+        ignores_sessions: cookies do not count, so that a link cannot act for a user who is logged in.
         may_log_in: its body may be a login, so a refusal waits until the body is read.
         topic: the topic whose page it asks for. Browsers and senders of UnifiedPush do so without a token.
         push_topic: the topic of UnifiedPush that it asks about or posts to.
@@ -48,6 +52,7 @@ class Policy(NamedTuple):
     may_log_in: bool = False
     topic: str = ""
     push_topic: str = ""
+    ignores_sessions: bool = False
 
 
 # Takes the policy so far, the method and the path. The result must depend on nothing else: it is cached.
@@ -61,6 +66,7 @@ class Exemption(Enum):
     LOGIN = "no method needs credentials"
     READS_ONLY = "a POST changes nothing"
     NO_RECORD = "a DELETE retracts nothing"
+    PING = "every method but OPTIONS posts, with credentials from the request's URL or `Authorization`"
 
 
 def exempt(*exemptions: Exemption) -> Callable[[_View], _View]:
@@ -131,4 +137,6 @@ def _as_declared(
         policy = policy._replace(writes=False)
     if Exemption.NO_RECORD in exemptions:
         policy = policy._replace(retracts=False)
+    if Exemption.PING in exemptions and method != "OPTIONS":
+        policy = policy._replace(writes=True, retracts=False, has_auth_in_query=True, ignores_sessions=True)
     return policy

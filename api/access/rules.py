@@ -25,7 +25,7 @@ from api.access.grant import ADMIN, ALL, EVERYTHING, Grant
 from api.access.grant_watcher import GrantWatcher
 from api.access.named import NamedTokens, not_ready
 from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting_get, cors_headers
-from api.access.policy import Policies, Policy
+from api.access.policy import PING_PATHS_PREFIX, Policies, Policy
 from api.access.proxies import FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
 from api.access.topics import credentials_in
@@ -33,7 +33,7 @@ from api.access.unencrypted import Unencrypted
 from api.errors import Problem
 from api.statistics import ServerStatistics
 from cluster.pacing import LogLimit
-from cluster.tokens.entry import is_token
+from cluster.tokens.entry import holds_token, is_token
 
 # Default for one address; one core stores about twice as many. Local clients are exempt, because they could
 # use up the core in other ways.
@@ -42,6 +42,9 @@ POSTS_PER_S: Final = 5_000.0
 # Wrong credentials from one address. That is 17,000 a day, against 2 * 10^11 passwords of 8 random letters; a
 # person does not mistype ten times in a row.
 GUESSES_BURST, GUESSES_PER_S = 10, 0.2
+
+# Refused pings get this many log lines a minute, and one for each path and reason.
+PING_LINES_MAX: Final = 20
 
 # The only path that takes batches.
 BATCH_ROUTE: Final = "/v1/records"
@@ -116,6 +119,7 @@ class Access:
         self._guesses = AddressRates(GUESSES_PER_S, GUESSES_BURST)
         self._statistics = statistics or ServerStatistics()
         self._logged = LogLimit()
+        self._pings_logged = LogLimit(PING_LINES_MAX)
 
     @property
     def credentials(self) -> Credentials:
@@ -174,6 +178,8 @@ class Access:
             headers = [*headers, *credentials_in(headers, query)]
         if policy.topic and query == b"up=1" and self._is_public_topic(policy):
             return self.anonymous  # a sender of UnifiedPush asks this before it posts
+        if policy.ignores_sessions:
+            headers = [header for header in headers if header[0] not in (b"cookie", b"x-session-id")]
         push_topic = policy.push_topic if writes else ""
         grant = self._identify(headers, writes, push_topic, address, now_s, method, path)
         if isinstance(grant, Problem):
@@ -390,6 +396,15 @@ class Access:
     def _unauthorized(self, detail: str) -> Problem:
         self._statistics.requests_unauthorized += 1
         return Problem("auth-required", detail, {"www-authenticate": self.credentials.challenge})
+
+    def note_refusal(self, problem: Problem, path: str, clock: Callable[[], float]) -> None:
+        """Log a refused ping, because its sender may show the error to nobody."""
+        if not _as_routed(path).startswith(PING_PATHS_PREFIX):
+            return
+        if self._pings_logged.allows(clock(), (path[:200], problem.code)):
+            # runitor's `-ping-key` invites users to put a token into the path.
+            facts = {} if holds_token(path) else {"path": path[:200], "reason": problem.detail[:300]}
+            _log.warning("refused a ping", code=problem.code, **facts)
 
     def _log_rarely(self, event: str, now_s: float, **facts: object) -> None:
         if self._logged.allows(now_s, event):

@@ -22,13 +22,16 @@ from werkzeug.wrappers import Response as WerkzeugResponse
 from api.errors import Problem
 from api.http.exchange import CUT, Exchange
 from api.http.fast_path import answer_whole, skips_quart
-from api.http.heads import is_upload, may_be_attachment
+from api.http.heads import is_ping, is_upload, may_be_attachment
 from api.http.reply import Reply
 from node.files.files import FileError
 from validator import RAW_BYTES_MAX
 
 # Must arrive within each `HttpLimits.upload_timeout_s`.
 UPLOAD_BYTES_MIN: Final = 64 * 1024
+
+# Of a ping's body, this much of the end is read: what its view keeps, and room for a secret before that.
+PING_BYTES_MAX: Final = 32 * 1024
 
 # A key in the extensions of the ASGI scope.
 _UNREAD: Final = "dayfly.unread"
@@ -100,12 +103,17 @@ class LeanHTTP(TrioASGIHTTPConnection):
         state = Exchange.of(self.scope).state
         size_max, timeout_s = state.limits.body_bytes_max, state.limits.body_timeout_s
         pieces: list[bytes] = []
+        keeps_end = is_ping(self.scope["raw_path"])
         with trio.move_on_after(timeout_s):
             while True:
                 message = await receive()
                 if message["type"] != "http.request":
                     return None
                 piece = message["body"]
+                if keeps_end:
+                    piece, pieces = b"".join([*pieces, piece])[-min(PING_BYTES_MAX, size_max) :], []
+                    state.release_body(self._body_bytes, client_address(self.scope))
+                    self._body_bytes = 0
                 if self._body_bytes + len(piece) > size_max:
                     raise Problem("too-large", f"the body is too large; at most {size_max} bytes are allowed")
                 state.reserve_body(len(piece), client_address(self.scope))

@@ -6,6 +6,7 @@ from urllib.parse import unquote_to_bytes
 
 import h11
 
+from api.access.policy import PING_PATHS_PREFIX
 from api.access.rules import Headers
 from api.access.topics import NAME
 from api.errors import Problem
@@ -20,6 +21,11 @@ def is_upload(method: bytes, target: bytes) -> bool:
     """Uploads are exempt from `body_bytes_max`."""
     # The route of an upload reads the body itself.
     return method in (b"POST", b"PUT", b"PATCH") and _UPLOAD_PATH.match(unquote_to_bytes(target)) is not None
+
+
+def is_ping(target: bytes) -> bool:
+    """Pings are exempt from `body_bytes_max`, because only the end of their body is kept."""
+    return unquote_to_bytes(target).startswith(PING_PATHS_PREFIX.encode())
 
 
 def may_be_attachment(method: bytes, target: bytes, headers: Headers, ntfy_paths: Container[str]) -> bool:
@@ -63,7 +69,9 @@ def check_head(
         # Below `body_bytes_max` it may be the JSON for a template, so the route decides.
         if size > max(limits.attachment_bytes_max, limits.body_bytes_max):
             return attachment_too_large(limits.attachment_bytes_max)
-    elif size > limits.body_bytes_max and not is_upload(request.method, request.target):
+    elif size > limits.body_bytes_max and not (
+        is_upload(request.method, request.target) or is_ping(request.target)
+    ):
         return Problem("too-large", f"the body has {size} bytes; at most {limits.body_bytes_max} are allowed")
     if is_websocket(request, headers) and not _is_valid_handshake(request, headers, values):
         return Problem("bad-request", "the WebSocket handshake is not valid (RFC 6455 section 4.2.1)")

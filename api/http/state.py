@@ -147,6 +147,7 @@ class ServerState:
         self.statistics.body_bytes -= size
 
     def refuse(self, problem: Problem, path: str) -> Reply:
+        self.access.note_refusal(problem, path, trio.current_time)
         reply = Reply.refusing(problem, path, self.access.ntfy_paths)
         if reply.status == 401 and has_own_login(CURRENT_HEADERS.get()):
             reply.headers["www-authenticate"] = 'Bearer realm="dayfly"'

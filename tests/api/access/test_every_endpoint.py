@@ -118,6 +118,8 @@ ROWS = (
     Row("post", "POST /postNewData?slow", 200, record("in/f"), (JSON,)),
     Row("post", "PUT /v1/series/in/set", 201, b"1"),
     Row("post", "PUT /v1/series/in/plan?in=1h", 201, b"1"),
+    Row("post", "POST /v1/ping/in/job?create=1", 201),
+    *(Row("post", f"{method} /v1/ping/in/job") for method in ("GET", "PUT", "PATCH", "DELETE")),
     Row("post", "PUT /v1/files/in/g", 201, b"x"),
     Row("post", "PUT /v1/files/in/h?version=1", 201, b"x"),
     Row("post", "POST /v1/files?id=in/i", 201, form("a"), (FORM,)),

@@ -1,0 +1,181 @@
+"""`/v1/ping/NAME`: a report as a bare URL, as the clients of healthchecks send it.
+
+Those clients glue a suffix to their URL, and their exit code hides a refusal. So whatever could make a
+success of a failure is refused, and `Access.note_refusal` logs it.
+"""
+
+import re
+from typing import Final, NamedTuple
+from urllib.parse import quote
+
+from quart import Blueprint, Response, request
+
+from api.access.credentials import secret_in
+from api.access.grant import Need, current_grant, needs
+from api.access.policy import PING_PATHS_PREFIX, Exemption, exempt
+from api.access.topics import credentials_in
+from api.errors import Problem
+from api.http.params import Query
+from api.openapi.declare import BYTES, EXTENDED_RECORD, PLAIN, TEXT, Parameter, ResponseDoc, operation
+from api.publish import report
+from api.routes.catching_up import await_registry
+from api.routes.posting import body_bytes
+from api.routes.records import ID
+from api.series.values import SWITCHES, check_name, is_on
+from node.checks.entries import Check
+from node.checks.messages import alarm_text, back_text
+from node.checks.schedule import DAY_MS, GRACE_MS_DEFAULT, Schedule
+from node.node import Node
+
+# A failure has this much of the body's end. runitor sends as much as `Ping-Body-Limit` says.
+BODY_BYTES_KEPT: Final = 10_000
+
+# healthchecks gives a new check a period of a day and an hour's grace.
+CREATED_WITHIN_MS: Final = DAY_MS + GRACE_MS_DEFAULT
+
+_SUFFIX: Final = re.compile(r"start|log|fail|-?[0-9]+")
+_EXIT_CODE: Final = re.compile(r"0*([0-9]{1,3})")
+_UUID: Final = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
+
+_HEADERS: Final = {"cache-control": "no-store", "ping-body-limit": str(BODY_BYTES_KEPT)}
+_HEADER_TEXTS: Final = {"Ping-Body-Limit": "How many bytes from the end of the body a failure shows."}
+
+_ping = operation(
+    ResponseDoc(200, "`OK`.", {PLAIN: TEXT}, _HEADER_TEXTS),
+    ResponseDoc(201, "`Created`: the check is new.", {PLAIN: TEXT}, _HEADER_TEXTS),
+    problems=(*EXTENDED_RECORD, "bad-delay", "bad-origin", "not-found", "catching-up"),
+    parameters=(
+        ID._replace(name="name", text="Name of the check, and the suffix if there is one."),
+        Parameter(
+            "create",
+            "query",
+            "`1`: if the name never had a check, make one with a period of 25 hours.",
+            {**TEXT, "enum": list(SWITCHES)},
+        ),
+        Parameter(
+            "rid",
+            "query",
+            "A UUID for this run of the job. A failure that is repeated with it is posted once.",
+            {**TEXT, "pattern": f"^{_UUID}$"},
+        ),
+    ),
+    body={"*/*": BYTES},
+    optional_body=True,
+    example="curl '{node}/v1/ping/jobs/backup?create=1'",
+)
+
+
+class Target(NamedTuple):
+    """One way to read the path of a ping."""
+
+    name: str
+    suffix: str = ""
+
+
+def make_blueprint(node: Node) -> Blueprint:
+    routes = Blueprint("ping", __name__)
+
+    @routes.route(PING_PATHS_PREFIX + "<any_id:name>", methods=["GET", "POST", "PUT", "PATCH", "DELETE"])
+    @needs(Need.POST)
+    @exempt(Exemption.PING)
+    @_ping
+    async def ping(name: str) -> Response:
+        """Report to a check, as to healthchecks.
+
+        The name alone, or with `/0`, is a success. `/fail` and `/1` to `/255` are failures, and post the end
+        of the body. `/start` and `/log` change nothing. A check that has the whole path as its name wins."""
+        may_create, run = _parameters()
+        body = await body_bytes()
+        # No other task runs from here until the report is stored, so it cannot undo a retraction.
+        target, known = await _find(node, _targets(name), may_create)
+        failure = _failure(target, body)
+        if known is None or target.suffix not in ("start", "log"):
+            await report(node, target.name, known or _new_check(target.name), failure, run)
+        return Response("OK" if known else "Created", 200 if known else 201, _HEADERS, PLAIN)
+
+    return routes
+
+
+def _parameters() -> tuple[bool, str]:
+    """Return `create` and `rid`. borgmatic makes `NAME?in=1h/fail` of `NAME?in=1h`: a success by its path."""
+    query = Query(request.query_string)
+    if b"/" in request.query_string or query.keys() - {"create", "rid", "auth"}:
+        raise Problem(
+            "bad-request",
+            "the query of a ping may have only create, rid and auth, and no slash; put the suffix before it,"
+            " give the token as http://x:TOKEN@HOST, and set the period with dayfly expect",
+        )
+    if "rid" in query and not re.fullmatch(_UUID, query["rid"]):
+        raise Problem("bad-request", f"rid={query['rid'][:40]!r} is not a UUID with dashes")
+    return is_on(query, "create"), query.get("rid", "").lower()
+
+
+def _targets(path: str) -> list[Target]:
+    """Return the readings in the order in which they win. A URL that ends with a slash gives `NAME//fail`."""
+    bare = path.rstrip("/") or path
+    head, _, last = bare.rpartition("/")
+    targets = [Target(path), Target(bare)]
+    if head.strip("/") and _SUFFIX.fullmatch(last):
+        targets += [Target(head, last), Target(head.rstrip("/"), last)]
+    check_name(targets[-1].name)
+    return targets
+
+
+async def _find(node: Node, targets: list[Target], may_create: bool) -> tuple[Target, Check | None]:
+    """Return the reading that holds, and its check, or None if that is to be made.
+
+    Names that the client may not post are never looked up, so the answer tells nothing about them.
+    """
+    grant, checks, registry = current_grant(), node.checks, node.cluster.registry
+    grant.require_post(targets[0].name)
+    allowed = [target for target in targets if grant.may_post(target.name)]
+    await await_registry(node)
+    for target in allowed:
+        # To report an alarm defines it, which must not replace a definition that is still on its way.
+        is_certain = registry.is_ready or checks.definition(target.name)
+        if is_certain and (status := checks.status(target.name, node.wall_ms())):
+            return target, status.check
+    if not registry.is_ready:
+        detail = "this node is still copying the checks of its peers; ask another node, or again in a moment"
+        raise Problem("catching-up", detail, {"retry-after": "1"})
+    _reason(targets[-1].suffix)  # a bad exit code gets 400 for any name
+    if ended := next((target.name for target in allowed if checks.was_ended(target.name)), None):
+        raise Problem("not-found", f"the check {ended!r} has ended; define it again with dayfly expect")
+    if not may_create:
+        fix = "define it with dayfly expect, or add ?create=1"
+        raise Problem("not-found", f"there is no check {allowed[-1].name!r}; {fix}")
+    grant.require_post(targets[-1].name)  # a check named `NAME/fail` would take failures for successes
+    return targets[-1], None
+
+
+def _new_check(name: str) -> Check:
+    return Check(Schedule(CREATED_WITHIN_MS), alarm_text(name, CREATED_WITHIN_MS), back_text(name), {})
+
+
+def _reason(suffix: str) -> str | None:
+    """Return what follows "NAME failed", or None if the suffix means no failure. Raises Problem."""
+    if suffix in ("", "start", "log", "fail"):
+        return "" if suffix == "fail" else None
+    if (match := _EXIT_CODE.fullmatch(suffix)) is None or int(match[1]) > 255:
+        raise Problem("bad-request", f"the exit code {suffix[:20]} is not from 0 to 255; use /fail")
+    return f": exit code {int(match[1])}" if int(match[1]) else None
+
+
+def _failure(target: Target, body: bytes) -> str:
+    """Return the text of the failure, or an empty one."""
+    if (reason := _reason(target.suffix)) is None:
+        return ""
+    # borgmatic logs its own URL. The mask is as long as the secret, so that the cut stays clear of one that
+    # the server has split when it dropped the beginning of the body.
+    for secret in _secrets():
+        body = body.replace(secret, b"*" * len(secret))
+    return f"{target.name} failed{reason}\n{body[-BODY_BYTES_KEPT:].decode(errors='replace')}".strip()
+
+
+def _secrets() -> list[bytes]:
+    """Return the request's credentials in each form that a log may show, the longest first."""
+    headers = [*request.scope["headers"], *credentials_in((), request.query_string)]
+    forms = {Query(request.query_string).get("auth", "").encode()}
+    for value in (value for name, value in headers if name == b"authorization"):
+        forms |= {value.rpartition(b" ")[2], secret_in(value), quote(secret_in(value), safe="").encode()}
+    return sorted(filter(None, forms), key=len, reverse=True)

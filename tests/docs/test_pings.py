@@ -1,0 +1,103 @@
+"""Run the recipes for pings in `docs/integrations.md` with the real programs, through a limited token."""
+
+import os
+import subprocess
+
+import pytest
+
+from cluster.keys.cluster_key import ClusterKey
+from tests.api.nodes import lone_node
+from tests.dayfly.commands import COMMAND, ENVIRONMENT
+from tests.docs.test_recipes import call, recipe
+from tests.foreign import need
+from tests.processes import free_port, wait_until
+from tests.programs import running
+
+pytestmark = pytest.mark.heavy
+
+
+class Jobs:
+    """A node on which posting needs a token, and a token for `jobs/`."""
+
+    def __init__(self, node):
+        self.node = node
+        self.token = self.dayfly("token", "add", "jobs", "--post", "jobs/").strip()
+
+    def dayfly(self, *arguments):
+        environment = ENVIRONMENT | {"DAYFLY_NODE": self.node.url}
+        return subprocess.check_output([*COMMAND, *arguments], env=environment, text=True)
+
+    def define(self, name, within):
+        self.dayfly("expect", name, "--within", within, "--token", self.token)
+
+    def recipe(self, name, **replaced):
+        return recipe(name, {"8080": self.node.port, "TOKEN": self.token, **replaced})
+
+    def results(self, name):
+        (row,) = self.node.get(f"/v1/series?prefix={name}")["series"]
+        return [each["result"] for each in row["check"]["results"]]
+
+    def newest(self, name):
+        return self.node.get(f"/v1/series/{name}")
+
+
+@pytest.fixture
+def jobs(tmp_path):
+    key = tmp_path / "key"
+    key.touch(0o600)
+    key.write_text(ClusterKey(os.urandom(32)).line)
+    with lone_node("--write-token", "the-write-token", "--key-file", str(key)) as node:
+        yield Jobs(node.wait_ready())
+
+
+def test_curl_and_wget(jobs):
+    need("curl", "wget")
+    jobs.define("jobs/backup", "26h")
+    for ending in ("true", "return 3"):
+        call("sh", "-c", f"backup() {{ echo no disk >&2; {ending}; }}\n{jobs.recipe('curl')}")
+        call("sh", "-c", jobs.recipe("wget"))
+    assert jobs.results("jobs/backup") == ["ok", "ok", "failed"]
+    assert jobs.newest("jobs/backup")["raw"] == "jobs/backup failed: exit code 3\nno disk"
+    assert jobs.results("jobs/router") == ["ok", "ok"]
+
+
+def test_borgmatic(jobs, tmp_path):
+    need("borg", "borgmatic")
+    config, source, repository = (tmp_path / name for name in ("config.yaml", "source", "repository"))
+    source.write_text("data")
+    own = f"source_directories: [{source}]\nrepositories: [{{path: {repository}}}]\n"
+    config.write_text(own + jobs.recipe("borgmatic"))
+    environment = ENVIRONMENT | {"HOME": str(tmp_path), "XDG_RUNTIME_DIR": str(tmp_path)}
+
+    def borgmatic(*arguments):
+        return subprocess.run(["borgmatic", "-c", config, *arguments], env=environment).returncode
+
+    jobs.define("jobs/backup", "26h")
+    assert borgmatic("create", "--monitoring-verbosity", "2") != 0  # at this level it logs its URL
+    failure = jobs.newest("jobs/backup")["raw"]
+    assert failure.startswith("jobs/backup failed\n")
+    assert f"Repository {repository} does not exist" in failure
+    assert f"http://x:{'*' * len(jobs.token)}@" in failure
+    assert jobs.token not in failure
+
+    assert borgmatic("repo-create", "--encryption", "none") == borgmatic("create") == 0
+    assert jobs.results("jobs/backup") == ["ok", "failed", "ok"]
+    assert "recovered" in jobs.newest("jobs/backup")["attributes"]["tags"]
+
+
+def test_the_watchdog_keeps_a_check_up_until_alertmanager_stops(jobs, tmp_path):
+    port, config, name = free_port(), tmp_path / "config.yaml", "jobs/prometheus"
+    config.write_text(jobs.recipe("Watchdog", **{"1m": "1s"}))
+    options = (f"--config.file={config}", f"--storage.path={tmp_path}", "--cluster.listen-address=")
+
+    def row():
+        return jobs.node.get(f"/v1/series?prefix={name}")["series"][0]
+
+    with running("prometheus-alertmanager", *options, f"--web.listen-address=127.0.0.1:{port}", port=port):
+        call("amtool", f"--alertmanager.url=http://127.0.0.1:{port}", "alert", "add", "Watchdog")
+        jobs.define(name, "10s")
+        due_ms = row()["check"]["due_at"]
+        wait_until(lambda: row()["check"]["last_report"] > due_ms, "it reports after the first due time")
+        assert (row()["check"]["state"], row()["newest"]) == ("up", None)
+    wait_until(lambda: row()["newest"] is not None, "the alarm rings")
+    assert (row()["check"]["state"], row()["newest"]["attributes"]["tags"]) == ("late", "report-missing")
