@@ -92,7 +92,7 @@ ROWS = (
     Row("post", "POST /v1/uploads?id=in/file", 409, headers=(*TUS, "Upload-Length: 1")),
     Row("post", "POST /v1/jobs", 404, b'{"file_path": "in/none"}', (JSON,)),
     # Lists and feeds
-    Row("read", "GET /v1/topics", elsewhere=200),
+    *(Row("read", f"GET {path}", elsewhere=200) for path in ("/v1/topics", "/v1/pauses")),
     *(
         Row("read", f"GET {path}", elsewhere=200)
         for path in ("/v1/records", "/v1/records?search=secret", "/v1/series", "/v1/files", "/v1/jobs")
@@ -148,6 +148,7 @@ ROWS = (
     *(Row("post", f"PUT /in/series/{verb}") for verb in ("clear", "read")),
     Row("post", "DELETE /in/series"),
     # Retracting
+    *(Row("retract", line) for line in ("PUT /v1/pauses/in/?for=1h", "DELETE /v1/pauses/in/")),
     Row("retract", "DELETE /v1/jobs/{job}", elsewhere=404),
     *(Row("retract", f"DELETE /v1/{path}") for path in ("records/in/text", "series/in/value")),
     *(Row("retract", f"DELETE /v1/files/in/{rest}") for rest in ("file?exact=1", "named", "none")),
