@@ -19,6 +19,9 @@ ADMIN_PATHS_PREFIX: Final = "/v1/admin/"
 # The server keeps only the end of a body that is sent here, and logs refusals.
 PING_PATHS_PREFIX: Final = "/v1/ping/"
 
+# A pause silences alarms, so setting one counts as retracting.
+PAUSE_PATHS_PREFIX: Final = "/v1/pauses/"
+
 # Clients choose the paths, so both bounds are needed to limit the memory of the cache.
 POLICIES_KEPT: Final = 4096
 KEPT_CHARS_MAX: Final = 200
@@ -117,7 +120,8 @@ class Policies:
         self._cached.cache_clear()
 
     def _find(self, method: str, path: str) -> Policy:
-        policy = Policy(method not in SAFE_METHODS, method == "DELETE", path.startswith(ADMIN_PATHS_PREFIX))
+        retracts = method == "DELETE" or (method == "PUT" and path.startswith(PAUSE_PATHS_PREFIX))
+        policy = Policy(method not in SAFE_METHODS, retracts, path.startswith(ADMIN_PATHS_PREFIX))
         for prefix, amend in self._by_prefix:
             if path.startswith(prefix):
                 policy = amend(policy, method, path)

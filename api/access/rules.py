@@ -188,7 +188,7 @@ class Access:
                 return _UNCHECKED
             may_log_in = policy.may_log_in and has_small_body(headers)
             return Undecided(is_limited=True, is_anonymous=True, problem=grant) if may_log_in else grant
-        if method == "DELETE" or is_websocket:
+        if method == "DELETE" or policy.retracts or is_websocket:
             grant = self._with_open_retract(grant, headers, address)
             retracts = policy.retracts and not is_websocket
             # The route checks the rights from the table. For those from flags, this refusal names the fix.
