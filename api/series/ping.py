@@ -144,6 +144,8 @@ async def _find(node: Node, targets: list[Target], may_create: bool) -> tuple[Ta
     if not may_create:
         fix = "define it with dayfly expect, or add ?create=1"
         raise Problem("not-found", f"there is no check {allowed[-1].name!r}; {fix}")
+    if not (bare := targets[-1].name.strip("/")) or _SUFFIX.fullmatch(bare):  # as from `/v1/ping/$UNSET/fail`
+        raise Problem("bad-id", "the path has no name; write /v1/ping/NAME, and then the suffix")
     grant.require_post(targets[-1].name)  # a check named `NAME/fail` would take failures for successes
     return targets[-1], None
 

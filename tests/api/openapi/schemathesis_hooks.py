@@ -26,6 +26,8 @@ EXCUSED = [
     ("PUT /v1/series", 400, "two times|`back`"),
     # The name's pattern excludes this, but schemathesis sends it as valid.
     ("PUT /v1/series", 400, "the name has a control character"),
+    # A new check's name must be more than a suffix, and an exit code is at most 255.
+    (r"\S+ /v1/ping", 400, "the path has no name|the exit code"),
     # The signature must fit the text, and the time stamp the clock.
     (r"\S+ /(postNewData|v1/records|v1/files)", 400, "bad-signature|bad-time|expired|Invalid data"),
     # Attributes have a limit in bytes for all together, and their headers must be UTF-8.

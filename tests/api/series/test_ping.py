@@ -92,6 +92,7 @@ async def test_start_log_and_bad_requests_neither_postpone_nor_end_an_alarm():
 async def test_only_a_name_that_never_had_a_check_is_created():
     async with private_node() as it:
         assert [await ping(it, f"a{suffix}") for suffix in ("", "/start", "/fail")] == [404] * 3
+        assert [await ping(it, f"{nameless}?create=1") for nameless in ("/", "/fail", "/1")] == [400] * 3
         answer = await it.ask("POST /v1/ping/a/fail?create=1", ADMIN)
         assert (answer.status, answer.body, await ping(it, "a?create=1")) == (201, b"Created", 200)
         assert posted(it) == ["a failed", "a reports again"]
