@@ -52,7 +52,9 @@ class ReceiptView(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     other nodes, `reach` says how many nodes hold the record.
 
     If the client has retracted a record, `held` says whether this node knew the id, and `reach` on how many
-    nodes the text is gone. The id can be used again after `expires_at`."""
+    nodes the text is gone. The id can be used again after `expires_at`.
+
+    `warning` says what was ignored, or that the request has ended a check."""
 
     status: int
     id: str = ""
@@ -195,7 +197,7 @@ async def _plan(node: Node, act: Callable[[], Scheduled | Submission], wait: Wai
             accepted(node, made)
             raise AssertionError("a plan was refused without a reason; this is a bug")
         digest = made.records[-1].digest
-        warning = node.checks.warnings.pop(digest, "")
+        warning = take_warning(node, made.records[-1])
         waiter.ask([digest])
         if error := await node.wait_until_safe(made.records, hand_off=_needs_handoff(wait)):
             raise _not_saved(error)
@@ -355,6 +357,11 @@ def begin_wait(node: Node, records_max: int, wait: Wait | None) -> Generator[Wai
 # --- receipts ---------------------------------------------------------------------------------------------
 
 
+def take_warning(node: Node, record: Record) -> str:
+    """Return, once, what the client must know of the record that it has posted: that it has ended a check."""
+    return node.checks.warnings.pop(record.digest, "") if node.checks.warnings else ""
+
+
 def refusal(id: str, problem: Problem) -> ReceiptView:
     id = id if len(id) <= ID_BYTES_MAX else ""  # its place in the batch identifies it
     return ReceiptView(
@@ -435,7 +442,7 @@ def _receipt_views(node: Node, records: Sequence[Record], *, stored: bool) -> li
     status, result = (201, "stored") if stored else (200, "exists")
     ttl_ms = node.config.ttl_ms
     # To compute size and digest without function calls takes 0.25 instead of 0.45 µs (measured).
-    return [
+    views = [
         ReceiptView(
             status,
             record.id,
@@ -448,6 +455,10 @@ def _receipt_views(node: Node, records: Sequence[Record], *, stored: bool) -> li
         )
         for record in records
     ]
+    if node.checks.warnings:
+        pairs = zip(views, records, strict=True)
+        return [msgspec.structs.replace(view, warning=take_warning(node, record)) for view, record in pairs]
+    return views
 
 
 def _with_reach(waiter: Waiter, receipts: list[Receipt]) -> list[Receipt]:

@@ -25,7 +25,7 @@ from api.http.limits import HttpLimits
 from api.http.params import check_utf8
 from api.http.reply import media_type
 from api.openapi.declare import EXTENDED_RECORD
-from api.publish import Wait, accepted, begin_wait, wait_until_saved
+from api.publish import Wait, accepted, begin_wait, take_warning, wait_until_saved
 from api.routes.catching_up import require_ready
 from api.routes.misplaced import (
     ignore,
@@ -201,7 +201,7 @@ class Receiver:
         if file is None or file.record.raw != record.raw:
             raise Problem("id-conflict", "another record has just taken this id; use another id")
         warning = encode_warning(self.node, file, current_grant()) if upload.posted.encode else ""
-        return ReceivedFile(file, is_new, warning)
+        return ReceivedFile(file, is_new, warning_of([take_warning(self.node, record), warning]))
 
     def permitted(self, posted: PostedFile) -> PostedFile:
         """Give it an id under the grant's prefix if it needs one. Check that, and the name of its series."""

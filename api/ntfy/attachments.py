@@ -9,7 +9,7 @@ from quart import request
 
 from api.errors import Problem
 from api.files.bodies import Read, StreamedBody
-from api.files.receive import Receiver
+from api.files.receive import ReceivedFile, Receiver
 from api.http.exchange import Exchange
 from api.http.heads import attachment_too_large
 from api.publish import Wait
@@ -52,7 +52,7 @@ class Attachments:
         rest: Rest | None,
         length: int | None,
         new_id: Callable[[], str],
-    ) -> File:
+    ) -> ReceivedFile:
         """Publish `head` and `rest` as one file of `length` bytes, if that is known. Raises Problem."""
         if not self._bytes_max:
             detail = "this node takes no attachments (--attachment-max off); send a text, or a link in Attach"
@@ -67,7 +67,7 @@ class Attachments:
                         await upload.write(data)
                     # A message id holds the time of its record, and an upload can take minutes.
                     upload.posted = replace(posted, id=new_id())
-                    return (await self._receiver.publish(upload, to_targets=True)).file
+                    return await self._receiver.publish(upload, to_targets=True)
         except FileError as error:
             raise Problem(error.code, error.detail, ntfy=40014 if error.code == "files-off" else 0) from None
 

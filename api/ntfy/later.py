@@ -1,4 +1,4 @@
-"""ntfy's `In`, `At` and `Delay`, and the waiting messages for `scheduled=1`."""
+"""ntfy's `In`, `At` and `Delay`, reports with `back` or `failure`, and what waits for `scheduled=1`."""
 
 from collections.abc import Iterator
 
@@ -6,13 +6,33 @@ from api.errors import Problem
 from api.feeds.encodings import RecordView, record_view
 from api.ntfy.posting import NtfyParams
 from api.publish import schedule
+from api.routes.catching_up import await_registry
+from api.series.checks import period_ms
 from node.admission import PostedRecord
+from node.checks.messages import back_text
+from node.checks.schedule import Schedule
 from node.files.uploads import PostedFile
 from node.inputs.times import future_ms
 from node.node import Node
 from node.series.plan import DELAY_MS_MIN, Plan
 from validator import Record
 from validator.series import name_in
+
+
+def is_report(params: NtfyParams, series: str) -> bool:
+    """`series` is the sequence id in the path. Without one, no later request could renew the check."""
+    has_text = params.value("back") or params.value("failure")
+    return bool(has_text and params.value("delay") and (series or params.value("sequence_id")))
+
+
+def ignored_for_checks(params: NtfyParams, series: str) -> str:
+    """Return the warning for a post that meant to report. Earlier releases took it, so it is not refused."""
+    if is_report(params, series):
+        names = [name for name in ("cron", "grace", "tz", "remind", "values") if name in params.query]
+        return f"`{names[0]}` was ignored; only PUT /v1/series/NAME takes it" if names else ""
+    if name := "back" if params.value("back") else "failure" if params.value("failure") else "":
+        return f"`{name}` was ignored, and no check is defined; post to /TOPIC/NAME?in=26h&back=TEXT"
+    return ""
 
 
 def due_ms_of(params: NtfyParams, now_ms: int) -> int | None:
@@ -27,19 +47,34 @@ def due_ms_of(params: NtfyParams, now_ms: int) -> int | None:
         raise Problem("bad-delay", f"delay: {error}", ntfy=40004) from None
 
 
-async def send_later(node: Node, posted: PostedRecord | PostedFile, due_ms: int) -> RecordView:
-    """Return the record as it will be. Without a sequence id, its id names the plan. Raises Problem."""
+async def send_later(
+    node: Node,
+    posted: PostedRecord | PostedFile,
+    params: NtfyParams,
+    due_ms: int,
+    now_ms: int,
+    report_id: str | None,
+) -> tuple[RecordView, str]:
+    """Return the record as it will be, and a warning. Without a sequence id, its id names the plan.
+
+    With `report_id`, the request defines a check and reports. Raises Problem.
+    """
     if isinstance(posted, PostedFile):
         detail = "a file cannot be sent later; send it now, or send a link to it in `Attach`"
         raise Problem("bad-request", detail, ntfy=40014)
     name = name_in(posted.id or "", (posted.attributes or {}).get("series", ""))
+    back, failure, lasting = "", "", None
+    if report_id is not None:
+        back, failure = params.value("back") or back_text(name), params.value("failure")
+        lasting = Schedule(period_ms(due_ms - now_ms))
+        await await_registry(node)
     try:
-        made = await schedule(node, name, posted, due_ms)
+        made = await schedule(node, name, posted, due_ms, back, None, failure, report_id, lasting)
     except Problem as problem:
         if problem.code == "bad-delay":
             problem.ntfy = 40005 if due_ms - node.wall_ms() < DELAY_MS_MIN else 40006
         raise
-    return _future_view(node, made.plan)
+    return _future_view(node, made.plan), made.warning
 
 
 def waiting(node: Node, prefixes: tuple[str, ...]) -> Iterator[RecordView]:

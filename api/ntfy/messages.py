@@ -76,7 +76,8 @@ class Message(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         event: `message` is a notification. `message_clear` and `message_delete` remove the notification that
             `sequence_id` names. `open` and `keepalive` only show that the connection works.
-        warning: only in the answer to a post. What was ignored, or with 202 why its attachment is not safe.
+        warning: only in the answer to a post. What was ignored, that it has ended a check, or with 202 why
+            its attachment is not safe.
     """
 
     id: str
@@ -147,7 +148,7 @@ def answer_of(record: RecordView, base_url: Callable[[], str] = str, warning: st
     """Return the message for the answer to its post, shortened to `ANSWER_BYTES_MAX`."""
     message = message_of(record, base_url)
     chars = len(record.raw) + sum(map(len, record.attributes.values()))
-    if chars <= _ANSWER_CHARS_SAFE and message.attachment is None:
+    if chars <= _ANSWER_CHARS_SAFE and message.attachment is None and not warning:
         return message
 
     def fits(message: Message) -> bool:

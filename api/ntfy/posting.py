@@ -63,6 +63,8 @@ _NAMES: Final = {
     "message": ("x-message", "message", "m"),
     "markdown": ("x-markdown", "markdown", "md"),
     "delay": ("x-delay", "delay", "x-at", "at", "x-in", "in", "dayfly-delay", "dayfly-at", "dayfly-in"),
+    "back": ("x-back", "back"),
+    "failure": ("x-failure", "failure"),
     "email": ("x-email", "x-e-mail", "email", "e-mail", "mail", "e"),
     "call": ("x-call", "call"),
     "template": ("x-template", "template", "tpl"),

@@ -7,21 +7,23 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.access.grant import current_grant
+from api.access.topics import is_name
 from api.errors import Problem
 from api.feeds.encodings import record_view
 from api.http.reply import media_type
 from api.ntfy.added_names import SINGLES_MAX, without_added
 from api.ntfy.attachments import ONE_COPY, Attachments, Rest
 from api.ntfy.bodies import read_form, read_json
-from api.ntfy.later import due_ms_of, send_later
+from api.ntfy.later import due_ms_of, ignored_for_checks, is_report, send_later
 from api.ntfy.message_id import ENTROPY_BITS, make_id
 from api.ntfy.messages import Message, answer_of
 from api.ntfy.old_login import refuse_old_login
 from api.ntfy.posting import NtfyParams, end_of, record_of
 from api.ntfy.reading import TopicFeeds
 from api.ntfy.templates import WEBHOOK_BYTES_MAX, apply_template, uses_template
-from api.publish import publish
+from api.publish import publish, take_warning
 from api.routes.misplaced import warning_of
+from api.series.checks import post_failure
 from node.admission import PostedRecord
 from node.files.uploads import PostedFile
 from node.inputs.json_text import ignored_note
@@ -59,7 +61,18 @@ class Publishing:
         self._topics = topics
 
     async def publish(self, sent: Publication) -> Message:
-        """The answer's `warning` names ignored fields, or is `ONE_COPY`."""
+        """The answer's `warning` names ignored fields and an ended check, or has `ONE_COPY`."""
+        try:
+            return await self._publish_leniently(sent)
+        except Problem as problem:
+            if is_report(sent.params, sent.series):
+                series = sent.series or sent.params.value("sequence_id")
+                if is_name(sent.topic) and is_name(series) and sent.topic not in self._topics.paths.reserved:
+                    name, failure = f"{sent.topic}/{series}", sent.params.value("failure")
+                    await post_failure(self._node, name, failure, PostedRecord(""), problem)
+            raise
+
+    async def _publish_leniently(self, sent: Publication) -> Message:
         try:
             return await self._publish(sent)
         except Problem as problem:
@@ -92,13 +105,16 @@ class Publishing:
             params, body, content_type = params.with_fields(await read_form(body, content_type)), b"", ""
         if uses_template(params):
             params, body, content_type = apply_template(params, body, content_type), b"", ""
-        if (due_ms := due_ms_of(params, self._node.wall_ms())) is not None:
+        now_ms, ignored = self._node.wall_ms(), ignored_for_checks(params, series)
+        if (due_ms := due_ms_of(params, now_ms)) is not None:
             posted = record_of(self._new_id(topic, due_ms), params, body, content_type, series)
-            return answer_of(await send_later(self._node, posted, due_ms))
+            report_id = id if is_report(params, series) else None
+            view, warning = await send_later(self._node, posted, params, due_ms, now_ms, report_id)
+            return answer_of(view, warning=warning_of([ignored, warning]))
         posted = record_of(id, params, body, content_type, series)
         if isinstance(posted, PostedFile):
-            return await self._attach(posted, topic, sent)
-        return await self._store(posted)
+            return await self._attach(posted, topic, sent, ignored)
+        return await self._store(posted, ignored)
 
     async def end(self, topic: str, series: str, ends: str) -> Message:
         """Dismiss a notification; see `end_of`."""
@@ -110,17 +126,20 @@ class Publishing:
         current_grant().require_post(prefix)
         return prefix + message_id
 
-    async def _attach(self, posted: PostedFile, topic: str, sent: Publication) -> Message:
+    async def _attach(self, posted: PostedFile, topic: str, sent: Publication, ignored: str) -> Message:
         length = len(sent.body) if sent.rest is None else sent.length
-        file = await self._attachments.store(
+        file, _, ended = await self._attachments.store(
             posted, sent.body, sent.rest, length, lambda: self._new_id(topic)
         )
-        warning = "" if await self._attachments.hand_off(file) else ONE_COPY
+        warning = warning_of([ignored, ended, "" if await self._attachments.hand_off(file) else ONE_COPY])
         return answer_of(record_view(self._node, file.record), sent.base_url, warning)
 
-    async def _store(self, posted: PostedRecord) -> Message:
+    async def _store(self, posted: PostedRecord, ignored: str = "") -> Message:
         record, _ = await publish(self._node, posted)
-        return answer_of(record_view(self._node, record))
+        ended = take_warning(self._node, record)
+        return answer_of(
+            record_view(self._node, record), str, warning_of([ignored, ended]) if ignored else ended
+        )
 
 
 async def _read_webhook(head: bytes, rest: Rest) -> bytes:

@@ -36,6 +36,7 @@ from api.openapi.declare import (
     operation,
 )
 from api.routes.catching_up import misses_need_ready
+from api.routes.misplaced import warned
 from api.routes.posting import body_bytes
 from api.routes.stream import SSE
 from api.series.later import AT, IN
@@ -55,6 +56,10 @@ _SINCE = Parameter("since", "query", "`all`, `none`, `latest`, `10m`, a Unix tim
 _POLL = Parameter("poll", "query", "`1`: send only the messages that the node has now.", TEXT)
 # As in ntfy, an empty time is none.
 _DELAY = IN._replace(schema=TEXT), AT._replace(schema=TEXT)
+_REPORT = (
+    Parameter("back", "query", "With a time: defines a check and reports, as on `/v1/series`.", TEXT),
+    Parameter("failure", "query", "With a time: this report is a failure, with this text.", TEXT),
+)
 _SCHEDULED = Parameter("scheduled", "query", "`1`: also send the messages that wait for their time.", TEXT)
 
 _posts = partial(
@@ -93,6 +98,7 @@ def make_blueprint(
 ) -> Blueprint:
     sockets.add_matching(topics.is_socket_path, topics.serve_socket)
     routes = Blueprint("ntfy", __name__)
+    routes.record_once(lambda state: state.app.extensions.update(topic_paths=topics.paths))
     _add_posting(routes, publishing, receiver)
     _add_ending(routes, publishing)
     _add_reading(routes, topics)
@@ -110,12 +116,12 @@ async def answer_post(publishing: Publishing, node: Node, post: TopicPost) -> Re
 
     params = NtfyParams(headers, Query(post.query, merged))
     sent = Publication(topic, series, params, post.body, headers.get("content-type", ""), base_url)
-    message = await publishing.publish(within_rights(sent))
-    return Reply(_status(message), ANSWER_HEADERS, encode_line(message) + b"\n")
+    return _reply(await publishing.publish(within_rights(sent)))
 
 
-def _status(answer: Message) -> int:
-    return 202 if ONE_COPY in answer.warning else 200
+def _reply(answer: Message) -> Reply:
+    status = 202 if ONE_COPY in answer.warning else 200
+    return Reply(status, warned(ANSWER_HEADERS, answer.warning), encode_line(answer) + b"\n")
 
 
 def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) -> None:
@@ -136,10 +142,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
                 current_grant().require_post(f"{topic}/")
             body, rest = await read_beginning(receiver, body)
             sent = sent._replace(body=body, rest=rest)
-        message = await publishing.publish(sent)
-        response = json_answer(message)
-        response.status_code = _status(message)
-        return response
+        return _reply(await publishing.publish(sent)).response()
 
     @routes.route("/", methods=["POST", "PUT"])
     @needs(Need.POST)
@@ -173,7 +176,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
 
     @routes.route("/<topic:topic>/<series>", methods=["POST", "PUT"])
     @needs(Need.POST)
-    @_posts(parameters=(_TOPIC, _SERIES, *_DELAY), body={PLAIN: TEXT}, optional_body=True)
+    @_posts(parameters=(_TOPIC, _SERIES, *_DELAY, *_REPORT), body={PLAIN: TEXT}, optional_body=True)
     async def update_message(topic: str, series: str) -> Response:
         """Post a message that replaces an earlier notification on all phones."""
         return await post(topic, series)
@@ -193,7 +196,7 @@ def _add_ending(routes: Blueprint, publishing: Publishing) -> None:
     @_posts(parameters=(_TOPIC, _SERIES))
     async def delete_message(topic: str, series: str) -> Response:
         """Remove a notification from all phones. The record stays until it expires."""
-        return json_answer(await publishing.end(topic, series, "delete"))
+        return _reply(await publishing.end(topic, series, "delete")).response()
 
 
 def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:

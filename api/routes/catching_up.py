@@ -40,7 +40,7 @@ async def require_ready(node: Node) -> None:
 async def await_registry(node: Node) -> None:
     """Wait through the first seconds after the start. It never refuses, because a report must not be lost."""
     with trio.move_on_at(node.started.s + HOLD_S):
-        while not node.cluster.registry.is_ready:  # noqa: ASYNC110 - readiness has no event
+        while node.http_urls and not node.cluster.registry.is_ready:  # noqa: ASYNC110 - it has no event
             await trio.sleep(POLL_S)
 
 

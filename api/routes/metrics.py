@@ -7,7 +7,7 @@ peers.
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import accumulate
-from typing import Final
+from typing import Final, get_args
 
 from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
@@ -18,6 +18,7 @@ from api.access.grant import Need, needs
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
 from api.openapi.declare import PLAIN, TEXT, ResponseDoc, operation
 from api.statistics import ServerStatistics, UpstreamStatistics
+from node.checks.checks import State
 from node.logs import log_output
 from node.media.views import JOB_STATES
 from node.node import Node
@@ -169,9 +170,13 @@ def _waiters(node: Node) -> Iterator[Metric]:
 
 
 def _plans(node: Node) -> Iterator[Metric]:
-    (waiting, late), totals = node.plans.counts(), node.plans.scheduler.totals
+    waiting, totals = len(node.plans.waiting()), node.plans.scheduler.totals
+    states = dict.fromkeys(get_args(State), 0)
+    for status in node.checks.under("", "", node.wall_ms()):
+        states[status.state] += 1
     yield metric("dayfly_series_waiting", "Names with a message for later or an expected report.", waiting)
-    yield metric("dayfly_series_late", "Names whose expected report is missing.", late)
+    yield metric("dayfly_series_late", "Names whose expected report is missing.", states["late"])
+    yield metric("dayfly_checks", "Checks of the cluster, by their state.", states, "state")
     yield metric("dayfly_planned_total", "Messages for later, by what this node did.", totals, "result")
 
 

@@ -139,6 +139,10 @@ def warning_header(warning: str) -> str:
     return '299 - "{}"'.format(warning.encode("unicode_escape").decode().replace('"', '\\"'))
 
 
+def warned(headers: dict[str, str], warning: str) -> dict[str, str]:
+    return headers | {"warning": warning_header(warning)} if warning else headers
+
+
 async def _warn_of_ignored(response: Response) -> Response:
     """Run after every view. It adds the header `Warning`, unless the view has put the same text there."""
     if response.status_code < 300 and (notes := ignored_in_request()):

@@ -38,7 +38,7 @@ from api.routes.misplaced import (
     ignore,
     own_fields,
     parse_placed,
-    warning_header,
+    warned,
     warning_of,
     with_misplaced,
 )
@@ -92,8 +92,7 @@ async def answer_post(
     """
     kind = media_type(content_type)
     if kind == NDJSON:
-        receipts = await _post_batch(node, body, content_type, wait, ignored)
-        return Reply(200, {"content-type": NDJSON}, receipts)
+        return await _post_batch(node, body, content_type, wait, ignored)
     if kind == JSON:
         notes = [*ignored]
         return await post_one(node, _parse_record(node, body, notes, _ADVICE, content_type), wait, notes)
@@ -128,8 +127,7 @@ async def post_one(node: Node, posted: PostedRecord, wait: Wait | None, ignored:
     headers = {"location": f"/v1/records/{quote(view.id, safe='')}", "content-type": JSON}
     if ignored:
         view = _warned(view, ignored)
-        headers["warning"] = warning_header(view.warning)
-    return Reply(view.status, headers, _ENCODER.encode(view) + b"\n")
+    return Reply(view.status, warned(headers, view.warning), _ENCODER.encode(view) + b"\n")
 
 
 def _warned(view: ReceiptView, ignored: Sequence[str]) -> ReceiptView:
@@ -138,17 +136,18 @@ def _warned(view: ReceiptView, ignored: Sequence[str]) -> ReceiptView:
 
 async def retract_one(node: Node, id: str, signature: str | None, wait: Wait | None) -> Reply:
     view = await retract(node, id, signature, wait)
-    return Reply(view.status, {"content-type": JSON}, _ENCODER.encode(view) + b"\n")
+    return Reply(view.status, warned({"content-type": JSON}, view.warning), _ENCODER.encode(view) + b"\n")
 
 
 async def _post_batch(
     node: Node, body: bytes, content_type: str, wait: Wait | None, ignored: Sequence[str]
-) -> bytes:
+) -> Reply:
     body = utf8_lines(body, content_type)
     lines = body.split(b"\n", BATCH_LINES_MAX + 1)
     if len(lines) > BATCH_LINES_MAX and any(line.strip() for line in lines[BATCH_LINES_MAX:]):
         raise Problem("too-large", f"nothing was stored; a batch may have at most {BATCH_LINES_MAX} lines")
     notes_by_line: dict[bytes, list[str]] = {}
+    ended: list[str] = []  # the warnings that a check has ended
 
     def parse(line: bytes) -> PostedRecord:
         notes: list[str] = []
@@ -162,13 +161,16 @@ async def _post_batch(
 
     def encoded(receipts: list[Receipt]) -> bytes:
         views, some = [view for view, _ in receipts], next(to_finish)
+        ended.extend([view.warning for view in views if view.warning])
         if ignored or notes_by_line:
             pairs = zip(views, some, strict=True)
             views = [_warned(view, [*ignored, *notes_by_line.get(line, ())]) for view, line in pairs]
         return escape_breaks(_ENCODER.encode_lines(views))
 
     slices = (parse_lines(some, _DECODER, parse) for some in to_parse)
-    return b"".join(await publish_batch(node, slices, len(lines), encoded, wait))
+    receipts = b"".join(await publish_batch(node, slices, len(lines), encoded, wait))
+    more = f"The receipts name {len(ended) - 1} more" if len(ended) > 1 else ""
+    return Reply(200, warned({"content-type": NDJSON}, warning_of([*ended[:1], more])), receipts)
 
 
 def _slices(lines: list[bytes]) -> Iterator[list[bytes]]:

@@ -35,6 +35,7 @@ from api.routes.posting import (
 from node.admission import PostedRecord
 from node.node import Node
 from validator import ID_BYTES_MAX, Record
+from validator.series import is_notice
 
 ID = Parameter(
     "id",
@@ -199,7 +200,9 @@ def visible_value(node: Node, name: str) -> Record:
     current_grant().require_read(name)
     if (newest := node.series.newest(name)) is not None:
         return newest
-    if node.series.last_value(name) is not None:
+    if (last := node.series.last_value(name)) is not None and not (
+        is_notice(last) and node.checks.takes_values(name)
+    ):
         raise Problem("not-found", "the value of this name was deleted")
     if node.tombstone(name) is not None:
         return visible_record(node, name)

@@ -1,9 +1,12 @@
 """Checks over HTTP: the definition in a request, and the failure that outlives a refused alarm."""
 
 import math
+import re
+from collections.abc import Container
 from contextlib import suppress
 from typing import Final
 
+from api.access.topics import is_name
 from api.errors import Problem
 from api.http.params import Query
 from api.openapi.declare import TEXT, Parameter
@@ -62,6 +65,21 @@ def span_ms(query: Query, name: str, default_ms: int = 0) -> int:
         return max(round(duration_s(query[name], 1e10) * 1000), 1) if name in query else default_ms
     except ValueError as error:
         raise Problem("bad-delay", f"{name}: {error}") from None
+
+
+def unheard_warning(name: str, alarm_id: str, reserved: Container[str]) -> str:
+    """Return why no subscriber of ntfy can get this alarm, if none can. `reserved` names are no topics."""
+    topic = alarm_id.rpartition("/")[0]
+    if is_name(topic) and topic not in reserved:
+        return ""
+    first, slash, rest = name.partition("/")
+    if not (slash and is_name(first)) or first in reserved:
+        first, rest = "alerts", name
+    better = f"{first}/{re.sub(r'[^-_A-Za-z0-9]+', '-', rest).strip('-')[:64] or 'job'}"
+    why = f"{topic[:80]!r} cannot be a topic" if topic else "the name has no topic"
+    return (
+        f"no phone or other subscriber of ntfy can get this alarm, because {why}; use a name such as {better}"
+    )
 
 
 async def post_failure(node: Node, name: str, failure: str, sent: PostedRecord, refusal: Problem) -> None:

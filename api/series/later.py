@@ -14,9 +14,9 @@ from api.http.reply import json_response
 from api.openapi.declare import JSON, TEXT, Parameter, operation_of
 from api.publish import Wait, schedule
 from api.routes.catching_up import await_registry
-from api.routes.misplaced import warning_header, warning_of
+from api.routes.misplaced import warned, warning_of
 from api.routes.posting import posted_text, requested_wait
-from api.series.checks import implies_back, post_failure, requested_schedule
+from api.series.checks import implies_back, post_failure, requested_schedule, unheard_warning
 from api.series.values import as_value
 from api.series.views import PlanView, ScheduledView, check_view, plan_view
 from node.admission import PostedRecord
@@ -84,7 +84,9 @@ async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> 
         if check and lasting:
             own = msgspec.structs.asdict(lasting)
             check = replace(check, **own, last_report=shown.planned, due_at=shown.due_at, results=[])
-    warning = warning_of([made.warning, ONE_COPY if made.reach.ok < 2 and node.journal is None else ""])
+    reserved = current_app.extensions["topic_paths"].reserved
+    notes = warning_of([made.warning, unheard_warning(name, made.plan.id, reserved) if back else ""])
+    warning = warning_of([notes, ONE_COPY if made.reach.ok < 2 and node.journal is None else ""])
     view = ScheduledView(
         **msgspec.structs.asdict(shown),
         name=name,
@@ -92,9 +94,7 @@ async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> 
         reach=made.reach if wait else None,
         check=check,
     )
-    response = json_response(view, {"content-type": JSON})
-    if made.warning:
-        response.headers["warning"] = warning_header(made.warning)
+    response = json_response(view, warned({"content-type": JSON}, notes))
     response.status_code = 202 if _falls_short(made.reach, wait) else 201
     return response
 

@@ -158,6 +158,6 @@ def _covered(node: Node, name: str) -> tuple[int, int]:
     if name.endswith("/"):
         return sum(1 for _ in node.checks.under(name, "", now_ms)), machines
     if not ((checks := int(node.checks.status(name, now_ms) is not None)) or machines):
-        fix = "`dayfly status` lists them; a machine is nodes/NAME, and a prefix ends with a slash"
+        fix = "`dayfly list --waiting` lists checks; a machine is nodes/NAME, and a prefix ends with /"
         raise Problem("not-found", f"{name[:80]!r} is neither a check nor a machine; {fix}")
     return checks, machines

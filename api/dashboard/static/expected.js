@@ -14,14 +14,16 @@ const ROWS_MAX = 100;
 const TEXT_CHARS = 120;
 
 /** In the order of the list. The value is the symbol in index.html. */
-const MARKS = { late: "lost", due: "suspect", unknown: "wait", fine: "up", waiting: "member" };
+const MARKS = { late: "lost", failed: "lost", due: "suspect", unknown: "wait", paused: "wait", fine: "up", waiting: "member" };
 const STATES = Object.keys(MARKS);
 
 const $ = (id) => document.getElementById(id);
 
 /** Return the state of an entry of `/v1/series`, and its words. Only a `fresh` entry can be fine. Pure. */
-export function stateOf({ plan, late_since: lateSince }, now, fresh) {
+export function stateOf({ plan, late_since: lateSince, check }, now, fresh) {
+  if (check?.state === "paused") return ["paused", `${fresh ? "paused" : "was paused"} until ${clock(check.paused_until, now)}`];
   if (lateSince) return ["late", `${fresh ? "late" : "was late"} since ${clock(lateSince, now)}`];
+  if (check?.state === "failed") return ["failed", `failed ${clock(check.last_report, now)}`];
   if (!fresh) return ["unknown", `unknown, was due ${clock(plan.due_at, now)}`];
   if (plan.due_at <= now) return ["due", `due since ${clock(plan.due_at, now)}`];
   const left = duration(plan.due_at - now);
@@ -85,9 +87,9 @@ export class Expected {
     const rows = this.entries.map((entry) => [entry, ...stateOf(entry, now, !doubt)]);
     rows.sort((a, b) => STATES.indexOf(a[1]) - STATES.indexOf(b[1])); // stable: by name within a state
     const counts = STATES.map((state) => [rows.filter((row) => row[1] === state).length, state]).filter(([n]) => n);
-    const late = rows.filter((row) => row[1] === "late").length;
-    $("expected-count").dataset.late = late ? `${count(late)} late` : ""; // views.js shows this on the view's button
-    put($("expected-count"), counts.map(([n, state]) => `${count(n)} ${state}`).join(" · "));
+    const listed = (some) => some.map(([n, state]) => `${count(n)} ${state}`).join(" · ");
+    $("expected-count").dataset.late = listed(counts.filter(([, state]) => MARKS[state] === "lost")); // views.js shows this on the view's button
+    put($("expected-count"), listed(counts));
     put($("expected-doubt"), doubt || (this.more ? `Only the first ${count(rows.length)} names are checked.` : ""));
     put($("expected-more"), rows.length > ROWS_MAX ? `${count(rows.length - ROWS_MAX)} more: dayfly list --waiting` : "");
     const list = $("expected-list");
@@ -104,9 +106,10 @@ export class Expected {
 }
 
 /** The text of an expectation is its alarm, which would mislead beside "fine". */
-function lean({ name, plan, late_since }) {
+function lean({ name, plan: waiting, late_since, check }) {
+  const plan = check ? { due_at: check.due_at, expects: true } : waiting;
   const text = plan && !plan.expects ? plan.raw : "";
-  return { name, late_since, plan: plan && { due_at: plan.due_at, expects: plan.expects }, text: text.length > TEXT_CHARS ? `${text.slice(0, TEXT_CHARS)} …` : text };
+  return { name, late_since, check, plan: plan && { due_at: plan.due_at, expects: plan.expects }, text: text.length > TEXT_CHARS ? `${text.slice(0, TEXT_CHARS)} …` : text };
 }
 
 /** Setting the same text again would end a selection, and make screen readers repeat it. */

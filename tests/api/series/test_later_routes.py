@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from node.node import Node
 from tests.api.live import live
 from tests.api.nodes import lone_node
 from tests.api.ntfy.test_later import fire
@@ -17,8 +16,7 @@ async def gauges(it):
     return [float(line.split()[1]) for line in lines if line.startswith("dayfly_series_")]
 
 
-async def test_a_report_is_expected_gets_late_and_is_back(monkeypatch):
-    monkeypatch.setattr(Node, "ready", True)
+async def test_a_report_is_expected_gets_late_and_is_back(pass_time):
     report = "/v1/series/jobs/backup?in=20s&back=here+again&title=Backup"
     async with live() as it:
         plan = await say(it, "PUT", report, "no backup")
@@ -30,11 +28,12 @@ async def test_a_report_is_expected_gets_late_and_is_back(monkeypatch):
         )
         assert "--data-dir" in plan.pop("warning")
         row = {"name": "jobs/backup", "count": 0, "newest": None, "plan": plan, "late_since": None}
+        row["check"] = plan.pop("check")
         assert (await say(it, "GET", "/v1/series?waiting=1"))["series"] == [row]
         assert (await ask(it, "GET", "/v1/series/jobs/backup")).status == 404
         assert await gauges(it) == [1, 0]
 
-        fire(it.node, "jobs/backup")
+        pass_time(it.node, 20)
         (row,) = (await say(it, "GET", "/v1/series?waiting=1"))["series"]
         assert (row["newest"]["id"], row["plan"], row["late_since"]) == (plan["id"], None, plan["due_at"])
         assert await gauges(it) == [0, 1]

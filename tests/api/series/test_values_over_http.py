@@ -49,7 +49,14 @@ def test_any_name_has_a_newest_value(node, name):
     assert (newest.body, newest.headers["etag"]) == (record.body, record.headers["etag"])
     assert history(node, name) == ["A", "B", "A"]
     (row,) = node.get(f"/v1/series?limit=1&prefix={quote(name)}")["series"]
-    assert row == {"name": name, "count": 3, "newest": newest.json(), "plan": None, "late_since": None}
+    assert row == {
+        "name": name,
+        "count": 3,
+        "newest": newest.json(),
+        "plan": None,
+        "late_since": None,
+        "check": None,
+    }
 
 
 @pytest.mark.parametrize(
