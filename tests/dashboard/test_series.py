@@ -136,6 +136,13 @@ def test_the_panel_lists_what_is_expected_and_is_never_fine_without_an_answer(no
     for name in ("z/pump", f"{MARKUP} 100% "):
         node.ask("DELETE", f"/v1/series/{quote(name)}")
     has(page.locator("#expected-count"), "1 fine")
+    put(node, "z/pump", "no report", "in=26h&back=back&failure=broke")
+    expect(page.get_by_role("button", name="Expected: 1 failed")).to_be_visible(timeout=FOLLOWS_MS)
+    has(states.first, re.compile("^failed"))
+    node.ask("PUT", "/v1/pauses/z/?for=1h")
+    has(states.first, re.compile("^paused until"))
+    node.ask("DELETE", "/v1/series/z/pump")
+    has(page.locator("#expected-count"), "1 fine")
     node.kill()
     has(page.locator("#expected-doubt"), re.compile("^No connection"))
     has(states, [re.compile("^unknown, was due")])

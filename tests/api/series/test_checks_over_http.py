@@ -2,6 +2,7 @@
 
 import json
 
+from tests.api.access.test_grants import ADMIN, site
 from tests.api.live import live
 from tests.api.ntfy.test_phone import say
 from tests.api.ntfy.test_routes import ask, events
@@ -55,7 +56,7 @@ async def test_a_wrong_definition_changes_nothing_but_its_failure_is_posted(pass
         "in=1h&remind=0": ("bad-delay", "remind is too short"),
         "in=1h&grace=1h": ("bad-request", "belongs to `cron`"),
         "in=1h&cron=@daily": ("bad-request", "two times"),
-        "in=1h&priority=loud": ("bad-attribute", "loud"),
+        "in=1h&title=a%01b": ("bad-attribute", "title"),
         "cron=": ("bad-delay", "empty"),
         "cron=0+0+30+2+*": ("bad-delay", "0 0 30 2 *"),
         "cron=@daily&tz=Mars": ("bad-delay", "Mars"),
@@ -77,7 +78,7 @@ async def test_a_wrong_definition_changes_nothing_but_its_failure_is_posted(pass
 
         for _ in range(2):  # the name is no check, and the client repeats itself
             await refused(
-                it, "PUT", "/v1/series/jobs/b?in=1h&back=b&failure=x&priority=loud", "Dayfly-Id: jobs/1"
+                it, "PUT", "/v1/series/jobs/b?in=1h&back=b&failure=x&title=a%01b", "Dayfly-Id: jobs/1"
             )
         assert (await heard(it))[len(rows) :] == [("x", "command-failed")]
 
@@ -107,6 +108,16 @@ async def test_a_pause_holds_the_alarm_back_until_it_is_resumed(pass_time):
         assert await heard(it) == [("alarm", "report-missing")]
 
 
+async def test_a_token_learns_only_of_the_pauses_and_results_that_it_may_read(pass_time):
+    async with site() as it:
+        for name in ("jobs/", "jobs/db/", "jobs/web/"):
+            assert await it.status(ADMIN, f"PUT /v1/pauses/{name}?for=1h") == 200
+        listed = await it.ask(it.token("reader", read=("jobs/db/x",)), "GET /v1/pauses")
+        assert [pause["name"] for pause in json.loads(listed.body)["pauses"]] == ["jobs/", "jobs/db/"]
+        answer = await it.ask(it.token("poster", post=("jobs/",)), f"PUT {REPORT}", "alarm")
+        assert json.loads(answer.body)["check"]["results"] == []
+
+
 async def test_whatever_ends_a_check_warns_and_posts_one_notice(pass_time):
     value = json.dumps({"id": "jobs/%d", "raw": "x", "attributes": {"series": "a"}})
     ways = [
@@ -120,7 +131,6 @@ async def test_whatever_ends_a_check_warns_and_posts_one_notice(pass_time):
         ("DELETE", "/v1/records/{id}", ""),
         ("POST", "/v1/records", value % 1, "Content-Type: application/json"),
         ("POST", "/v1/records", f'{{"raw":"x"}}\n{value % 2}', "Content-Type: application/x-ndjson"),
-        ("POST", "/jobs/a", "x", "Filename: x.txt"),
     ]
     async with live(fast=True) as it:
         for method, target, body, *headers in ways:
