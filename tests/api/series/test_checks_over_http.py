@@ -74,7 +74,7 @@ async def test_a_wrong_definition_changes_nothing_but_its_failure_is_posted(pass
         assert await heard(it) == [(str(number), "command-failed") for number in range(len(rows))]
         assert {"state": "failed", "within_ms": 60_000}.items() <= (await check_of(it)).items()
         metrics = (await ask(it, "GET", "/metrics")).body.decode().splitlines()
-        assert {'dayfly_checks{state="failed"} 1', "dayfly_series_late 0"} <= set(metrics)
+        assert {'dayfly_checks{state="failed"} 1.0', "dayfly_series_late 0.0"} <= set(metrics)
 
         for _ in range(2):  # the name is no check, and the client repeats itself
             await refused(
@@ -141,8 +141,8 @@ async def test_whatever_ends_a_check_warns_and_posts_one_notice(pass_time):
             pass_time(it.node, 1)
             assert await check_of(it) is None
         await say(it, "PUT", REPORT, "alarm")
-        socket = await it.websocket("/v1/ws?since=now")
-        await socket.say(action="post", **json.loads(value % 3))
+        socket = await it.websocket("/v1/ws")
+        await socket.say(op="post", **json.loads(value % 3))
         while (event := await socket.json())["event"] != "posted":
             pass
         assert "no longer watched" in event["warning"]
