@@ -31,6 +31,12 @@ def _texts_to_send(ctx: click.Context, param: click.Parameter, values: tuple[str
     return values
 
 
+def _pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    if odd := [value for value in values if "=" not in value]:
+        raise click.BadParameter(f"{odd[0]!r} has no value; write NAME=VALUE", param_hint="--attribute")
+    return _texts_to_send(ctx, param, values)
+
+
 def attribute_options(command: Command) -> Command:
     """Add `--title`, `--priority`, `--tag` and `--attribute`; the command receives them as `attributes`."""
 
@@ -52,7 +58,7 @@ def attribute_options(command: Command) -> Command:
     @click.option(
         "--attribute",
         "others",
-        callback=_texts_to_send,
+        callback=_pairs,
         multiple=True,
         metavar="NAME=VALUE",
         help="Another attribute, for example click=https://example.org.",
@@ -66,8 +72,6 @@ def attribute_options(command: Command) -> Command:
         **options: Any,
     ) -> None:
         pairs = [other.partition("=") for other in others]
-        if odd := [name for name, equals, _ in pairs if not equals]:
-            raise click.BadParameter(f"{odd[0]!r} has no value; write NAME=VALUE", param_hint="--attribute")
         given = {"title": title, "priority": priority, "tags": ",".join(tags) or None}
         attributes = {name: value for name, value in given.items() if value is not None}
         command(attributes=attributes | {name: value for name, _, value in pairs}, **options)

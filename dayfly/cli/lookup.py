@@ -72,7 +72,9 @@ def why_missing(client: Client, id: str) -> str:
             return f"a file with this name has the id {' or '.join(named[-_NAMED_MAX:])}"
     gone = "it may have expired, or was retracted"
     try:
-        next(client.series(prefix=id), None)
+        row = next(client.series(prefix=id), None)
+        if row and row.name == id and row.check:
+            return f"it is a check without a value, and is {row.check.state}; see: dayfly list --waiting"
     except NodeRefused as refused:
         if refused.code == OLD_NODE:
             return f"{gone}; if it is the name of a value, {OLD_NODE_REASON}"

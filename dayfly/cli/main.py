@@ -31,6 +31,7 @@ from dayfly.cli.post import post, retract, set_value
 from dayfly.cli.records import list_records
 from dayfly.cli.reload import reload
 from dayfly.cli.series.expect import expect
+from dayfly.cli.series.pause import pause, resume
 from dayfly.cli.service.command import service
 from dayfly.cli.watch import watch
 from dayfly.demo.command import demo
@@ -246,7 +247,7 @@ SECTIONS: dict[str, tuple[click.Command, ...]] = {
     "Run nodes": (demo, init, invite, join, up, service),
     "Publish": (post, set_value, expect, send, retract),
     "Receive": (get, inbox, list_records, watch, phone, bridge),
-    "Operate": (jobs, peers, forget, doctor, health),
+    "Operate": (pause, resume, jobs, peers, forget, doctor, health),
     "Control access": (token, login, logout, keygen, rekey, reload),
 }
 

@@ -12,12 +12,18 @@ from click.core import ParameterSource
 
 from dayfly.cli.connect.default_node import usual_node
 from dayfly.cli.connect.known import KnownAddress
-from node.client import Client
+from node.client import Client, NodeRefused
 from node.client.request import NODE_DEFAULT, node_url
 from node.settings.table import SETTINGS
 from node.settings.values import path
+from node.system import shell_line
 
 Command = Callable[..., None]
+
+_RIGHTS = {
+    **dict.fromkeys(("post", "set", "expect", "send"), "post"),
+    **dict.fromkeys(("retract", "pause", "resume", "forget"), "retract"),
+}
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON lines, even on a terminal.")
 
@@ -70,9 +76,25 @@ def node_options(command: Command) -> Command:
         client.addresses = [
             KnownAddress(node_url(each), user, token, ca, named, only_given) for each in nodes
         ]
-        command(client=client, **options)
+        try:
+            command(client=client, **options)
+        except NodeRefused as refused:
+            add_token_hint(refused, client)
+            raise
 
     return with_client
+
+
+def add_token_hint(refused: NodeRefused, client: Client) -> None:
+    """Only the user who runs a node finds its token, and jobs often run as root."""
+    if refused.status != 401 or client.addresses[0].user or client.addresses[0].token:
+        return
+    context = click.get_current_context()
+    right = _RIGHTS.get(context.command.name or "", "read")
+    topic, slash, _ = str(context.params.get("name") or "").partition("/")
+    add = shell_line(["dayfly", "token", "add", "NAME", f"--{right}", topic + slash or "PREFIX/"])
+    fix = f"The user who runs the node can make a token:\n  (umask 077; {add} > FILE)"
+    refused.args = (f"{refused}\n{fix}\nThen add --token file:FILE here, or set DAYFLY_TOKEN=file:FILE.",)
 
 
 def setting_options(*shown: str) -> Callable[[Command], Command]:

@@ -15,7 +15,7 @@ from dayfly.cli.options import json_option, node_options, text_to_send, wants_js
 from dayfly.cli.series.folding import READ_RECORDS_MAX, fold
 from dayfly.cli.series.plans import print_waiting
 from dayfly.cli.table import byte_size, print_table, time_span
-from node.client import Client, FileView, NodeRefused, ReceivedRecord
+from node.client import Client, FileView, NodeRefused, Pause, ReceivedRecord
 from node.terminal import EXIT_USAGE, end, shown_json
 
 
@@ -38,7 +38,7 @@ from node.terminal import EXIT_USAGE, end, shown_json
 @click.option("--last", type=click.IntRange(1), metavar="N", help="List only the newest N records.")
 @click.option("--limit", "first", type=click.IntRange(1), hidden=True, help="List only the oldest N records.")
 @click.option("--files", is_flag=True, help="List only files, and how much of each the node holds.")
-@click.option("--waiting", is_flag=True, help="List messages for later, and expected or late reports.")
+@click.option("--waiting", is_flag=True, help="List checks, pauses and messages for later.")
 @node_options
 @json_option
 def list_records(
@@ -103,7 +103,10 @@ def list_records(
 def _list_waiting(client: Client, prefix: str, as_json: bool) -> None:
     rows = client.series(prefix=prefix, waiting=True)
     if not as_json:
-        print_waiting([*rows], now_ms())
+        pauses = list[Pause]()
+        with suppress(NodeRefused):  # a node of an earlier release
+            pauses = [pause for pause in client.pauses() if pause.name.startswith(prefix)]
+        print_waiting([*rows], pauses, now_ms())
         return
     for row in rows:
         click.echo(shown_json(msgspec.json.encode(row)))

@@ -13,7 +13,7 @@ If your program uses trio, use `TrioClient`. It has the same methods as async fu
 from node.client.client import Client
 from node.client.progress import ReceivedRecord, RecordPage, WatchState
 from node.client.request import BadOption, NodeRefused, NodeUnreachable
-from node.client.results import Plan, Receipt, Series
+from node.client.results import Check, CheckResult, Pause, PauseReceipt, Plan, Receipt, Series
 from node.client.transfer import FileProgress
 from node.client.watch import Watch
 from node.files.views import CopyView, FileView, TargetView
@@ -27,6 +27,8 @@ Page = RecordPage
 # The package `dayfly` exports these, and `TrioClient`.
 __all__ = [
     "BadOption",
+    "Check",
+    "CheckResult",
     "Client",
     "CopyView",
     "FileProgress",
@@ -34,6 +36,8 @@ __all__ = [
     "NodeRefused",
     "NodeUnreachable",
     "Page",
+    "Pause",
+    "PauseReceipt",
     "Plan",
     "Reach",
     "Receipt",

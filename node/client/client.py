@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 import msgspec
 from msgspec.structs import replace
 
+from node.client.checks import CheckRequests, When
 from node.client.download import destination, save_file, write_file
 from node.client.encoding import decoded_text, record_path, wait_query, with_query, without_none
 from node.client.failover import ask_any
@@ -29,7 +30,7 @@ from node.client.request import (
     NodeUnreachable,
     node_url,
 )
-from node.client.results import Plan, Series
+from node.client.results import Pause, PauseReceipt, Plan, Series
 from node.client.results import Receipt as Receipt
 from node.client.series import OLD_NODE, SeriesRequests, due_query
 from node.client.transfer import FileTransfer, OnFileProgress
@@ -73,6 +74,10 @@ class Client:
     @property
     def _series(self) -> SeriesRequests:
         return SeriesRequests(self.ask, _now_ms)
+
+    @property
+    def _checks(self) -> CheckRequests:
+        return CheckRequests(self.ask, _now_ms)
 
     def post(
         self,
@@ -226,7 +231,7 @@ class Client:
         return self._series.history(name)
 
     def series(self, *, prefix: str = "", waiting: bool = False) -> Iterator[Series]:
-        """Yield the names under `prefix`, sorted. `waiting` keeps those with a plan, and late ones."""
+        """Yield the names under `prefix`, sorted. `waiting` keeps checks, and names with a plan."""
         return self._series.listing(prefix, waiting)
 
     def schedule(
@@ -256,27 +261,50 @@ class Client:
     def expect(
         self,
         name: str,
-        within: str | float,
+        within: str | float | None = None,
         raw: str | None = None,
         *,
+        cron: str | None = None,
+        grace: str | float | None = None,
+        tz: str | None = None,
+        remind: str | float | None = None,
+        values: bool = False,
         failure: str | None = None,
         attributes: Mapping[str, str] | None = None,
         ttl: str | int | None = None,
     ) -> Plan:
-        """Report that `name` is alive, and have the nodes post an alarm unless it reports again in time.
-
-        The first report after an alarm or a failure posts "NAME reports again".
+        """Define the check `name`, and report. The nodes post an alarm unless it reports again in time.
 
         Args:
-            within: a time span such as `26h`, or seconds.
-            raw: the text of the alarm; None for one that has `name` and `within`.
-            failure: post this text, of a few KiB at most, at once. The alarm then waits for the next report.
+            within, cron: give one: a time span such as `26h` or seconds, or the job's cron expression.
+            grace, tz: with `cron`, the time that the job may take (1h), and the zone (this process's).
+            remind: the time between reminders while it is late (1d), or `off`.
+            values: count each value of `name` as a report.
+            raw: the text of the alarm; None for one that has `name` and the schedule.
+            failure: post this text, of a few KiB at most, at once, even if the alarm is refused.
             attributes, ttl: of the alarm and the failure, as for `post`.
         """
-        return self._series.expect(name, within, raw, failure, attributes or {}, ttl)
+        when = When(within, cron, grace, tz, remind, values)
+        return self._checks.expect(name, when, raw, failure, attributes or {}, ttl)
+
+    def report(self, name: str, *, failure: str | None = None) -> None:
+        """Report under the definition that `expect` has stored. Without one, the code is `not-found`."""
+        self._checks.report(name, failure)
+
+    def pause(self, name: str, duration: str | float) -> PauseReceipt:
+        """Hold back the alarms of a check, of `PREFIX/` or of `nodes/NAME`, for a time span or seconds."""
+        return self._checks.pause(name, duration)
+
+    def resume(self, name: str) -> PauseReceipt:
+        """End the pause of `name`, and for `PREFIX/` each pause below it."""
+        return self._checks.resume(name)
+
+    def pauses(self) -> Sequence[Pause]:
+        """Return the pauses that have not ended."""
+        return self._checks.pauses()
 
     def retract_series(self, name: str) -> None:
-        """Retract all values of `name`, and cancel its plan. Raises the same errors as `retract`."""
+        """Retract all values of `name`, cancel its plan and end its check. Errors are those of `retract`."""
         with self._series.ask_retract(name, {}) as response:
             response.read()
 

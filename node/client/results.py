@@ -1,4 +1,6 @@
-"""What the client returns for a change, and for a series."""
+"""What the client returns for a change, a series and a check."""
+
+from typing import Literal
 
 import msgspec
 
@@ -17,6 +19,7 @@ class Receipt(msgspec.Struct, frozen=True):
         reach: how many nodes hold the record. After `retract`, how many have deleted its text. None if the
             client did not pass `wait`.
         held: after `retract`, whether the node knew the id. If not, check the id for a typing error.
+        warning: says that the post has ended a check; usually empty.
     """
 
     id: str
@@ -27,6 +30,68 @@ class Receipt(msgspec.Struct, frozen=True):
     size: int = 0
     reach: Reach | None = None
     held: bool | None = None
+    warning: str = ""
+
+
+class CheckResult(msgspec.Struct, frozen=True):
+    """One report of a check. `time_stamp` is in Unix milliseconds."""
+
+    time_stamp: int
+    result: Literal["ok", "failed"]
+
+
+class Check(msgspec.Struct, frozen=True):
+    """A name that must report in time. Times are in Unix milliseconds.
+
+    Attributes:
+        state: `up`, `late`, `failed` or `paused`.
+        due_at: when the alarm rings, or was due.
+        within_ms, cron, grace_ms, tz: the schedule: a period, or the other three.
+        remind_ms: the time between reminders while it is late; 0 for none.
+        values: whether each value of the name counts as a report.
+        results: the last ten reports, oldest first.
+        fault: why it counts as failed, if no report says so; usually empty.
+    """
+
+    name: str
+    state: str
+    last_report: int
+    due_at: int
+    within_ms: int = 0
+    cron: str = ""
+    grace_ms: int = 0
+    tz: str = ""
+    remind_ms: int = 0
+    values: bool = False
+    results: list[CheckResult] = []
+    paused_until: int | None = None
+    fault: str = ""
+
+
+class Pause(msgspec.Struct, frozen=True):
+    """The pause of a check, of a prefix that ends with a slash, or of `nodes/NAME`, in Unix milliseconds."""
+
+    name: str
+    since: int
+    until: int
+
+
+class PauseReceipt(msgspec.Struct, frozen=True):
+    """A node's response to `pause` or `resume`.
+
+    Attributes:
+        unconfirmed: the nodes that may not know of it yet.
+        until: after `pause`, its end in Unix milliseconds.
+        checks, machines: after `pause`, how many it covers now.
+        resumed: after `resume`, how many pauses have ended.
+    """
+
+    name: str
+    unconfirmed: list[str]
+    until: int = 0
+    checks: int = 0
+    machines: int = 0
+    resumed: int = 0
 
 
 class Plan(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -37,7 +102,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True):
         planned: when the plan was posted.
         expects: whether it is the alarm of `expect`.
         name: the series, by which to replace or cancel it. Empty in a `Series`.
-        warning: why the plan could be lost; empty if a peer or a disk has it.
+        warning: what the sender should know, for example that the plan could be lost; usually empty.
+        check: after `expect`, the check; None from a node of an earlier release.
     """
 
     id: str
@@ -48,6 +114,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True):
     expects: bool = False
     name: str = ""
     warning: str = ""
+    check: Check | None = None
 
 
 class Series(msgspec.Struct, frozen=True):
@@ -57,6 +124,7 @@ class Series(msgspec.Struct, frozen=True):
         count: how many values it has.
         plan: the message or alarm that waits.
         late_since: when the missing report was due, in Unix milliseconds; None if none is missing.
+        check: None if the name is not expected to report, or the node is of an earlier release.
     """
 
     name: str
@@ -64,3 +132,4 @@ class Series(msgspec.Struct, frozen=True):
     newest: ReceivedRecord | None = None
     plan: Plan | None = None
     late_since: int | None = None
+    check: Check | None = None

@@ -1,4 +1,4 @@
-"""The requests behind the client's methods for values, plans and expected reports."""
+"""The requests behind the client's methods for values and plans."""
 
 import math
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -21,7 +21,7 @@ from validator.series import FAILED_TAG
 OLD_NODE = "old-node"
 OLD_NODE_REASON = "the node is of an earlier release, without values and messages for later; upgrade it"
 
-_TEXT = "text/plain; charset=utf-8"
+TEXT = "text/plain; charset=utf-8"
 
 
 class _History(msgspec.Struct):
@@ -124,21 +124,6 @@ class SeriesRequests:
         with self._ask("PUT", path, _text(raw), fields) as response:
             return response.decode(Plan)
 
-    def expect(
-        self,
-        name: str,
-        within: str | float,
-        raw: str | None,
-        failure: str | None,
-        attributes: Mapping[str, str],
-        ttl: str | int | None,
-    ) -> Plan:
-        """One request: a failure sent apart would cancel the plan of its name, and leave no alarm."""
-        span = _span(within)
-        query = {"in": span, "back": f"{name} reports again", "failure": failure}
-        text = f"{name} has not reported for {span}" if raw is None else raw
-        return self.schedule(name, text, query, attributes, ttl)
-
     def ask_retract(self, name: str, query: Mapping[str, object]) -> AbstractContextManager[NodeResponse]:
         return self._ask("DELETE", with_query(series_path(name), query))
 
@@ -161,7 +146,7 @@ class SeriesRequests:
         body = None if text is None else text.encode()
         headers = {**attribute_headers(fields), **({} if caught_up else {"prefer": ""})}
         try:
-            with self._send(method, path, body, content_type=_TEXT, headers=headers) as response:
+            with self._send(method, path, body, content_type=TEXT, headers=headers) as response:
                 yield response
         except NodeRefused as refused:
             if is_from_old_node(refused):
@@ -170,7 +155,7 @@ class SeriesRequests:
 
 
 def is_from_old_node(refused: NodeRefused) -> bool:
-    """Whether the node predates series. `refused` must be its answer to a request under `/v1/series`."""
+    """Whether the node predates the route that it has refused."""
     return refused.subcode == "no-route"
 
 
@@ -178,7 +163,7 @@ def due_query(delay: str | float | None, at: datetime | None) -> dict[str, objec
     if at is not None and delay is None:
         return {"at": f"{at.timestamp():.3f}".removesuffix(".000")}
     if delay is not None and at is None:
-        return {"in": _span(delay)}
+        return {"in": span_text(delay)}
     raise BadOption("give either delay or at")
 
 
@@ -188,9 +173,16 @@ def has_failed(state: Series) -> bool:
 
 
 def series_path(name: str) -> str:
+    return f"/v1/series/{name_path(name)}"
+
+
+def name_path(name: str) -> str:
     if not name:
         raise BadOption("a name cannot be empty")
-    return f"/v1/series/{quote(name, safe='')}"
+    try:
+        return quote(name, safe="")
+    except UnicodeEncodeError:
+        raise BadOption("the name is not UTF-8") from None
 
 
 def _own(attributes: Mapping[str, str] | None) -> Mapping[str, str]:
@@ -203,7 +195,7 @@ def _text(raw: str | bytes) -> str:
     return raw if isinstance(raw, str) else decoded_text(raw, exact=False)
 
 
-def _span(span: str | float) -> str:
+def span_text(span: str | float) -> str:
     """Return a duration with a unit. The node would read a bare number, or `10am`, as a point in time."""
     text = str(span).strip()
     try:

@@ -15,7 +15,7 @@ import trio
 from node.client.client import Client
 from node.client.progress import Delivery, ReceivedRecord, WatchState
 from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S
-from node.client.results import Plan, Receipt, Series
+from node.client.results import Pause, PauseReceipt, Plan, Receipt, Series
 from node.client.transfer import FileProgress, OnFileProgress
 from node.client.watch import Watch
 from node.files.views import FileView
@@ -134,19 +134,42 @@ class TrioClient:
     async def expect(
         self,
         name: str,
-        within: str | float,
+        within: str | float | None = None,
         raw: str | None = None,
         *,
+        cron: str | None = None,
+        grace: str | float | None = None,
+        tz: str | None = None,
+        remind: str | float | None = None,
+        values: bool = False,
         failure: str | None = None,
         attributes: Mapping[str, str] | None = None,
         ttl: str | int | None = None,
     ) -> Plan:
-        """Report that `name` is alive, and expect the next report in time. See `Client.expect`."""
-        given = partial(self._client.expect, name, within, raw, failure=failure)
-        return await _in_thread(partial(given, attributes=attributes, ttl=ttl))
+        """Define the check `name`, and report. See `Client.expect`."""
+        given = partial(
+            self._client.expect, name, within, raw, failure=failure, attributes=attributes, ttl=ttl
+        )
+        return await _in_thread(partial(given, cron=cron, grace=grace, tz=tz, remind=remind, values=values))
+
+    async def report(self, name: str, *, failure: str | None = None) -> None:
+        """Report under the stored definition. See `Client.report`."""
+        return await _in_thread(partial(self._client.report, name, failure=failure))
+
+    async def pause(self, name: str, duration: str | float) -> PauseReceipt:
+        """Hold back the alarms of `name` for a time. See `Client.pause`."""
+        return await _in_thread(partial(self._client.pause, name, duration))
+
+    async def resume(self, name: str) -> PauseReceipt:
+        """End the pause of `name`. See `Client.resume`."""
+        return await _in_thread(partial(self._client.resume, name))
+
+    async def pauses(self) -> Sequence[Pause]:
+        """Return the pauses that have not ended. See `Client.pauses`."""
+        return await _in_thread(self._client.pauses)
 
     async def retract_series(self, name: str) -> None:
-        """Retract all values of `name`, and cancel its plan. See `Client.retract_series`."""
+        """Retract all values of `name`, cancel its plan and end its check. See `Client.retract_series`."""
         return await _in_thread(partial(self._client.retract_series, name))
 
     async def send(

@@ -17,6 +17,7 @@ from cluster.address import format_address, is_loopback, parse_address
 from cluster.discovery.beacon import Beacon, BeaconCodec
 from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery, own_addresses
 from cluster.links.transport import LinkError, dial, listening_socket, resolve
+from dayfly.cli.checks.alarms import alarm_findings
 from dayfly.cli.checks.finding import Finding
 from dayfly.cli.checks.findings import Facts, Probe, Responses, exit_code, findings
 from dayfly.cli.checks.node_state import NodeState
@@ -54,7 +55,7 @@ def run_checks(
     client.addresses = [replace(address, node=node)]
     with logging_to_stderr("text", "error"):  # no warnings: the findings report them
         facts = trio.run(_gather_facts, config, given, client, node)
-    found = list(findings(facts))
+    found = [*findings(facts), *(alarm_findings(client) if facts.responses.node else ())]
     if not quiet:
         for finding in found:
             _print(finding, as_json or not sys.stdout.isatty())

@@ -21,6 +21,7 @@ from dayfly.cli.peer_words import tell_lost
 from dayfly.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query
 from dayfly.cli.records import now_ms
 from dayfly.cli.series.plans import delay_option, print_plan
+from dayfly.cli.table import time_span
 from node.client import Client, NodeRefused, NodeUnreachable, Receipt
 from node.client.ids import LearnedPrefix, default_prefix
 from node.client.request import NodeResponse
@@ -193,7 +194,8 @@ def set_value(
     dayfly set home/temp 21.5
     date | dayfly set clock/now
 
-    Earlier values stay until they expire. A message or alarm that waits under this name is cancelled.
+    Each value expires like any record, so set it again before then. It cancels a message that waits under
+    this name. It also ends a check of this name, with a warning, unless that has --values.
     """
     query = waiting_query(wait, timeout)
     with SeriesRequests(client.ask, now_ms).ask_set(
@@ -212,8 +214,11 @@ def _print_receipt(response: NodeResponse, name: str | None, wait: str | None, a
         expires = datetime.fromtimestamp(receipt.expires_at / 1000).strftime("%a %H:%M:%S")
         click.echo(
             f"{plain(name or receipt.id)}  {what}, {receipt.size} bytes, expires {expires}"
+            + f" (in {time_span(receipt.expires_at - receipt.time_stamp)})" * bool(name)
             + reached(receipt.reach)
         )
+    if receipt.warning:
+        tell(receipt.warning)
     tell_lost(receipt.reach, "may lack the record")
     if receipt.reach is not None and response.status == 202:
         end_partial(receipt.reach, wait, "have the record")

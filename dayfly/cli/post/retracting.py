@@ -4,6 +4,7 @@ import json
 import sys
 from collections import Counter
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -13,10 +14,10 @@ import msgspec
 from dayfly.cli.lookup import plain_record
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
 from dayfly.cli.peer_words import tell_lost
-from dayfly.cli.post.below import asking_first, retract_below, waiting_below
+from dayfly.cli.post.below import asking_first, paced, retract_below, waiting_below
 from dayfly.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query
 from dayfly.cli.records import now_ms
-from node.client import Client, NodeRefused, NodeUnreachable, Reach, Receipt, ReceivedRecord
+from node.client import Client, NodeRefused, NodeUnreachable, Reach, Receipt, ReceivedRecord, Series
 from node.client.encoding import record_path
 from node.client.request import NodeResponse
 from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
@@ -44,15 +45,15 @@ def retract(
     client: Client,
     as_json: bool,
 ) -> None:
-    """Retract a text, a file, a series or a folder on all nodes.
+    """Retract a text, a file, a series, a check or a folder on all nodes.
 
     \b
     dayfly retract alerts/door
     dayfly retract --wait all alerts/door
     dayfly retract project/
 
-    A name loses all its values or versions, and its plan. With a slash at the end, every file, text and value
-    below it is retracted; names with an alarm or a message for later stay, and the exit code is then 1.
+    A name loses all its values or versions, its plan and its check. With a slash at the end, every file,
+    text, value and check below it is retracted. A name with a message for later stays, with exit code 1.
 
     Whoever has read the text still has it. The id cannot be used again until the time that the command
     prints. The name of a series can get a new value at once.
@@ -78,7 +79,7 @@ def _retract_many(
 ) -> bool:
     """Retract a series or a folder. Return False if `id` is neither."""
     is_record = bool(id and plain_record(client, id))
-    is_series = not is_record and _is_series(client, id)
+    is_series, state = (False, None) if is_record else _as_series(client, id)
     if is_record or is_series:
         if id.endswith("/") and any(not _is_of(id, record) for record in client.list(prefix=id)):
             tell(f"{id!r} is itself an id or a name, so what is below it remains; for that, run this again")
@@ -91,15 +92,15 @@ def _retract_many(
         tell(advice)
     if is_series is None:
         tell(f"if {id!r} is a name, its values and its plan remain: {OLD_NODE_REASON}")
-    if not is_series:
+    if state is None:
         return False
     if key_file is None:
-        _retract_series(client, id, query, as_json)
+        _retract_series(client, state, query, as_json)
     else:  # a signature covers one id
         for value in [*client.history(id)][::-1]:
             _print_retracted(_ask_retract(client, value.id, key_file, query), query, as_json)
-        if (state := SeriesRequests(client.ask, now_ms).state_of(id)) and (state.plan or state.late_since):
-            _retract_series(client, id, query, as_json)  # nodes that take plans can sign
+        if state.plan or state.late_since or state.check:
+            _retract_series(client, state, query, as_json)  # nodes that take plans can sign
     return True
 
 
@@ -108,15 +109,20 @@ def _retract_folder(
 ) -> bool:
     """Return False if nothing is below `prefix`.
 
-    Names with a plan stay: an alarm that is cancelled by mistake goes unnoticed until it fails to ring.
+    Each check that ends is named, also in a pipe: a mistake would go unnoticed until it fails to ring.
     """
-    waiting, counts = waiting_below(client, prefix), Counter[str]()
+    rows, counts = waiting_below(client, prefix), Counter[str]()
+    waiting, checks = [row.name for row in rows if not row.check], [row for row in rows if row.check]
     reach, is_partial = cast("Reach | None", None), False
 
     def ask(client: Client, id: str) -> NodeResponse:
         return _ask_retract(client, id, key_file, {} if is_partial else query)  # one timeout is enough
 
     try:
+        for row in checks:
+            ended = paced(partial(_ask_retract_series, client, row, {} if is_partial else query, as_json))
+            reach = msgspec.convert(ended.decode(dict[str, Any]).get("reach"), Reach | None) or reach
+            is_partial |= ended.status == 202
         for name, response in retract_below(client, prefix, {*waiting}, ask):
             counts[name] += 1
             reach = response.decode(Receipt).reach or reach
@@ -140,7 +146,7 @@ def _retract_folder(
         end_partial(reach, query["wait"], "have deleted the folder")
     if waiting:
         sys.exit(EXIT_REFUSED)
-    return bool(counts)
+    return bool(counts or checks)
 
 
 def _is_of(name: str, record: ReceivedRecord) -> bool:
@@ -155,31 +161,45 @@ def _is_retracted(client: Client, id: str) -> bool:
         return refused.code == "retracted"
 
 
-def _is_series(client: Client, name: str) -> bool | None:
-    """None if the node is too old to know."""
+def _as_series(client: Client, name: str) -> tuple[bool | None, Series | None]:
+    """Return whether `name` is a series, or None if the node is too old to know, and its state."""
     try:
-        return SeriesRequests(client.ask, now_ms).state_of(name) is not None
+        state = SeriesRequests(client.ask, now_ms).state_of(name)
     except NodeRefused as refused:
         if refused.code == OLD_NODE:
-            return None
+            return None, None
         if refused.code == "bad-request":  # the id is invalid, and the retraction will say why
-            return False
+            return False, None
         raise
+    return state is not None, state
 
 
-def _retract_series(client: Client, name: str, query: dict[str, str | None], as_json: bool) -> None:
-    with SeriesRequests(client.ask, now_ms).ask_retract(name, query) as response:
-        shown = response.decode(dict[str, Any])
+def _retract_series(client: Client, state: Series, query: dict[str, str | None], as_json: bool) -> None:
+    response = _ask_retract_series(client, state, query, as_json)
+    shown = response.decode(dict[str, Any])
     reach: Reach | None = msgspec.convert(shown.get("reach"), Reach | None)
-    if wants_json(as_json):
-        click.echo(json.dumps(shown))
-    else:
-        click.echo(f"{plain(name)}  retracted, with all values and any plan{reached(reach)}")
     tell_lost(reach, "may still serve the values")
     if reach is not None and response.status == 202:
         end_partial(reach, query["wait"], "have deleted the values")
     if reach is None and query["wait"] is not None:
         end("the node has retracted the series, but did not confirm that others have", EXIT_PARTIAL)
+
+
+def _ask_retract_series(
+    client: Client, state: Series, query: dict[str, str | None], as_json: bool
+) -> NodeResponse:
+    """Retract the name, and print the answer."""
+    with SeriesRequests(client.ask, now_ms).ask_retract(state.name, query) as response:
+        shown = response.decode(dict[str, Any])
+    if wants_json(as_json):
+        click.echo(json.dumps(shown | {"check_ended": True} if state.check else shown))
+    else:
+        what = "; it is no longer watched" if state.check else " and any plan"
+        reach = reached(msgspec.convert(shown.get("reach"), Reach | None))
+        click.echo(f"{plain(state.name)}  retracted, with all values{what}{reach}")
+    if names := ", ".join(shown.get("unconfirmed") or ()):
+        tell(f"warning: not confirmed by {names}; {state.name} may ring there until they have linked")
+    return response
 
 
 def _ask_retract(

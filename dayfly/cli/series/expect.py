@@ -3,22 +3,46 @@
 import os
 import shutil
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from typing import Any
 
 import click
 
 from dayfly.cli.attributes import attribute_options
-from dayfly.cli.options import json_option, node_options, text_to_send
-from dayfly.cli.series.plans import delay_option, print_plan
-from node.client import BadOption, Client, NodeRefused, NodeUnreachable
+from dayfly.cli.options import add_token_hint, json_option, node_options, text_to_send
+from dayfly.cli.records import now_ms
+from dayfly.cli.series.plans import print_plan, when_due
+from node.client import BadOption, Client, NodeRefused, NodeUnreachable, Plan
+from node.client.checks import CheckRequests
+from node.inputs.names import plain
 from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end, tell
 
-_COMMAND = "dayfly.expect.command"
+_COMMAND, _MISTAKE = "dayfly.expect.command", "dayfly.expect.mistake"
+
+_Callback = Callable[[click.Context, click.Parameter, Any], Any]
+
+
+def _deferred(callback: _Callback, ctx: click.Context, param: click.Parameter, value: Any) -> Any:
+    """A mistake in a value must not keep the command from running, so it is raised afterwards."""
+    try:
+        return callback(ctx, param, value)
+    except click.BadParameter as error:
+        if not ctx.meta.get(_COMMAND):
+            raise
+        ctx.meta.setdefault(_MISTAKE, f"{param.get_error_hint(ctx)}: {error.message}")
+        return value
 
 
 class _WithCommand(click.Command):
     """Click drops `--`, and then could not tell TEXT from COMMAND."""
+
+    def __init__(self, *args: Any, **more: Any) -> None:
+        super().__init__(*args, **more)
+        for param in self.params:
+            if param.callback is not None:
+                param.callback = partial(_deferred, param.callback)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if "--" in args:
@@ -34,34 +58,48 @@ class _WithCommand(click.Command):
 @click.argument("name", callback=text_to_send)
 @click.argument("words", nargs=-1, metavar="[TEXT]")
 @click.option(
-    "--within",
-    required=True,
-    callback=delay_option,
-    metavar="TIME",
-    help="When the next report is due, such as 26h.",
+    "--within", callback=text_to_send, metavar="TIME", help="When the next report is due, such as 26h."
 )
+@click.option(
+    "--cron",
+    callback=text_to_send,
+    metavar="EXPR",
+    help="When the job starts, such as '30 2 * * 1-5' or @daily.",
+)
+@click.option(
+    "--grace",
+    callback=text_to_send,
+    metavar="TIME",
+    help="With --cron: how long the job may take.  [default: 1h]",
+)
+@click.option(
+    "--tz",
+    callback=text_to_send,
+    metavar="ZONE",
+    help="With --cron: such as Europe/Berlin. Default: your zone.",
+)
+@click.option(
+    "--remind",
+    callback=text_to_send,
+    metavar="TIME|off",
+    help="Repeat the alarm while it is late.  [default: 1d]",
+)
+@click.option("--values", is_flag=True, help="Count each value of NAME as a report.")
 @attribute_options
 @click.option("--ttl", callback=text_to_send, metavar="TIME", help="How long the alarm lives, such as 10m.")
 @node_options
 @json_option
-def expect(
-    name: str,
-    words: tuple[str, ...],
-    within: str,
-    attributes: dict[str, str],
-    ttl: str | None,
-    client: Client,
-    as_json: bool,
-) -> None:
+def expect(name: str, words: tuple[str, ...], client: Client, as_json: bool, **definition: Any) -> None:
     """Report, and raise an alarm if the next report is late.
 
     \b
     dayfly expect backups/nightly --within 26h
     dayfly expect backups/nightly --within 26h --priority high "no backup"
-    dayfly expect backups/nightly --within 26h -- ./backup.sh
+    dayfly expect backups/nightly --cron '30 2 * * 1-5' -- ./backup.sh
+    dayfly expect home/temp --within 10m --values
 
-    The nodes post TEXT if no report comes in time, and the next report says that NAME is back. To stop
-    expecting it: dayfly retract NAME.
+    The nodes post TEXT if no report comes in time, and the next report says that NAME is back. Each call
+    states the whole check, which lasts until: dayfly retract NAME.
 
     COMMAND runs without a shell. If it fails, the end of its output is posted at once. The exit code is that
     of COMMAND if it fails. Otherwise it is 0 only if a node has taken the report.
@@ -74,13 +112,20 @@ def expect(
     # Without its `--`, a command would be reported as a success, and never run.
     if len(words) > 1 or (command is None and text and _is_program(text)):
         end("write -- before a command, and quotes around the text of the alarm", EXIT_USAGE)
-    text_to_send(context, context.command.params[1], text)
-    report = partial(client.expect, name, within, text, attributes=attributes, ttl=ttl)
+    _deferred(text_to_send, context, context.command.params[1], text)
+    report = partial(client.expect, name, raw=text, **definition)
     if command is None:
         print_plan(report(), as_json)
-        return
-    if as_json:
+    elif as_json:
         end("--json does not work with a command, which has the output to itself", EXIT_USAGE)
+    else:
+        sys.exit(_run_and_report(command, client, name, report, context.meta.get(_MISTAKE)))
+
+
+def _run_and_report(
+    command: list[str], client: Client, name: str, report: Callable[..., Plan], mistake: str | None
+) -> int:
+    """Return the exit code."""
     from dayfly.cli.series.wrapped import run
 
     outcome = run(command)
@@ -88,13 +133,26 @@ def expect(
         _tell(outcome.reason)
     failure = f"{name} failed: {outcome.reason}\n{outcome.tail}".strip() if outcome.reason else None
     try:
-        if warning := report(failure=failure).warning:
-            _tell(warning)
+        if mistake:
+            with CheckRequests(client.ask, now_ms).saving(name, failure):
+                raise BadOption(mistake)
+        plan = report(failure=failure)
     except (BadOption, NodeRefused, NodeUnreachable) as error:
-        _tell(f"the command {'failed' if failure else 'succeeded'}, but reporting that did not work: {error}")
+        if isinstance(error, NodeRefused):
+            add_token_hint(error, client)
+        what = (
+            "failed, and its report had a problem"
+            if failure
+            else "succeeded, but reporting that did not work"
+        )
+        _tell(f"the command {what}: {error}")
         own = EXIT_USAGE if isinstance(error, BadOption) else EXIT_REFUSED
-        sys.exit(outcome.code or (EXIT_UNREACHABLE if isinstance(error, NodeUnreachable) else own))
-    sys.exit(outcome.code)
+        return outcome.code or (EXIT_UNREACHABLE if isinstance(error, NodeUnreachable) else own)
+    if sys.stderr.isatty():  # cron mails all output
+        _tell(f"{name}  {when_due(plan)}")
+    if plan.warning:
+        _tell(plan.warning)
+    return outcome.code
 
 
 def _is_program(text: str) -> bool:
@@ -105,4 +163,6 @@ def _is_program(text: str) -> bool:
 
 def _tell(sentence: str) -> None:
     with suppress(OSError):  # a closed terminal or a full disk must not stop the report
-        tell(sentence)
+        first, *others = sentence.split("\n")
+        tell(first)
+        sys.stderr.writelines(f"{plain(line)}\n" for line in others)

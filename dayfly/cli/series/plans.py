@@ -1,4 +1,4 @@
-"""How commands read a due time and show plans."""
+"""How commands read a due time and show plans and checks."""
 
 from collections.abc import Sequence
 from datetime import datetime
@@ -7,12 +7,12 @@ import click
 import msgspec
 
 from dayfly.cli.options import wants_json
-from dayfly.cli.table import print_table, time_span
-from node.client import Plan, Series
+from dayfly.cli.table import print_table, time_span, wrapped
+from node.client import Check, Pause, Plan, Series
 from node.client.series import has_failed
-from node.inputs.duration import duration_s
-from node.inputs.names import plain
+from node.inputs.duration import DAY_S, duration_s, duration_text
 from node.terminal import shown_json, tell
+from validator.series import FAILED_TAG, tags_in
 
 
 def delay_option(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
@@ -25,32 +25,72 @@ def delay_option(_ctx: click.Context, _param: click.Parameter, value: str | None
     return value and value.strip()
 
 
+def moment(time_ms: int) -> str:
+    return datetime.fromtimestamp(time_ms / 1000).astimezone().strftime("%a %d %b %H:%M:%S %Z")
+
+
+def when_due(plan: Plan) -> str:
+    what = "reported; next report due" if plan.expects else "due"
+    until = plan.check and plan.check.paused_until
+    paused = f"; paused until {moment(until)}" if until else ""
+    return f"{what} {moment(plan.due_at)}, in {time_span(plan.due_at - plan.planned)}{paused}"
+
+
 def print_plan(plan: Plan, as_json: bool) -> None:
     if wants_json(as_json):
         click.echo(shown_json(msgspec.json.encode(plan)))
     else:
-        due = datetime.fromtimestamp(plan.due_at / 1000).astimezone().strftime("%a %d %b %H:%M:%S %Z")
-        what = "reported; next report due" if plan.expects else "due"
-        click.echo(f"{plain(plan.name)}  {what} {due}, in {time_span(plan.due_at - plan.planned)}")
+        click.echo(wrapped(f"{plan.name}  {when_due(plan)}"))
     if plan.warning:
         tell(plan.warning)
 
 
-def print_waiting(rows: Sequence[Series], now_ms: int) -> None:
+def print_waiting(rows: Sequence[Series], pauses: Sequence[Pause], now_ms: int) -> None:
     print_table(
-        ["name", "state", "when", "text"],
-        [[row.name, *_state(row, now_ms)] for row in rows],
+        ["name", "state", "when", "last", "schedule or text"],
+        [[row.name, *_cells(row, now_ms)] for row in rows],
         spare=(),
         cut=True,
         empty="nothing is waiting",
     )
+    names = {row.name for row in rows if row.check}
+    for pause in pauses:
+        if pause.name not in names:
+            click.echo(wrapped(f"{pause.name} is paused until {moment(pause.until)}"))
 
 
-def _state(row: Series, now_ms: int) -> tuple[str, str, str]:
+def _cells(row: Series, now_ms: int) -> tuple[str, str, str, str]:
+    if (check := row.check) is None:
+        state, when, text = _plan_cells(row, now_ms)
+        return state, when, "", text
+    when = f"due in {time_span(check.due_at - now_ms)}"
+    if check.paused_until:
+        form = "%a %H:%M" if check.paused_until - now_ms < 6 * DAY_S * 1000 else "%d %b"
+        when = f"until {datetime.fromtimestamp(check.paused_until / 1000).strftime(form)}"
+    elif check.state == "late":
+        when = f"for {time_span(now_ms - check.due_at)}"
+    text = _schedule(check)
+    if check.fault:
+        text = check.fault
+    elif check.state == "failed" and row.newest and FAILED_TAG in tags_in(row.newest.attributes):
+        text += "; " + row.newest.raw.partition("\n")[0].removeprefix(f"{row.name} failed: ")
+    return check.state, when, f"{time_span(now_ms - check.last_report)} ago", text
+
+
+def _schedule(check: Check) -> str:
+    if check.cron:
+        text = f"{check.cron} +{duration_text(check.grace_ms)} {check.tz or 'UTC'}"
+    else:
+        text = f"within {duration_text(check.within_ms)}"
+    return text + ", values" * check.values
+
+
+def _plan_cells(row: Series, now_ms: int) -> tuple[str, str, str]:
+    """For a message for later, and for the alarms of a node of an earlier release."""
     if row.plan is None or row.late_since is not None:
         message = row.plan or row.newest
         return "late", f"for {time_span(now_ms - (row.late_since or now_ms))}", message.raw if message else ""
     due = f"due in {time_span(row.plan.due_at - now_ms)}"
     if has_failed(row):
         return "failed", due, (row.newest or row.plan).raw.partition("\n")[0]
-    return "fine" if row.plan.expects else "planned", due, row.plan.raw
+    return "up" if row.plan.expects else "planned", due, row.plan.raw

@@ -46,6 +46,7 @@ def test_a_command_that_needs_no_node_does_not_load_one(arguments: tuple[str, ..
     packages = loaded(*arguments, code=code)
     assert {"click", "cluster", "node"} <= packages
     assert not packages & {"api", "cryptography", "quart", "rich", "storage", "structlog", "trio"}
+    assert not packages & {"cronsim", "tzdata", "tzlocal"}
 
 
 def test_a_health_check_loads_next_to_nothing() -> None:
@@ -64,5 +65,6 @@ def test_a_node_without_a_key_loads_no_cryptography_and_no_tables() -> None:
     packages = loaded("up", *ANYWHERE, "--parent-pipe", "0")
     assert {"quart", "structlog", "trio"} <= packages
     assert not packages & {"cryptography", "obstore", "pygments"}  # pygments comes with rich
+    assert not packages & {"cronsim", "tzdata", "tzlocal"}
     assert not packages & {"api.redis", "dayfly.bridges", "paho"}
     assert not packages & {f"node.media.{name}" for name in ("plan", "encoder", "manifests")}

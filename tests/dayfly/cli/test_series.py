@@ -134,7 +134,7 @@ def test_a_span_is_never_taken_for_a_time(client):
         "job/span has not reported for 3600s",
     )
     with pytest.raises(BadOption, match="not a duration"):
-        client.expect("job/span", "10am", failure="broke")
+        client.expect("job/span", "10am")
     assert state(client, "job/span").plan.id == plan.id
 
 
@@ -285,15 +285,15 @@ def test_expect_runs_the_command_without_a_node():
 
 @heavy
 def test_a_refused_report_is_no_success(run):
-    expect = ("expect", "job/far", "--within", "30d")
+    expect = ("expect", "job/far", "--within", "400d")
     assert [run(*expect, *python(f"exit({code})")).code for code in (0, 7)] == [1, 7]
 
 
-def test_a_refused_failure_leaves_the_previous_alarm(client):
+def test_a_failure_with_a_refused_alarm_is_posted_under_the_previous_one(client):
     plan = client.expect("job/kept", "1h")
-    with pytest.raises(NodeRefused, match="too far"):
-        client.expect("job/kept", "30d", failure="broke")
-    assert (state(client, "job/kept").plan.id, texts(client, "job/kept")) == (plan.id, [])
+    with pytest.raises(NodeRefused, match="too long"):
+        client.expect("job/kept", "400d", failure="broke")
+    assert (state(client, "job/kept").plan.raw, texts(client, "job/kept")) == (plan.raw, ["broke"])
 
 
 @heavy

@@ -1,0 +1,24 @@
+"""The finding of `dayfly doctor` on the checks that `dayfly expect` defines."""
+
+from collections.abc import Iterator
+
+from dayfly.cli.checks.finding import Finding
+from dayfly.cli.peer_words import listed
+from dayfly.cli.records import now_ms
+from node.client import Client, NodeRefused, NodeUnreachable
+from node.client.series import SeriesRequests
+
+
+def alarm_findings(client: Client) -> Iterator[Finding]:
+    """A late job is no fault of the node, so it is only a warning."""
+    try:
+        rows = [*SeriesRequests(client.ask, now_ms).listing("", waiting=True, caught_up=False)]
+    except (NodeRefused, NodeUnreachable):  # other findings name the cause
+        return
+    checks = [row.check for row in rows if row.check]
+    for state in ("late", "failed"):
+        if names := [check.name for check in checks if check.state == state]:
+            yield Finding("checks", "warning", f"{state}: {listed(names)}", "see dayfly list --waiting")
+    for fault in sorted({check.fault for check in checks if check.fault}):
+        names = [check.name for check in checks if check.fault == fault]
+        yield Finding("checks", "warning", f"{listed(names)}: {fault}", "report again, or use dayfly retract")

@@ -1,0 +1,175 @@
+"""Checks and pauses in the clients and the commands, against real nodes."""
+
+import sys
+from datetime import datetime
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from dayfly import BadOption, Client, NodeRefused, TrioClient
+from node.client.zone import local_zone
+from tests.api.nodes import lone_node
+from tests.dayfly.commands import dayfly, on_terminal
+from tests.processes import cluster, wait_until
+from tests.releases.wheels import unpack
+
+heavy = pytest.mark.heavy
+
+FAILING = ("--", sys.executable, "-c", "print('ran'); exit(7)")
+
+
+@pytest.fixture(scope="module")
+def node():
+    with lone_node() as node:
+        yield node
+
+
+@pytest.fixture
+def client(node):
+    return Client(node.url)
+
+
+@pytest.fixture
+def run(node):
+    return lambda *arguments, **more: dayfly(*arguments, DAYFLY_NODE=node.url, **more)
+
+
+def check(client, name):
+    return next((row.check for row in client.series(prefix=name) if row.name == name), None)
+
+
+async def test_the_trio_client_defines_reports_and_pauses(node, client):
+    trio_client, zone = TrioClient(node.url), "Asia/Kolkata"
+    plan = await trio_client.expect("trio/a", cron="@daily", grace=600, tz=zone, remind="off", values=True)
+    assert datetime.fromtimestamp(plan.due_at / 1000, ZoneInfo(zone)).strftime("%H:%M") == "00:10"
+    assert (plan.check.state, plan.check.remind_ms, plan.check.values) == ("up", 0, True)
+    client.expect("trio/a/0", "1h")
+    await trio_client.report("trio/a", failure="broke")
+    await trio_client.report("trio/a")
+    assert [each.result for each in check(client, "trio/a").results] == ["ok", "failed", "ok"]
+    paused = await trio_client.pause("trio/", "1h")
+    assert (paused.checks, check(client, "trio/a").paused_until) == (2, paused.until)
+    assert [each.name for each in await trio_client.pauses()] == ["trio/"]
+    assert (await trio_client.resume("trio/")).resumed == 1
+    await trio_client.retract_series("trio/a")
+    with pytest.raises(NodeRefused, match="not-found"):
+        await trio_client.report("trio/a")
+
+
+def test_a_failure_is_posted_when_the_client_refuses_the_alarm(client):
+    client.expect("own/known", "1h")
+    for name in ("own/known", "own/new"):
+        with pytest.raises(BadOption, match=r"not a duration.*the failure was posted"):
+            client.expect(name, "soon", failure="broke")
+        (posted,) = client.history(name)
+        assert ("broke" in posted.raw, posted.attributes["tags"]) == (True, "command-failed")
+    assert (check(client, "own/known").state, check(client, "own/known").within_ms) == ("failed", 3_600_000)
+    assert check(client, "own/new") is None
+
+
+@pytest.mark.parametrize("given", ["Asia/Tokyo", ":Asia/Tokyo", "/usr/share/zoneinfo/Asia/Tokyo"])
+def test_the_zone_is_that_of_the_process(monkeypatch, given):
+    monkeypatch.setenv("TZ", given)
+    assert local_zone() == "Asia/Tokyo"
+
+
+@heavy
+def test_cron_takes_the_zone_of_the_command_or_asks_for_one(run, client):
+    expect = ("expect", "zone/a", "--cron", "30 2 * * 1-5")
+    assert run(*expect, TZ="Asia/Tokyo").lines[0]["check"]["tz"] == "Asia/Tokyo"
+    nameless = run(*expect, TZ="XXX-5:30")
+    assert (nameless.code, "--tz" in nameless.err, check(client, "zone/a").tz) == (2, True, "Asia/Tokyo")
+
+
+@heavy
+@pytest.mark.parametrize(
+    "bad",
+    [
+        ("--cron", "61 * * * *"),
+        ("--cron", "@daily", "--tz", "Mars/Olympus"),
+        ("--within", "400d"),
+        ("--within", ""),
+        ("--within", "2h", "--ttl", "soon"),
+        ("--within", "2h", "--ttl", "1m"),
+        ("--within", "2h", "--priority", "loud"),
+        ("--within", "2h", "--attribute", "bare"),
+        (),
+    ],
+    ids=" ".join,
+)
+def test_the_command_runs_and_its_failure_is_posted_once_whatever_is_wrong(run, client, request, bad):
+    name = f"bad/{request.node.callspec.indices['bad']}"
+    client.expect(name, "1h")
+    done = run("expect", name, *bad, *FAILING)
+    assert (done.code, done.out, "posted" in done.err) == (7, "ran\n", True)
+    (posted,) = client.history(name)
+    assert (posted.raw.count("failed"), posted.raw.endswith("exit code 7\nran")) == (1, True)
+    assert (check(client, name).state, check(client, name).within_ms) == ("failed", 3_600_000)
+
+
+@heavy
+@pytest.mark.parametrize("post", [("set", "ends/a", "1"), ("post", "--id", "ends/a", "--in", "1h", "x")])
+def test_a_post_that_ends_a_check_warns(run, client, post):
+    client.expect("ends/a", "1h")
+    done = run(*post)
+    assert (done.code, "ends/a is no longer watched" in done.err) == (0, True)
+
+
+@heavy
+def test_list_get_and_doctor_show_checks_and_retract_ends_them(run, node, client):
+    client.expect("shown/nightly", cron="30 2 * * 1-5", tz="UTC")
+    client.expect("shown/broken", "26h", failure="shown/broken failed: exit code 7")
+    client.expect("shown/quiet", "40d")
+    assert run("pause", "shown/quiet", "--for", "2h").lines[0]["checks"] == 1
+    shown = on_terminal("list", "--waiting", "--prefix", "shown/", "--node", node.url)
+    _, broken, nightly, quiet = (" ".join(row.split()) for row in shown.splitlines())
+    assert ("failed due in 26h" in broken, broken.endswith("ago within 1d2h; exit code 7")) == (True, True)
+    assert (" up " in nightly, nightly.endswith("30 2 * * 1-5 +1h UTC")) == (True, True)
+    assert "paused until" in quiet
+    assert "is a check without a value" in run("get", "shown/nightly").err
+    (found,) = (each for each in run("doctor", "--no-multicast").lines if each["check"] == "checks")
+    assert found["found"].startswith("failed: ")
+    assert "no longer watched" in on_terminal("retract", "shown/quiet", "--node", node.url)
+    done = run("retract", "shown/")
+    assert [each["name"] for each in done.lines if "check_ended" in each] == ["shown/broken", "shown/nightly"]
+    assert (done.code, [*client.series(prefix="shown/")]) == (0, [])
+
+
+@heavy
+def test_a_pause_names_the_node_that_has_not_confirmed():
+    with cluster() as nodes:
+        first, second = nodes.start(2)
+        wait_until(lambda: dayfly("peers", "--node", first.url).lines, "the link")
+        Client(first.url).expect("a/b", "1h")
+        assert dayfly("pause", "a/b", "--for", "1h", "--node", first.url).code == 0
+        second.kill()
+        for command in (("pause", "a/b", "--for", "2h"), ("resume", "a/b")):
+            done = dayfly(*command, "--node", first.url)
+            assert (done.code, f"not confirmed by {done.lines[0]['unconfirmed'][0]}" in done.err) == (4, True)
+
+
+@heavy
+def test_a_user_without_a_token_is_told_how_to_get_one():
+    with lone_node("--write-token", "a-secret-that-is-long-enough") as closed:
+        for rest in ((), FAILING):
+            done = dayfly("expect", "backups/nightly", "--within", "1h", "--node", closed.url, *rest)
+            assert (done.code, "token add NAME --post backups/" in done.err) == (7 if rest else 1, True)
+
+
+@heavy
+def test_an_earlier_release_takes_a_period_and_ignores_no_option(tmp_path):
+    unpack(tmp_path)
+    with cluster() as old:
+        old.code = tmp_path
+        (node,) = old.start(1)
+        client = Client(node.url)
+        assert client.expect("a/b", "1h").check is None
+        for new in ({"within": "1h", "values": True}, {"within": "1h", "remind": "off"}, {"cron": "@daily"}):
+            with pytest.raises(NodeRefused, match="earlier release") as refused:
+                client.expect("a/b", **new, failure="broke")
+            assert (refused.value.code, refused.value.subcode) == ("old-node", "failure-posted")
+        assert [each.raw for each in client.list()] == ["broke"] * 3
+        assert [row.name for row in client.series(waiting=True)] == ["a/b"]
+        assert "a/b" in on_terminal("list", "--waiting", "--node", node.url)
+        with pytest.raises(NodeRefused, match="earlier release"):
+            client.pause("a/b", "1h")
