@@ -30,7 +30,8 @@ def moment(time_ms: int) -> str:
 
 
 def when_due(plan: Plan) -> str:
-    what = "reported; next report due" if plan.expects else "due"
+    failed = " a failure" * (FAILED_TAG in tags_in(plan.attributes))
+    what = f"reported{failed}; next report due" if plan.expects else "due"
     until = plan.check and plan.check.paused_until
     paused = f"; paused until {moment(until)}" if until else ""
     return f"{what} {moment(plan.due_at)}, in {time_span(plan.due_at - plan.planned)}{paused}"
