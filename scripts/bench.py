@@ -368,12 +368,27 @@ def reconcile(records: int, **report: Any) -> None:
 @click.option("--minutes", default=180, show_default=True, type=click.IntRange(62), help="Of virtual time.")
 @reported
 def renewals(names: int, minutes: int, **report: Any) -> None:
-    """Measure the memory of names that report each minute."""
-    from scripts.benches.series import RENEWALS_REQUIRED, measure_renewals  # imports the whole node
+    """Measure the memory of names that report each minute, as bare plans and as checks."""
+    from scripts.benches import series  # imports the whole node
 
-    required = RENEWALS_REQUIRED if names <= 1_000 else None
-    case = Case(f"{names:,} names", partial(measure_renewals, names, minutes), required)
-    run_cases("renewals", [case], **report)
+    kinds = (("plans", False, series.RENEWALS_REQUIRED), ("checks", True, series.CHECKS_REQUIRED))
+    measure = partial(series.measure_renewals, names, minutes)
+    cases = [
+        Case(f"{names:,} {kind}", partial(measure, are_checks), required if names <= 1_000 else None)
+        for kind, are_checks, required in kinds
+    ]
+    run_cases("renewals", cases, compared=["above_idle_mb"], **report)
+
+
+@bench.command()
+@click.option("--checks", default=5_000, show_default=True, type=click.IntRange(10, 9_000))
+@reported
+def reports(checks: int, **report: Any) -> None:
+    """Measure the CPU time of a report and of a first definition, with 10 checks and with many."""
+    from scripts.benches.series import REPORTS_REQUIRED, measure_reports  # imports the whole node
+
+    case = Case(f"{checks:,} checks", partial(measure_reports, checks), REPORTS_REQUIRED)
+    run_cases("reports", [case], **report)
 
 
 @bench.command()

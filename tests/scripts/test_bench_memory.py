@@ -54,9 +54,15 @@ def test_a_measurement_without_nodes_is_told_like_the_others() -> None:
 
 @pytest.mark.heavy
 def test_renewed_plans_fill_the_store_for_one_hour_only() -> None:
-    figures = summary(bench("renewals", "--names", "10", "--minutes", "70", "--json"), 2)["median"]
+    figures = summary(bench("renewals", "--names", "10", "--minutes", "70", "--json"), 4)["median"]
     assert 600 <= figures["records"] <= 610
     assert figures["records_growth_percent"] <= 1
+
+
+@pytest.mark.heavy
+def test_a_report_is_measured_with_few_and_with_many_checks() -> None:
+    figures = summary(bench("reports", "--checks", "20", "--json"), 2)["median"]
+    assert min(figures["report_few_us"], figures["report_many_us"], figures["registry_many_kb"]) > 0
 
 
 @pytest.mark.heavy
