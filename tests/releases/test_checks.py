@@ -1,0 +1,79 @@
+"""The last release, whose alarms are only plans, shares commands, a cluster and a disk with this one."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.processes import ROOT, cluster, wait_until
+from tests.releases.wheels import unpack
+
+pytestmark = pytest.mark.heavy
+
+
+def texts(node, prefix):
+    return [record["raw"] for record in node.get(f"/v1/records?prefix={prefix}")["records"]]
+
+
+def checks(node):
+    return {row["name"]: row["check"] for row in node.get("/v1/series?waiting=1")["series"]}
+
+
+def restart(node, code):
+    node.kill()
+    node.code = code
+    node.start().wait_ready()
+
+
+def test_its_command_defines_a_check_and_its_nodes_show_alarms_and_reminders_once(tmp_path):
+    with cluster() as c:
+        new = c.add()
+        c.code = unpack(tmp_path)
+        old = c.add()
+        c.wait_linked()
+        assert new.ask("PUT", "/v1/series/jobs/a?in=10s&remind=10s", "no a").status == 201
+        command = [
+            sys.executable,
+            "-m",
+            "dayfly",
+            "expect",
+            "old/b",
+            "no b",
+            "--within",
+            "10s",
+            "--node",
+            new.url,
+        ]
+        environment = os.environ | {"PYTHONPATH": str(tmp_path)}
+        done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, check=True)
+        assert (done.stderr, json.loads(done.stdout)["name"]) == (b"", "old/b")
+        assert checks(new)["old/b"]["within_ms"] == 10_000
+        wait_until(lambda: len(texts(old, "jobs/")) >= 2 and texts(old, "old/"), "the older node is reminded")
+        for node in c.nodes:
+            alarm, *reminders = texts(node, "jobs/")
+            assert (alarm, texts(node, "old/")) == ("no a", ["no b"])
+            assert all(text.startswith("no a (late for ") for text in reminders)
+            assert 1 <= len(set(reminders)) == len(reminders)
+
+
+def test_alarms_ring_on_a_data_directory_that_goes_forward_back_and_forward_again(tmp_path):
+    with cluster("--data-dir", str(tmp_path / "data")) as c:
+        c.code = last = unpack(tmp_path / "code")
+        node = c.add().wait_ready()
+        assert node.ask("PUT", "/v1/series/jobs/old?in=10s&back=again", "stored by the old").status == 201
+        restart(node, ROOT)
+        for path in ("jobs/new?in=10s&back=again", "jobs/year?in=365d&remind=off"):
+            assert node.ask("PUT", f"/v1/series/{path}", "stored by the new").status == 201
+        year = checks(node)["jobs/year"]
+        wait_until(lambda: "stored by the old" in texts(node, "jobs/"), "the old plan rings")
+        assert node.ask("PUT", "/v1/series/jobs/back?in=10s&back=again", "rung by the old").status == 201
+        restart(node, last)
+        wait_until(lambda: len(texts(node, "jobs/")) == 3, "the older release rings")
+        restart(node, ROOT)
+        found = checks(node)
+        assert found.pop("jobs/year") == year
+        assert [check["state"] for check in found.values()] == ["late"] * 3
+        assert node.ask("PUT", "/v1/series/jobs/back?in=1h&back=again", "rung by the old").status == 201
+        assert texts(node, "jobs/") == ["stored by the old", "stored by the new", "rung by the old", "again"]
