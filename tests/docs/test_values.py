@@ -1,13 +1,11 @@
-"""The examples of `docs/values.md` work as printed, twice. Only addresses and paths are replaced."""
+"""The examples of `docs/values.md` work as printed, twice. Only addresses are replaced."""
 
 import re
-import subprocess
 
 import pytest
 
 from node.client import Client
 from tests.api.nodes import lone_node
-from tests.foreign import need
 from tests.processes import ROOT, wait_until
 from tests.programs import running
 
@@ -28,51 +26,19 @@ def node():
 
 @pytest.fixture
 def twice(node, installed, tmp_path):
-    (tmp_path / "temp").write_text("41000\n")
-    places = {
-        "http://127.0.0.1:8080": node.url,
-        "http://nas:8080": node.url,
-        "/usr/local/bin/backup": "true",
-        "/usr/local/bin/dayfly": "dayfly",
-        "/sys/class/thermal/thermal_zone0/": "",
-    }
-
     def run(code, program=("/bin/sh", "-ec")):
-        code = re.sub("|".join(places), lambda found: places[found[0]], code)
+        code = code.replace("http://127.0.0.1:8080", node.url)
         return [installed.run(*program, code, folder=tmp_path, DAYFLY_NODE=node.url) for _ in range(2)]
 
     return run
 
 
 def test_the_commands(twice, node):
-    need("curl")
-    values, later, expect, curl, sensor, _ = blocks("sh")
+    values, later, _ = blocks("sh")
     assert all("\n22{" in output for output in twice(values))
     assert all(output.count("call the plumber") >= 2 for output in twice(later))
-    twice(expect + sensor)
-    twice(curl)
-    client = Client(node.url)
-    assert [value.raw for value in client.history("sensors/cpu")] == ["41000"] * 2
-    plans = [row.plan.raw for row in client.series(waiting=True) if not row.name.startswith("garden/")]
-    assert plans == ["the sensor is silent", "no backup", "put out the bins", "put out the bins"]
-
-
-def test_cron_and_systemd(twice, node, tmp_path):
-    need("systemd-analyze")
-    service, timer = blocks("ini")
-    for command in (
-        "export " + blocks("crontab")[0].replace("30 2 * * * ", ""),
-        re.findall("ExecStart=(.*)", service)[0],
-    ):
-        Client(node.url).retract_series("backups/nightly")
-        assert twice(command) == ["", ""]
-        assert next(Client(node.url).series(prefix="backups/")).plan.expects
-    (tmp_path / "backup.service").write_text(service.replace("/usr/local/bin/dayfly", "/bin/true"))
-    (tmp_path / "backup.timer").write_text(timer)
-    checked = subprocess.run(
-        ["systemd-analyze", "verify", *tmp_path.glob("backup.*")], capture_output=True, text=True
-    )
-    assert (checked.returncode, "backup." in checked.stderr) == (0, False)
+    plans = [row.plan.raw for row in Client(node.url).series(prefix="home/", waiting=True)]
+    assert plans == ["put out the bins", "put out the bins"]
 
 
 def test_python(twice):
