@@ -20,8 +20,8 @@ Invariants:
 5. An alarm is never too old to be stored: its time stamp moves forward in steps.
 
 A plan without a definition, as an earlier release makes it, is left to the scheduler. It is shown as a check,
-and its next report or a pause defines it.
+and its next report defines it. So does the scheduler, if the alarm is due but paused or too old to be stored.
 
-`entries` is the format, `schedule` computes due times, and `messages` makes the records. `checks` follows
-entries and plans, and rings when the scheduler lets it.
+`entries` is the format, `schedule` computes due times, `ringing` time stamps, and `messages` the records.
+`checks` follows entries and plans, and rings when the scheduler lets it.
 """

@@ -13,21 +13,19 @@ from cluster.registry.table import REPORT, RegistryTable, read_value
 from node.admission import Admission, PostResult
 from node.checks import messages
 from node.checks.entries import CHECK, ENTRIES_MAX, PAUSE, RESULTS_MAX, RUNG, Check, Report, Rung
-from node.checks.pauses import Pauses, covers
+from node.checks.pauses import Pauses
+from node.checks.ringing import Ringing
 from node.checks.schedule import Schedule
 from node.series import order
 from node.series.plan import Draft, Plan, message_of
 from node.series.plan_index import PlanIndex, Timers, names_under
 from storage import Store
 from validator import FUTURE_MS_MAX, Record
-from validator.series import FAILED_TAG, MISSING_TAG, ending_of, is_notice, member, tags_in
+from validator.series import ENDED_TAG, FAILED_TAG, MISSING_TAG, ending_of, is_notice, member, tags_in
 
 State = Literal["up", "late", "failed", "paused"]
 
-# The longest step by which the time stamp of an old alarm moves forward.
-STEP_MS_MAX: Final = 30 * 60_000
-
-# The time until the next attempt, after the store has refused an alarm.
+# The time until the next attempt, after the store has refused a record.
 RETRY_MS: Final = 5_000
 
 # With texts of this length, a definition fits into an entry whatever its attributes.
@@ -62,7 +60,7 @@ class Checks:
 
     Attributes:
         due: when each defined check rings next.
-        drafts: notices and recoveries that wait to be stored. A listener of the bus must not store them.
+        drafts: notices and recoveries that wait for `post`. A listener of the bus must not store them.
         warnings: by the digest of a posted record, what to tell its client, as that it has ended a check.
     """
 
@@ -85,6 +83,7 @@ class Checks:
         self._admission = admission
         self._index = index
         self._ttl_ms = ttl_ms
+        self._full_ms = 0  # when the store last had no room for a draft
         self._names: list[str] = []  # of the defined checks, sorted
 
     def __len__(self) -> int:
@@ -100,16 +99,17 @@ class Checks:
 
     def owns(self, plan: Plan) -> bool:
         """Whether the entries decide about this plan's alarm, so that the scheduler must not send it."""
-        if not plan.expects or self.definition(plan.name) is not None:
-            return plan.expects
-        return self.was_ended(plan.name) and (not plan.raw or MISSING_TAG in tags_in(plan.attributes))
+        if not plan.expects or (entry := self._table.get(f"{CHECK}/{plan.name}")) is None:
+            return False
+        if entry.value:
+            return self.definition(plan.name) is not None
+        return not plan.raw or plan.planned <= entry.version or MISSING_TAG in tags_in(plan.attributes)
 
     def status(self, name: str, wall_ms: int) -> Status | None:
         """Also for an alarm that has no definition."""
         if (check := self.definition(name)) is not None:
             report = self._report(name, check)
-            rung = read_value(self._table.of_kind(RUNG).get(name), Rung)
-            rung = rung if rung and rung.planned >= report.planned else None
+            rung = self._rung(name, report, wall_ms)
         elif (plan := self._index.get(name)) is not None and plan.expects and not self.owns(plan):
             within_ms = round(plan.due_at - plan.planned, -3)
             raw, back = plan.raw or messages.alarm_text(name, within_ms), messages.back_text(name)
@@ -166,13 +166,23 @@ class Checks:
         at = self._table.of_kind(CHECK)[name].version
         return Report(at, at, 0, check.schedule.due_ms(at), *member(name, messages.token_of(at, name)), [])
 
+    def _rung(self, name: str, report: Report, wall_ms: int) -> Rung | None:
+        """It may be that of a later report, which has not arrived. One from a wrong clock must not count."""
+        rung = read_value(self._table.of_kind(RUNG).get(name), Rung)
+        if rung is None or _is_ahead(rung.until, wall_ms):
+            return None
+        return rung if rung.planned >= report.planned and rung.until >= report.due_at else None
+
     # --- changes ----------------------------------------------------------------------------------------
 
     def has_room(self, name: str) -> bool:
         return len(self) < ENTRIES_MAX or self._table.get(f"{CHECK}/{name}") is not None
 
     def define(self, plan: Plan, check: Check, wall_ms: int) -> str:
-        """Write the definition if it differs, with the report of `plan`. Return a warning, if any."""
+        """Write the definition if it differs, with the report of `plan`. Return a warning, if any.
+
+        Its version is the time of that report, so an old plan cannot undo a later edit or retraction.
+        """
         name, warning = plan.name, ""
         if not self.has_room(name):
             return f"the cluster has {ENTRIES_MAX} checks, so this alarm rings only once; retract some checks"
@@ -180,11 +190,15 @@ class Checks:
             check = replace(check, raw=check.raw[:CUT_CHARS], back=check.back[:CUT_CHARS])
             warning = f"the texts are long, so the alarm may have only their first {CUT_CHARS} characters"
         if check != self.definition(name):
-            rung = Rung(plan.due_at, plan.planned, plan.due_at, False)
-            sent = [] if plan.raw else [self._table.edit(f"{RUNG}/{name}", rung, plan.due_at)]
-            defined = self._table.edit(f"{CHECK}/{name}", check, wall_ms)
-            self._write([*self._newer_report(plan, wall_ms), *sent, defined])
+            defined = self._table.edit(f"{CHECK}/{name}", check, plan.planned)
+            self._write([*self._newer_report(plan, wall_ms), defined])
         return warning
+
+    def take_over(self, plan: Plan, wall_ms: int) -> bool:
+        """Define the check of an alarm that the scheduler cannot send. Return whether `owns` now holds."""
+        if plan.expects and (status := self.status(plan.name, wall_ms)):
+            self.define(plan, status.check, wall_ms)
+        return self.owns(plan)
 
     def end(self, name: str, wall_ms: int) -> list[str]:
         """Write the tombstones, and return their keys. The pause goes too, or it would mute a new check."""
@@ -215,9 +229,6 @@ class Checks:
             return []
         entries = self.pauses.to_pause(name, until_ms, wall_ms)
         self._write(entries)
-        for plan in list(self._index.under(name)):  # the scheduler knows no pauses
-            if covers(name, plan.name) and not self.owns(plan) and (held := self.status(plan.name, wall_ms)):
-                self.define(plan, held.check, wall_ms)
         return [entries[-1].key]
 
     def resume(self, name: str, wall_ms: int) -> list[str]:
@@ -228,13 +239,13 @@ class Checks:
     # --- following --------------------------------------------------------------------------------------
 
     def follow(self, keys: Iterable[str], wall_ms: int) -> list[str]:
-        """Take the keys of the entries that were loaded or have changed. Return the names they concern."""
-        names: dict[str, None] = {}
+        """Take the keys of the entries that were loaded or have changed. Return whose reports have."""
+        names: dict[str, bool] = {}
         for kind, _, name in (key.partition("/") for key in keys):
             if kind == PAUSE and name.endswith("/"):
-                names |= dict.fromkeys(self.names(name, ""))
+                names = dict.fromkeys(self.names(name, ""), False) | names
             elif kind in (CHECK, REPORT, RUNG, PAUSE):
-                names[name] = None
+                names[name] = names.get(name, False) or kind in (CHECK, REPORT)
         for name in names:
             is_listed = self._names[(at := bisect_left(self._names, name)) : at + 1] == [name]
             if self.definition(name) is None:
@@ -246,7 +257,7 @@ class Checks:
             if plan := self._index.get(name):
                 self.note_plan(plan, wall_ms)
             self._set_timer(name, wall_ms)
-        return list(names)
+        return [name for name, has_reported in names.items() if has_reported]
 
     def note_plan(self, plan: Plan, wall_ms: int) -> None:
         """Every node derives the same entry, so it is merged without being flooded."""
@@ -277,16 +288,37 @@ class Checks:
 
     # --- ringing ----------------------------------------------------------------------------------------
 
+    def may_post(self, wall_ms: int) -> bool:
+        return bool(self.drafts) and not 0 <= wall_ms - self._full_ms < RETRY_MS
+
+    def post(self, wall_ms: int) -> None:
+        """Store the drafts, or keep them until the store has room."""
+        while self.may_post(wall_ms):
+            draft = self.drafts[0]
+            if ENDED_TAG in draft.label and wall_ms - draft.time_stamp > self._ttl_ms // 2:
+                draft = draft._replace(time_stamp=wall_ms)  # a recovery keeps its rank, and may expire
+            if self._admission.store_own(*draft, wall_ms).result is PostResult.FULL:
+                self._full_ms = wall_ms
+                return
+            del self.drafts[0]
+
     def ring(self, horizon_ms: int, wall_ms: int, count_max: int) -> list[PostResult]:
         """Store what is due by `horizon_ms`, and return the results."""
         results, entries = list[PostResult](), list[RegistryEntry]()
         while len(results) < count_max and (first := self.due.first()) and first[0] <= horizon_ms:
             name = first[1]
-            self.due.set(name, wall_ms + RETRY_MS)
+            if plan := self._index.get(name):  # it was ignored if the clock was far behind when it came
+                self.note_plan(plan, wall_ms)
             if (status := self.status(name, wall_ms)) is None:
                 self.due.clear(name)
                 continue
-            rung = self._next_rung(status, horizon_ms, wall_ms)
+            ringing = self._ringing(status)
+            at_ms = ringing.settled_ms(horizon_ms, wall_ms) if status.rung is None else horizon_ms
+            if (at_ms := max(at_ms, status.report.due_at, status.paused_until)) > horizon_ms:
+                self.due.set(name, at_ms)
+                continue
+            self.due.set(name, wall_ms + RETRY_MS)
+            rung = self._avoid_taken_id(status.report, ringing.rung_at(horizon_ms), wall_ms)
             results.append(result := self._admission.store_own(*self._draft(status, rung), wall_ms).result)
             if result not in (PostResult.FULL, PostResult.REFUSED) and rung != status.rung:
                 entries.append(self._table.edit(f"{RUNG}/{name}", rung, rung.until))
@@ -296,55 +328,40 @@ class Checks:
             self._write(entries)
         return results
 
+    def _ringing(self, status: Status) -> Ringing:
+        return Ringing(status.check, status.report, status.rung, self._ttl_ms)
+
     def _set_timer(self, name: str, wall_ms: int, not_before_ms: int = 0) -> None:
-        status, at_ms = self.status(name, wall_ms), None
-        if status is not None and (rung := status.rung) is None:
-            at_ms = status.report.due_at
-        elif status is not None and rung is not None:
-            at_ms = rung.time_stamp if self._is_missing(status, rung, wall_ms) else _reminder_ms(status, rung)
-        if status is None or at_ms is None:
+        if (status := self.status(name, wall_ms)) is None or (
+            at_ms := self._next_ms(status, wall_ms)
+        ) is None:
             self.due.clear(name)
         else:
             self.due.set(name, max(at_ms, status.paused_until, not_before_ms))
 
-    def _is_missing(self, status: Status, rung: Rung, wall_ms: int) -> bool:
-        """Entries overtake records, so the record may have died with the node that wrote the entry."""
-        is_alive = rung.planned == status.report.planned and wall_ms < rung.time_stamp + self._life_ms(status)
-        return is_alive and not self._admission.holds(self._draft(status, rung).id, wall_ms)
+    def _next_ms(self, status: Status, wall_ms: int) -> int | None:
+        """Entries overtake records, so the last record may have died with the node that wrote the entry."""
+        ringing, rung = self._ringing(status), status.rung
+        if not rung or rung.planned != status.report.planned or wall_ms >= rung.time_stamp + ringing.life_ms:
+            return ringing.next_ms
+        is_held = self._admission.holds(self._draft(status, rung).id, wall_ms)
+        return ringing.next_ms if is_held else rung.time_stamp
 
-    def _next_rung(self, status: Status, horizon_ms: int, wall_ms: int) -> Rung:
-        report, held, remind_ms = status.report, status.rung, status.check.schedule.remind_ms
-        if held is not None and ((next_ms := _reminder_ms(status, held)) is None or horizon_ms < next_ms):
-            return held
-        last_reminder_ms = horizon_ms - (horizon_ms - report.due_at) % remind_ms if remind_ms else 0
-        time_stamp = report.due_at if held is None else last_reminder_ms
-        life_ms = self._life_ms(status)
-        step_ms = max(min(life_ms // 2, STEP_MS_MAX), 1)
-        if horizon_ms - time_stamp > life_ms - step_ms:
-            time_stamp = horizon_ms - (horizon_ms - time_stamp) % step_ms
-        elif (
-            held is None and (taken := self._store.get(report.id, wall_ms)) and taken.time_stamp < time_stamp
-        ):
-            time_stamp += 1  # a client has used or retracted the alarm's id beforehand
-        planned = report.planned if held is None else held.planned
-        return Rung(max(time_stamp, last_reminder_ms), planned, time_stamp, held is not None)
+    def _avoid_taken_id(self, report: Report, rung: Rung, wall_ms: int) -> Rung:
+        """A client may have used or retracted the alarm's id beforehand. Another stamp gives another id."""
+        taken = self._store.get(report.id, wall_ms) if rung.time_stamp == report.due_at else None
+        if taken is None or taken.time_stamp >= report.due_at:
+            return rung
+        return replace(rung, until=max(rung.until, report.due_at + 1), time_stamp=report.due_at + 1)
 
     def _draft(self, status: Status, rung: Rung) -> Draft:
-        name, check, report = status.name, status.check, status.report
-        if rung.time_stamp == report.due_at:
+        name, check, plan = status.name, status.check, self._index.get(status.name)
+        if plan is not None and not plan.id and status.report.planned < plan.planned < rung.time_stamp - 1:
+            # An earlier release has taken a value or a cancel, and would withdraw an alarm that ranks before.
+            status = status._replace(report=replace(status.report, planned=plan.planned + 1))
+        if rung.time_stamp == status.report.due_at:
             return message_of(self.plan_of(status))
-        return messages.later_alarm(name, check, report, rung.time_stamp, is_reminder=rung.is_reminder)
-
-    def _life_ms(self, status: Status) -> int:
-        ttl = status.check.attributes.get("ttl", "")
-        return min(int(ttl) * 1000, self._ttl_ms) if ttl.isdecimal() else self._ttl_ms
-
-
-def _reminder_ms(status: Status, rung: Rung) -> int | None:
-    """Return when the reminder after `rung` is due, if any."""
-    if not (remind_ms := status.check.schedule.remind_ms):
-        return None
-    return rung.until - (rung.until - status.report.due_at) % remind_ms + remind_ms
+        return messages.later_alarm(name, check, status.report, rung.time_stamp, is_reminder=rung.is_reminder)
 
 
 def _report_of(plan: Plan, previous: Report | None) -> Report:
@@ -360,4 +377,6 @@ def _is_ahead(time_ms: int, wall_ms: int) -> bool:
     return time_ms > wall_ms + 2 * FUTURE_MS_MAX
 
 
-_FROM_THE_FUTURE: Final = "its last report is stamped in the future; set the clocks, and report again"
+_FROM_THE_FUTURE: Final = (
+    "its last report is stamped in the future; set the clocks, retract it, and report again"
+)

@@ -54,7 +54,7 @@ def plan_of(name: str, check: Check, report: Report) -> Plan:
 
 def later_alarm(name: str, check: Check, report: Report, time_stamp: int, *, is_reminder: bool) -> Draft:
     """Return a reminder, or the alarm with a time stamp after its due time."""
-    id, series = member(name, token_of(report.planned, name, time_stamp))
+    id, series = member(name, token_of(report.id, time_stamp))
     if not is_reminder:
         return Draft(id, check.raw, _label(check, report, series), time_stamp)
     text = f"{check.raw} (late for {rough_duration_text(time_stamp - report.due_at)})"

@@ -209,7 +209,8 @@ class Scheduler:
         """
         if record.is_tombstone:
             if plan := self.index.with_message(record.id):
-                if is_own and plan.expects:
+                # This node also makes a tombstone when a later report proves the alarm false.
+                if is_own and plan.expects and plan.planned >= self._newest_report_ms(plan.name):
                     self._interrupt(plan.name, record, "its alarm was retracted", wall_ms)
                 self._retracted(plan, wall_ms)
             self.plan_records.retract(record.id)
@@ -227,6 +228,8 @@ class Scheduler:
                 self._interrupt(name, record, f"{cause} under its name", wall_ms)
         if (plan := self.index.get(name)) is None or not plan.id:
             return
+        if not is_message and plan.expects and self.checks.takes_values(name):
+            return  # until the registry is saved, only this plan has the report on the disk
         if is_message and (record.id == plan.id or (plan.expects and rank_ms == plan.planned)):
             self._sent(plan, wall_ms)
         elif rank_ms >= plan.planned:
@@ -288,8 +291,12 @@ class Scheduler:
             self.on_change()
 
     def _newest_ms(self, name: str) -> int:
-        plans = self.index.get(name), self.checks.last_plan(name, self._wall_ms())
-        return max((plan.planned for plan in plans if plan is not None), default=0)
+        plan = self.index.get(name)
+        return max(0 if plan is None else plan.planned, self._newest_report_ms(name))
+
+    def _newest_report_ms(self, name: str) -> int:
+        plan = self.checks.last_plan(name, self._wall_ms())
+        return 0 if plan is None else plan.planned
 
     def _load(self, expired: Iterable[Record]) -> None:
         candidates, seq, wall_ms = candidates_of(self._store), 0, self._wall_ms()
@@ -310,8 +317,8 @@ class Scheduler:
     def wait_s(self, now: Now) -> float:
         """Return when to call `tick` again; infinity without plans and checks."""
         due_ms, copy = self._first_due_ms(), self.index.copies.first()
-        is_busy = self._false or self.plan_records.to_erase or self.checks.drafts
-        if copy is None and due_ms is None and not is_busy:
+        is_busy = self._false or self.plan_records.to_erase or self.checks.may_post(now.wall_ms)
+        if copy is None and due_ms is None and not (is_busy or self.checks.drafts):
             self._wake_ms = inf
             return inf
         copy_s = max(copy[0] - now.wall_ms, 0) / 1000 if copy else inf
@@ -333,8 +340,7 @@ class Scheduler:
         self._copy_due(now.wall_ms)  # first, so that an empty plan is saved before the old ones are erased
         for _ in range(min(len(self.plan_records.to_erase), TICK_RECORDS)):
             self._erase(self.plan_records.to_erase.popleft(), now.wall_ms)
-        while self.checks.drafts:
-            self._admission.store_own(*self.checks.drafts.pop(0), now.wall_ms)
+        self.checks.post(now.wall_ms)
         if self._first_due_ms(now.wall_ms) is not None:
             self._held_s = max(min(self._held_s, now.s), contacts.awake_s)
             if firing.is_informed(contacts, now, self._held_s):
@@ -371,12 +377,16 @@ class Scheduler:
             self._held_s = inf
 
     def _fire(self, plan: Plan, wall_ms: int) -> None:
-        if self.checks.owns(plan):
+        is_paused = self.checks.pauses.until(plan.name, wall_ms)
+        if self.checks.owns(plan) or (is_paused and self.checks.take_over(plan, wall_ms)):
             self.index.due.clear(plan.name)
             return
         submission = self._admission.store_own(*message_of(plan), wall_ms)
         if submission.result is PostResult.FULL:
             self.index.due.set(plan.name, wall_ms + RETRY_MS)
+            return
+        if submission.result is PostResult.REFUSED and self.checks.take_over(plan, wall_ms):
+            self.index.due.clear(plan.name)
             return
         self.totals["fired"] += submission.result is PostResult.STORED
         self.totals["missed"] += submission.result in (PostResult.REFUSED, PostResult.CONFLICT)
@@ -387,10 +397,12 @@ class Scheduler:
             first = self.index.copies.first()
             if first is None or first[0] > wall_ms or (plan := self.index.get(first[1])) is None:
                 return
-            if wall_ms >= self.lifetimes.end_ms(plan):
-                self.forget(plan.name)
-            else:
+            if wall_ms < self.lifetimes.end_ms(plan):
                 self._copy(plan, wall_ms)
+            elif plan.raw and plan.expects and plan.due_at <= wall_ms and not self.checks.owns(plan):
+                self.index.copies.set(plan.name, wall_ms + RETRY_MS)  # until `_fire` has defined its check
+            else:
+                self.forget(plan.name)
 
     def _copy(self, plan: Plan, wall_ms: int) -> None:
         is_full = self.store(plan, wall_ms).result is PostResult.FULL
