@@ -3,6 +3,7 @@
 
 from tests.planted import (
     of_agreement,
+    of_checks,
     of_files,
     of_links,
     of_members,
@@ -23,4 +24,5 @@ BUGS = (
     *of_plans.BUGS,
     *of_tokens.BUGS,
     *of_members.BUGS,
+    *of_checks.BUGS,
 )

@@ -3,9 +3,14 @@
 from functools import partial
 from math import inf
 
+from msgspec import structs
+
 from cluster.protocol import engine_io as io
+from cluster.protocol.messages import LINKS_FEATURE, REGISTRY_FEATURE
 from cluster.service import LEAVING
 from tests.sim.host import Host
+
+SAVE_S_MAX = 0.1
 
 
 class DrivenHost(Host):
@@ -61,3 +66,27 @@ class DrivenHost(Host):
 
     def _announce(self, posted):
         self.world.at(self.world.now_s, partial(self.deliver, posted))
+
+
+class RegistryHost(DrivenHost):
+    """It has the registry, unless it is `released`. A subclass supplies `save()` and `_changed(entries)`."""
+
+    def hello(self, seen=""):
+        features = [LINKS_FEATURE] + [REGISTRY_FEATURE] * (not self.released)
+        return structs.replace(
+            super().hello(seen), features=features, registry=self.engine.registry_table.hashes
+        )
+
+    def leave(self):
+        self.save()
+        super().leave()
+
+    def _carry_out(self, effect):
+        if isinstance(effect, io.TableChanged):
+            self._changed(effect.entries)
+        elif isinstance(effect, io.SaveTable):
+            self.world.at(
+                self.world.now_s + self.world.rng.uniform(0, SAVE_S_MAX), partial(self.do, self.save)
+            )
+        else:
+            super()._carry_out(effect)

@@ -14,11 +14,13 @@ HOUR_S = 3_600
 class Cluster:
     """One machine for each clock offset. With the default TTL, a plan's first record lives 120 s."""
 
+    host_type, promises_type = PlanHost, Promises
+
     def __init__(
         self, offsets_ms=(0, 0, 0), ttl_s=600, seed=1, delay_s=(0.001, 0.01), released=(), watch=None
     ):
         self.world = World(seed, delay_s, ttl_ms=ttl_s * 1000, watch=watch)
-        self.promises = Promises(self.world)
+        self.promises = self.promises_type(self.world)
         self.machines = [Machine(f"10.0.0.{n + 1}:7946", offset) for n, offset in enumerate(offsets_ms)]
         self._released = {self.machines[n] for n in released}
         self._disks = {}
@@ -47,14 +49,15 @@ class Cluster:
         self.promises.posted(host, name, done.plan.planned, done.plan)
         return done.plan
 
-    def set(self, host, name):
+    def set(self, host, name, **attributes):
         self._values += 1
         id, series = member(name, f"value{self._values}")
         (done,) = host.admission.submit_many(
-            [PostedRecord("1", id, None, {"series": series})], host.wall_ms()
+            [PostedRecord("1", id, None, {"series": series, **attributes})], host.wall_ms()
         )
         assert done.result is PostResult.STORED, done
         self.promises.posted(host, name, done.record.time_stamp)
+        return done.record
 
     def cancel(self, host, name):
         done = host.plans.cancel(name)
@@ -71,7 +74,7 @@ class Cluster:
         self._fault()
         self.world.dark.discard(machine.address)
         journal, saved = self._disks.pop(machine, ((), ()))
-        return PlanHost(self.world, machine, self.promises, journal, saved, machine in self._released)
+        return self.host_type(self.world, machine, self.promises, journal, saved, machine in self._released)
 
     def stop(self, host, how="kill", disk=True):
         """`how` is "kill", "power" or "leave"."""

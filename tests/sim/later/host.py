@@ -35,11 +35,14 @@ class PlanHost(DrivenHost):
             self.values = Values(self.store, self.bus, self.admission, self.wall_ms)
             expired = [record for record in journal if record not in living and read_plan(record)]
             parts = self.store, self.bus, self.admission, self.values, self.ttl_ms, self.wall_ms
-            self.scheduler = Scheduler(*parts, expired)
+            self.scheduler = self._new_scheduler(*parts, expired)
             self.plans = Planner(self.scheduler, self.store, self.admission, self.values, self.wall_ms)
             self.scheduler.on_change = partial(self._keep_in, 0.0)
             self._keep_in(self.scheduler.wait_s(self.now()))
         self.bus.listen(self._on_events)
+
+    def _new_scheduler(self, *parts):
+        return Scheduler(*parts)
 
     def holds(self, plan):
         """Whether the message is there, and not withdrawn."""

@@ -82,8 +82,11 @@ class Run:
             cluster.pause(host, suspend=fault == "suspend")
             self._after(seconds, partial(cluster.resume, host, rng.random() < 0.5))
         else:
-            cluster.stop(host, fault, disk=rng.random() < 0.7)
+            cluster.stop(host, fault, disk=self._keeps_disk(host))
             self._after(seconds, partial(cluster.start, host.machine))
+
+    def _keeps_disk(self, host):
+        return self.rng.random() < 0.7
 
     def _down(self):
         return [machine for machine in self.cluster.machines if not self.world.host_at(machine.address)]

@@ -6,15 +6,13 @@ from dataclasses import dataclass, replace
 from msgspec import structs
 
 from cluster.protocol import engine_io as io
-from cluster.protocol.messages import LINKS_FEATURE, REGISTRY_FEATURE
 from cluster.registry.machines import Enrolment
 from cluster.service import LEAVING
 from eventbus import RecordStored
 from node.members.monitor import Monitor
-from tests.sim.driven import DrivenHost
+from tests.sim.driven import RegistryHost
 from validator.series import name_of, rank_of
 
-SAVE_S_MAX = 0.1
 TIMER_LATE_S_MAX = 0.01
 
 
@@ -40,7 +38,7 @@ class Box:
         return self.name
 
 
-class MemberHost(DrivenHost):
+class MemberHost(RegistryHost):
     """Attributes:
     goodbyes: the hosts that have said goodbye to this one.
     ticks, saves: how often the monitor has run, and the registry was written.
@@ -67,10 +65,7 @@ class MemberHost(DrivenHost):
         return engine
 
     def hello(self, seen=""):
-        features = [LINKS_FEATURE] + [REGISTRY_FEATURE] * (not self.released)
-        return structs.replace(
-            super().hello(seen), name=self.box.name, features=features, registry=self.table.hashes
-        )
+        return structs.replace(super().hello(seen), name=self.box.name)
 
     def notices(self, name=""):
         """Return the records that a client sees under `nodes/`, or under this name, the newest last."""
@@ -82,7 +77,6 @@ class MemberHost(DrivenHost):
         return sorted(machine.value.name for machine in self.machines.others())
 
     def leave(self):
-        self.save()
         self.has_left = True
         super().leave()
 
@@ -100,15 +94,8 @@ class MemberHost(DrivenHost):
             self.goodbyes.add(endpoint.peer_end.host)
         super().link_down(endpoint, reason)
 
-    def _carry_out(self, effect):
-        if isinstance(effect, io.TableChanged):
-            self._keep_in(0.0)
-        elif isinstance(effect, io.SaveTable):
-            self.world.at(
-                self.world.now_s + self.world.rng.uniform(0, SAVE_S_MAX), lambda: self.do(self.save)
-            )
-        else:
-            super()._carry_out(effect)
+    def _changed(self, entries):
+        self._keep_in(0.0)
 
     def save(self):
         if not self.released:

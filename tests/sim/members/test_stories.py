@@ -2,6 +2,9 @@
 
 import pytest
 
+from cluster.protocol import engine_io as io
+from cluster.protocol.messages import REGISTRY_FEATURE
+from node.checks.pauses import Pauses
 from tests.sim.later.test_days import IDLE_INTERVALS
 from tests.sim.members.host import Disk
 from tests.sim.members.house import DAY_S, House
@@ -283,3 +286,16 @@ def test_a_notice_is_answered_although_its_observer_died_before_it_saved_the_reg
     house.start(nas, pi)
     house.run(30)
     ends_with(house, "nas is down", "nas is back")
+
+
+def test_the_notice_of_a_paused_machine_comes_when_the_pause_ends():
+    house = House()
+    nas, pi, _ = house.boxes
+    wall_ms = pi.host.wall_ms()
+    entries = Pauses(pi.host.table).to_pause("nodes/nas", wall_ms + 30_000, wall_ms)
+    pi.host.feed(io.ChangeTable(REGISTRY_FEATURE, entries))
+    house.stop(nas)
+    house.world.run(29)  # `house.run` would call this silence a violation
+    assert house.said() == []
+    house.world.run(5)
+    ends_with(house, "nas is down")

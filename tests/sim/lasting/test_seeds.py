@@ -1,0 +1,20 @@
+"""Checks under random faults. `CHECK_SEEDS=500` runs more; `Run(seed, print).run()` traces one."""
+
+import os
+
+import pytest
+
+from tests.sim.lasting.seeds import CalmRun, Run
+
+COUNT = int(os.environ.get("CHECK_SEEDS", "20"))
+SEEDS = [0, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(1, COUNT))]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_alarm_is_lost_and_no_report_undoes_a_pause_or_a_retraction(seed):
+    Run(seed).run()
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_without_faults_each_notice_comes_exactly_once(seed):
+    CalmRun(seed).run()
