@@ -23,9 +23,9 @@ EXCUSED = [
     ("", 400, r"(since|wait|timeout)='[^']*' is not valid; (use a cursor|use all|write a duration)"),
     # A time must be understood and lie in a span from now. There is only one, and `back` needs it.
     ("", 400, 'bad-delay|"code":4000[456]'),
-    ("PUT /v1/series", 400, "two times|`back`"),
+    ("PUT /v1/series", 400, "two times|`back`|belongs to `cron`"),
     # The name's pattern excludes this, but schemathesis sends it as valid.
-    ("PUT /v1/series", 400, "the name has a control character"),
+    ("PUT /v1/(series|pauses)", 400, "the name has a control character"),
     # A new check's name must be more than a suffix, and an exit code is at most 255.
     (r"\S+ /v1/ping", 400, "the path has no name|the exit code"),
     # The signature must fit the text, and the time stamp the clock.
