@@ -201,7 +201,8 @@ async def _plan(node: Node, act: Callable[[], Scheduled | Submission], wait: Wai
         waiter.ask([digest])
         if error := await node.wait_until_safe(made.records, hand_off=_needs_handoff(wait)):
             raise _not_saved(error)
-        await wait_for_registry(node)
+        if made.plan.expects:
+            await wait_for_registry(node)
         await waiter.wait()
         return Planned(made.plan, waiter.reaches(timed=wait is not None)[digest], warning)
 

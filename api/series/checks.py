@@ -14,7 +14,7 @@ from api.publish import publish, report
 from api.series.values import SWITCH, as_value, is_on
 from node.admission import PostedRecord
 from node.checks.messages import tagged
-from node.checks.schedule import DAY_MS, GRACE_MS_DEFAULT, Schedule
+from node.checks.schedule import DAY_MS, GRACE_MS_DEFAULT, SPAN_MS_MAX, Schedule
 from node.inputs.duration import duration_s
 from node.node import Node
 from validator.series import FAILED_TAG
@@ -61,8 +61,10 @@ def period_ms(delay_ms: int) -> int:
 
 def span_ms(query: Query, name: str, default_ms: int = 0) -> int:
     """A given span is never 0, which means "none" in a schedule. Raises Problem."""
+    if name not in query:
+        return default_ms
     try:
-        return max(round(duration_s(query[name], 1e10) * 1000), 1) if name in query else default_ms
+        return max(round(duration_s(query[name], SPAN_MS_MAX / 1000) * 1000), 1)
     except ValueError as error:
         raise Problem("bad-delay", f"{name}: {error}") from None
 

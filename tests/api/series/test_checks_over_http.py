@@ -83,6 +83,27 @@ async def test_a_wrong_definition_changes_nothing_but_its_failure_is_posted(pass
         assert (await heard(it))[len(rows) :] == [("x", "command-failed")]
 
 
+async def test_a_retraction_ends_a_check_whose_report_is_stamped_in_the_future(pass_time):
+    async with live() as it:
+        pass_time(it.node, 3600)
+        await say(it, "PUT", REPORT, "alarm")
+        pass_time(it.node, -3600)
+        assert "future" in (await check_of(it))["fault"]
+        assert (await say(it, "DELETE", JOB))["cancelled"]
+        assert await check_of(it) is None
+        assert (await say(it, "PUT", REPORT, "alarm"))["check"]["state"] == "up"
+
+
+async def test_a_report_is_not_acknowledged_while_its_definition_cannot_be_saved(monkeypatch):
+    async def cannot():
+        return "the disk is full"
+
+    async with live() as it:
+        monkeypatch.setattr(it.node.cluster.registry, "wait_until_saved", cannot)
+        assert (await refused(it, "PUT", REPORT))["code"] == "not-durable"
+        await say(it, "PUT", "/v1/series/jobs/b?in=1h", "a message for later needs no entry")
+
+
 async def test_a_pause_holds_the_alarm_back_until_it_is_resumed(pass_time):
     async with live() as it:
         await say(it, "PUT", REPORT, "alarm")
