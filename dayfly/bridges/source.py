@@ -25,6 +25,7 @@ class LineReceipt(msgspec.Struct, frozen=True):
     id: str = ""
     code: str = ""
     detail: str = ""
+    warning: str = ""
 
 
 def post_with_retries(
@@ -56,6 +57,8 @@ def post_with_retries(
         else:
             if reported:
                 report("a node takes records again")
+    for warning in filter(None, (receipt.warning for receipt in done.values())):
+        report(warning)
     return done
 
 

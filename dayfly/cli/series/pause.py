@@ -40,7 +40,9 @@ def pause(name: str, duration: str, client: Client, as_json: bool) -> None:
     done = client.pause(name, duration)
     counts = {"check": done.checks, "machine": done.machines}
     covered = ", ".join(f"{n} {what}{'s' * (n > 1)}" for what, n in counts.items() if n)
-    _print(done, f"paused until {moment(done.until)}" + f" ({covered})" * bool(covered), as_json)
+    _print(
+        done, f"paused for {duration}, until {moment(done.until)}" + f" ({covered})" * bool(covered), as_json
+    )
     if not covered:
         tell(f"warning: so far, there is no check and no machine below {name}")
     _end_unconfirmed(done, "alarms may ring there")

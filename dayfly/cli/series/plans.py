@@ -57,7 +57,8 @@ def print_waiting(rows: Sequence[Series], pauses: Sequence[Pause], now_ms: int) 
     names = {row.name for row in rows if row.check}
     for pause in pauses:
         if pause.name not in names:
-            click.echo(wrapped(f"{pause.name} is paused until {moment(pause.until)}"))
+            left = time_span(pause.until - now_ms)
+            click.echo(wrapped(f"{pause.name} is paused for {left}, until {moment(pause.until)}"))
 
 
 def _cells(row: Series, now_ms: int) -> tuple[str, str, str, str]:

@@ -108,11 +108,19 @@ def test_the_command_runs_and_its_failure_is_posted_once_whatever_is_wrong(run, 
 
 
 @heavy
-@pytest.mark.parametrize("post", [("set", "ends/a", "1"), ("post", "--id", "ends/a", "--in", "1h", "x")])
-def test_a_post_that_ends_a_check_warns(run, client, post):
-    client.expect("ends/a", "1h")
-    done = run(*post)
-    assert (done.code, "ends/a is no longer watched" in done.err) == (0, True)
+@pytest.mark.parametrize(
+    ("name", "post"),
+    [
+        ("ends/a", "set ends/a 1"),
+        ("ends/b", "post --id ends/b --in 1h x"),
+        ("ends/c", "post --id ends/v1 --attribute series=c x"),
+        ("ends/d", "post --lines --prefix ends/ --attribute series=d"),
+    ],
+)
+def test_a_post_that_ends_a_check_warns(run, client, name, post):
+    client.expect(name, "1h")
+    done = run(*post.split(), stdin=b"x")
+    assert (done.code, f"{name} is no longer watched" in done.err) == (0, True)
 
 
 @heavy
