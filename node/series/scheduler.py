@@ -127,6 +127,8 @@ class Scheduler:
             if is_notice(record):
                 evidence, member = [plan for plan in evidence if plan.expects], None
             evidence.append(report)
+        elif member is not None and ending_of(member) and self.checks.was_ended(name) and is_notice(record):
+            member = None  # if that delete has ended the check, it has also left an empty plan
         if any(p.id != record.id and order.disproves(p, planned, record.time_stamp) for p in evidence):
             return True
         return (

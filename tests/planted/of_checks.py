@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from node.checks.checks import Checks
 from node.checks.ringing import Ringing
+from node.series.planner import Planner
 from tests.planted.bug import Bug
 from tests.planted.of_plans import instead, story
 from tests.sim.lasting import test_stories as stories
@@ -12,17 +13,27 @@ from tests.sim.lasting.cluster import DAY_S
 
 def one_entry(patch):
     """With one key, a report also writes the definition and the pause as its node knows them."""
-    note_plan = Checks.note_plan
+    report = Planner.report
 
-    def note_and_overwrite(self, plan, wall_ms):
-        table, before = self._table, self._table.get(f"report/{plan.name}")
-        note_plan(self, plan, wall_ms)
-        if table.get(f"report/{plan.name}") != before:
-            for key in (f"check/{plan.name}", f"pause/{plan.name}"):
-                held = table.get(key) or table.tombstone(key, 0)
-                table.merge(replace(held, version=plan.planned), bounded=False)
+    def report_and_overwrite(self, name, *arguments):
+        done, table = report(self, name, *arguments), self._checks._table
+        held = [table.get(key) or table.tombstone(key, 0) for key in (f"check/{name}", f"pause/{name}")]
+        self._checks._write([replace(entry, version=done.plan.planned) for entry in held])
+        return done
 
-    patch.setattr(Checks, "note_plan", note_and_overwrite)
+    patch.setattr(Planner, "report", report_and_overwrite)
+
+
+def ringing_is_not_kept(patch):
+    """Only the running node knows that it has rung."""
+    init = Checks.__init__
+
+    def forget_and_init(self, table, *arguments):
+        for entry in list(table.of_kind("rung").values()):
+            table._remove(entry)
+        init(self, table, *arguments)
+
+    patch.setattr(Checks, "__init__", forget_and_init)
 
 
 def tombstones_expire(patch):
@@ -65,7 +76,7 @@ BUGS = (
     Bug(
         "no-rung",
         "A dead job rings again and again.",
-        instead(Checks, "_rung", lambda *arguments: None),
+        ringing_is_not_kept,
         story(stories.test_a_dead_job_stays_late_and_rings_once_without_reminders),
         "twice",
     ),

@@ -44,7 +44,8 @@ def test_nodes_whose_clocks_are_on_either_side_of_a_step_ring_once():
     cluster.run(1)
     cluster.blackout(60 + 3_000 - 5)
     cluster.run(20)
-    assert cluster.said() == ["alarm"]
+    assert cluster.said(), "silent"
+    assert cluster.said() == ["alarm"], "twice"
 
 
 def test_a_dead_job_stays_late_and_rings_once_without_reminders():
@@ -164,6 +165,9 @@ def test_a_delete_neither_disarms_a_check_of_values_nor_withdraws_its_alarm(is_l
     cluster.run(15)
     assert cluster.said() == cluster.standing() == ["alarm"]
     assert cluster.promises.alarms(NAME, cluster.promises.reports[NAME][-1].planned)
+    cluster.end(cluster.world.living()[0], NAME)
+    cluster.run(1)
+    assert cluster.standing() == ["alarm"]
 
 
 def test_after_a_cancel_on_an_earlier_release_the_alarm_ranks_where_that_release_keeps_it():
