@@ -185,7 +185,7 @@ def test_since_takes_a_span_and_unix_time(node: NodeProcess) -> None:
     [
         "yesterday",
         "-5m",
-        "10y",
+        "10q",
         "x" * 5000,
         "\x00",
         "\ud83d\ude00".encode("utf-16", "surrogatepass").decode("utf-16"),
