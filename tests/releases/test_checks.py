@@ -34,6 +34,9 @@ def test_its_command_defines_a_check_and_its_nodes_show_alarms_and_reminders_onc
         old = c.add()
         c.wait_linked()
         assert new.ask("PUT", "/v1/series/jobs/a?in=10s&remind=10s", "no a").status == 201
+        # The older node takes this value for the end of the alarm, but must not withdraw it.
+        assert new.ask("PUT", "/v1/series/set/c?in=10s&remind=off&wait=all&timeout=30s", "no c").status == 201
+        assert old.ask("PUT", "/v1/series/set/c?wait=all&timeout=30s", "a value").status == 201
         command = [
             sys.executable,
             "-m",
@@ -51,6 +54,7 @@ def test_its_command_defines_a_check_and_its_nodes_show_alarms_and_reminders_onc
         assert (done.stderr, json.loads(done.stdout)["name"]) == (b"", "old/b")
         assert checks(new)["old/b"]["within_ms"] == 10_000
         wait_until(lambda: len(texts(old, "jobs/")) >= 2 and texts(old, "old/"), "the older node is reminded")
+        wait_until(lambda: texts(old, "set/") == ["a value", "no c"], "the older node keeps the alarm")
         for node in c.nodes:
             alarm, *reminders = texts(node, "jobs/")
             assert (alarm, texts(node, "old/")) == ("no a", ["no b"])
