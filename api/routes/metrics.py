@@ -170,12 +170,12 @@ def _waiters(node: Node) -> Iterator[Metric]:
 
 
 def _plans(node: Node) -> Iterator[Metric]:
-    waiting, totals = len(node.plans.waiting()), node.plans.scheduler.totals
+    (waiting, late), totals = node.plans.counts(), node.plans.scheduler.totals
     states = dict.fromkeys(get_args(State), 0)
     for status in node.checks.under("", "", node.wall_ms()):
         states[status.state] += 1
     yield metric("dayfly_series_waiting", "Names with a message for later or an expected report.", waiting)
-    yield metric("dayfly_series_late", "Names whose expected report is missing.", states["late"])
+    yield metric("dayfly_series_late", "Checks that are late or have failed.", late)
     yield metric("dayfly_checks", "Checks of the cluster, by their state.", states, "state")
     yield metric("dayfly_planned_total", "Messages for later, by what this node did.", totals, "result")
 

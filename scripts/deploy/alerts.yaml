@@ -79,13 +79,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Expected reports that are missing in {{ $labels.job }}: {{ $value }}."
-
-      - alert: DayflyReportFailed
-        expr: max by (job) (dayfly_checks{state="failed"}) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "Checks whose last report is a failure in {{ $labels.job }}: {{ $value }}."
+          summary: "Checks that are late or have failed in {{ $labels.job }}: {{ $value }}."
 
       - alert: DayflyOverloaded
         expr: dayfly_loop_lag_seconds > 0.5

@@ -73,22 +73,8 @@ tests:
         eval_time: 3m
         exp_alerts:
           - exp_labels: {severity: warning, job: dayfly}
-            exp_annotations: {summary: "Expected reports that are missing in dayfly: 2."}
+            exp_annotations: {summary: "Checks that are late or have failed in dayfly: 2."}
       - {alertname: DayflyReportLate, eval_time: 8m, exp_alerts: []}
-
-  - name: a job fails, and is then paused
-    interval: 1m
-    input_series:
-      - {series: 'dayfly_checks{job="dayfly", instance="a", state="failed"}', values: "0 1x4 0x4"}
-      - {series: 'dayfly_checks{job="dayfly", instance="b", state="failed"}', values: "0 1x4 0x4"}
-      - {series: 'dayfly_checks{job="dayfly", instance="a", state="paused"}', values: "0x5 1x4"}
-    alert_rule_test:
-      - alertname: DayflyReportFailed
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: dayfly}
-            exp_annotations: {summary: "Checks whose last report is a failure in dayfly: 1."}
-      - {alertname: DayflyReportFailed, eval_time: 8m, exp_alerts: []}
 
   - name: a node does not catch up
     interval: 1m

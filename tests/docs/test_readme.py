@@ -55,7 +55,7 @@ def test_the_commands_work_when_typed_twice(nodes: Cluster, installed: Installed
     for _ in range(2):
         output = run("\n".join(lines), nodes, installed)
         assert "the build is green" in output
-        assert "the router is upstairs" in output
+        assert "21.5" in output
     stored = {record["id"]: record["raw"] for record in nodes.nodes[0].get("/v1/records")["records"]}
     assert "LICENSE" in stored
     waiting = nodes.nodes[0].get("/v1/series?waiting=1")["series"]
@@ -68,7 +68,7 @@ def test_the_commands_work_when_typed_twice(nodes: Cluster, installed: Installed
         stdout=subprocess.PIPE,
     ) as process:
         assert process.stdout is not None
-        assert b"the router is upstairs" in process.stdout.readline()
+        assert b"21.5" in process.stdout.readline()
         process.terminate()
 
 
@@ -96,10 +96,10 @@ def test_a_node_is_set_up_and_a_token_posts_until_it_is_revoked(installed: Insta
             wait_until(lambda: '"node up"' in log.read_text(), "the node is up")
             wait_until(lambda: type_in("curl -s 127.0.0.1:8080/readyz") == "ready\n", "the node is ready")
             assert type_in(invite).startswith("dayfly join ")
-            (block,) = [block for block in blocks("sh") if block.startswith("token=")]
+            (block,) = [block for block in blocks("sh") if "token=" in block]
             for _ in range(2):
-                output = type_in(block + block.splitlines()[1])
-                assert (output.count('"message":"done"'), '"http":401' in output) == (1, True), output
+                output = type_in(block + block.splitlines()[2])
+                assert (output.count("OK"), "auth-required" in output) == (1, True), output
             output = installed.run("python", *PATIENT_DOCTOR, "--no-multicast", folder=tmp_path, **home)
             found = map(json.loads, output.splitlines())
             # No second machine is there yet to report this one.

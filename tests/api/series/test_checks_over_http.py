@@ -74,7 +74,7 @@ async def test_a_wrong_definition_changes_nothing_but_its_failure_is_posted(pass
         assert await heard(it) == [(str(number), "command-failed") for number in range(len(rows))]
         assert {"state": "failed", "within_ms": 60_000}.items() <= (await check_of(it)).items()
         metrics = (await ask(it, "GET", "/metrics")).body.decode().splitlines()
-        assert {'dayfly_checks{state="failed"} 1.0', "dayfly_series_late 0.0"} <= set(metrics)
+        assert {'dayfly_checks{state="failed"} 1.0', "dayfly_series_late 1.0"} <= set(metrics)
 
         for _ in range(2):  # the name is no check, and the client repeats itself
             await refused(
