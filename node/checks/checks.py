@@ -313,8 +313,8 @@ class Checks:
                 self.due.clear(name)
                 continue
             ringing = self._ringing(status)
-            at_ms = ringing.settled_ms(horizon_ms, wall_ms) if status.rung is None else horizon_ms
-            if (at_ms := max(at_ms, status.report.due_at, status.paused_until)) > horizon_ms:
+            at_ms = max(ringing.settled_ms(horizon_ms, wall_ms), status.report.due_at, status.paused_until)
+            if at_ms > horizon_ms:
                 self.due.set(name, at_ms)
                 continue
             self.due.set(name, wall_ms + RETRY_MS)

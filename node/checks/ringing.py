@@ -49,14 +49,13 @@ class Ringing(NamedTuple):
     def settled_ms(self, horizon_ms: int, wall_ms: int) -> int:
         """Return which time the horizon must reach before this node rings.
 
-        The horizon lags by up to a ping interval, and differently on each node. If a step lies between it and
-        this node's clock, a peer may have taken that step already, so this node waits for it.
+        The horizon lags by up to a ping interval, and differently on each node. If a step or a reminder lies
+        between it and this node's clock, a peer may be past that already, so this node waits for new pings.
+        With a greater lag, that wait might never end.
         """
-        ours, theirs = self.rung_at(wall_ms), self.rung_at(horizon_ms)
-        is_moved = not ours.is_reminder and ours.time_stamp != theirs.time_stamp
-        if not is_moved or wall_ms - horizon_ms > self._step_ms // 2:  # or else the wait might never end
-            return horizon_ms
-        return max(ours.time_stamp, self.report.due_at + self.life_ms - self._step_ms + 1)
+        lag_ms_max = min(self._step_ms, self.check.schedule.remind_ms or self._step_ms) // 2
+        is_unsure = wall_ms - horizon_ms <= lag_ms_max and self.rung_at(wall_ms) != self.rung_at(horizon_ms)
+        return wall_ms if is_unsure else horizon_ms
 
     @property
     def _step_ms(self) -> int:

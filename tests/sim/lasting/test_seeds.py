@@ -15,6 +15,7 @@ def test_no_alarm_is_lost_and_no_report_undoes_a_pause_or_a_retraction(seed):
     Run(seed).run()
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+# In seed 300, a check is resumed just after a reminder would have been due.
+@pytest.mark.parametrize("seed", [*SEEDS, pytest.param(300, marks=pytest.mark.heavy, id="resumed")])
 def test_without_faults_each_notice_comes_exactly_once(seed):
     CalmRun(seed).run()
