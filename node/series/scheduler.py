@@ -275,7 +275,8 @@ class Scheduler:
             message = self._store.get(old.id, wall_ms)
             if message is not None and self.is_false(message):
                 self._false.append(message)
-        if self._false or min(copy_ms, plan.due_at if plan.raw else inf) < self._wake_ms:
+        # After a suspend, `_wake_ms` has passed although the driver still sleeps.
+        if self._false or min(copy_ms, plan.due_at if plan.raw else inf) < max(self._wake_ms, wall_ms + 1):
             self.on_change()
         return True
 

@@ -10,7 +10,8 @@ COUNT = int(os.environ.get("CHECK_SEEDS", "20"))
 SEEDS = [0, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(1, COUNT))]
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+# In seed 63, a value is reported just after a suspend and just before a power cut.
+@pytest.mark.parametrize("seed", [*SEEDS, pytest.param(63, marks=pytest.mark.heavy, id="woken")])
 def test_no_alarm_is_lost_and_no_report_undoes_a_pause_or_a_retraction(seed):
     Run(seed).run()
 
