@@ -30,7 +30,9 @@ def ignored_for_checks(params: NtfyParams, series: str) -> str:
     if is_report(params, series):
         names = [name for name in ("cron", "grace", "tz", "remind", "values") if name in params.query]
         return f"`{names[0]}` was ignored; only PUT /v1/series/NAME takes it" if names else ""
-    if name := "back" if params.value("back") else "failure" if params.value("failure") else "":
+    if name := next(
+        (name for name in ("back", "failure") if params.value(name)), "cron" * ("cron" in params.query)
+    ):
         return f"`{name}` was ignored, and no check is defined; post to /TOPIC/NAME?in=26h&back=TEXT"
     return ""
 

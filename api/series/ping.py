@@ -146,6 +146,10 @@ async def _find(node: Node, targets: list[Target], may_create: bool) -> tuple[Ta
         raise Problem("not-found", f"there is no check {allowed[-1].name!r}; {fix}")
     if not (bare := targets[-1].name.strip("/")) or _SUFFIX.fullmatch(bare):  # as from `/v1/ping/$UNSET/fail`
         raise Problem("bad-id", "the path has no name; write /v1/ping/NAME, and then the suffix")
+    parent, _, last = bare.rpartition("/")
+    if grant.may_post(parent) and checks.definition(parent):  # a mistyped failure must not count as a success
+        fix = "write fail, start, log or an exit code, or define the longer name with dayfly expect"
+        raise Problem("bad-request", f"{last[:40]!r} is no suffix for the check {parent!r}; {fix}")
     grant.require_post(targets[-1].name)  # a check named `NAME/fail` would take failures for successes
     return targets[-1], None
 

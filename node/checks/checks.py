@@ -3,6 +3,8 @@
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge
+from itertools import takewhile
+from math import inf
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -156,8 +158,9 @@ class Checks:
     def was_told(self, status: Status, wall_ms: int) -> bool:
         """Whether an alarm or a failure was posted since the last success, so that a recovery is due."""
         pauses = self.pauses.over(status.name, wall_ms).values()
-        is_held = any(pause.since <= status.report.planned for pause in pauses)
-        return status.rung is not None or (status.report.has_failed and not is_held)
+        paused_ms = min((pause.since for pause in pauses), default=inf)
+        failures = takewhile(lambda result: result[1] == "failed", reversed(status.report.results))
+        return status.rung is not None or any(time_ms < paused_ms for time_ms, _ in failures)
 
     def _report(self, name: str, check: Check) -> Report:
         """A definition counts as a report if the one that was written with it has not arrived."""
@@ -269,7 +272,10 @@ class Checks:
     def plan_for(self, value: Record, status: Status, wall_ms: int) -> Plan | None:
         """Return the plan for a value that is a report, and queue the recovery if one is due."""
         name, check, at = status.name, status.check, value.time_stamp
-        if not check.schedule.values or ending_of(value) or is_notice(value):
+        if not check.schedule.values or ending_of(value):
+            return None
+        if is_notice(value):
+            self.warn(value, f"this is no report of {name}, because it has a tag that nodes give to notices")
             return None
         if self.was_told(status, wall_ms):
             self.drafts.append(messages.recovery(name, check, at - 1))

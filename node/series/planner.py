@@ -35,8 +35,8 @@ class Scheduled(NamedTuple):
     """A stored plan. Acknowledge it to the client only when all `records` are safe.
 
     The last record holds the plan, or its message if that is sent already. Before it comes the text `back` or
-    `failure`, if one was posted. For a repeated failure, that text is the only record. A warning for the client
-    is in `Checks.warnings`, under the digest of the last record.
+    `failure`, if one was posted. For a repeated failure, that text is the only record. A warning for the
+    client is in `Checks.warnings`, under the digest of the last record.
     """
 
     plan: Plan
@@ -137,7 +137,11 @@ class Planner:
             return value
         if back:
             tags = [MISSING_TAG] * (lasting is not None) + [FAILED_TAG] * bool(failure)
-            posted = replace(posted, attributes=tagged(attributes, *tags)) if tags else posted
+            # The tags say whether this report has failed, so the client's own must not.
+            own = {name: text for name, text in attributes.items() if name != "tags"} | own_attributes(
+                attributes
+            )
+            posted = replace(posted, attributes=tagged(own, *tags)) if tags else posted
         # The plan ranks after `back`, which would otherwise replace it.
         plan = self._make(name, posted, planned + (value is not None), due_ms, wall_ms, expects=bool(back))
         if isinstance(plan, Submission):

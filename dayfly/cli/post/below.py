@@ -3,9 +3,8 @@
 import time
 from collections.abc import Callable, Iterator
 from copy import copy
-from functools import partial
 
-from node.client import Client, NodeRefused, Series
+from node.client import Client, NodeRefused
 from node.client.request import PAUSE_S, NodeAddress, NodeResponse
 from node.client.series import OLD_NODE
 from validator.series import name_in
@@ -17,10 +16,10 @@ def asking_first(client: Client, address: NodeAddress) -> Client:
     return moved
 
 
-def waiting_below(client: Client, prefix: str) -> list[Series]:
-    """Return the names that have a check or a message for later."""
+def waiting_below(client: Client, prefix: str) -> list[str]:
+    """Return the names that have an alarm or a message for later."""
     try:
-        return [*client.series(prefix=prefix, waiting=True)]
+        return [row.name for row in client.series(prefix=prefix, waiting=True)]
     except NodeRefused as refused:
         if refused.code != OLD_NODE:
             raise
@@ -43,7 +42,7 @@ def retract_below(
         ]
         for _, id, name in sorted(listed):
             if name not in spared and id not in done:
-                response = paced(partial(retract, client, id))
+                response = _paced(retract, client, id)
                 client = asking_first(client, response.address)
                 done.add(id)
                 yield name, response
@@ -51,10 +50,10 @@ def retract_below(
             return
 
 
-def paced(ask: Callable[[], NodeResponse]) -> NodeResponse:
+def _paced(retract: Callable[[Client, str], NodeResponse], client: Client, id: str) -> NodeResponse:
     while True:
         try:
-            return ask()
+            return retract(client, id)
         except NodeRefused as refused:
             if refused.code != "too-many":
                 raise

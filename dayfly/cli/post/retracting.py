@@ -4,7 +4,6 @@ import json
 import sys
 from collections import Counter
 from datetime import datetime
-from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -14,7 +13,7 @@ import msgspec
 from dayfly.cli.lookup import plain_record
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
 from dayfly.cli.peer_words import tell_lost
-from dayfly.cli.post.below import asking_first, paced, retract_below, waiting_below
+from dayfly.cli.post.below import asking_first, retract_below, waiting_below
 from dayfly.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query
 from dayfly.cli.records import now_ms
 from node.client import Client, NodeRefused, NodeUnreachable, Reach, Receipt, ReceivedRecord, Series
@@ -53,7 +52,7 @@ def retract(
     dayfly retract project/
 
     A name loses all its values or versions, its plan and its check. With a slash at the end, every file,
-    text, value and check below it is retracted. A name with a message for later stays, with exit code 1.
+    text and value below it is retracted; checks and messages for later stay, and the exit code is then 1.
 
     Whoever has read the text still has it. The id cannot be used again until the time that the command
     prints. The name of a series can get a new value at once.
@@ -109,20 +108,15 @@ def _retract_folder(
 ) -> bool:
     """Return False if nothing is below `prefix`.
 
-    Each check that ends is named, also in a pipe: a mistake would go unnoticed until it fails to ring.
+    Checks and plans stay: an alarm that is cancelled by mistake goes unnoticed until it fails to ring.
     """
-    rows, counts = waiting_below(client, prefix), Counter[str]()
-    waiting, checks = [row.name for row in rows if not row.check], [row for row in rows if row.check]
+    waiting, counts = waiting_below(client, prefix), Counter[str]()
     reach, is_partial = cast("Reach | None", None), False
 
     def ask(client: Client, id: str) -> NodeResponse:
         return _ask_retract(client, id, key_file, {} if is_partial else query)  # one timeout is enough
 
     try:
-        for row in checks:
-            ended = paced(partial(_ask_retract_series, client, row, {} if is_partial else query, as_json))
-            reach = msgspec.convert(ended.decode(dict[str, Any]).get("reach"), Reach | None) or reach
-            is_partial |= ended.status == 202
         for name, response in retract_below(client, prefix, {*waiting}, ask):
             counts[name] += 1
             reach = response.decode(Receipt).reach or reach
@@ -146,7 +140,7 @@ def _retract_folder(
         end_partial(reach, query["wait"], "have deleted the folder")
     if waiting:
         sys.exit(EXIT_REFUSED)
-    return bool(counts or checks)
+    return bool(counts)
 
 
 def _is_of(name: str, record: ReceivedRecord) -> bool:
@@ -175,31 +169,21 @@ def _as_series(client: Client, name: str) -> tuple[bool | None, Series | None]:
 
 
 def _retract_series(client: Client, state: Series, query: dict[str, str | None], as_json: bool) -> None:
-    response = _ask_retract_series(client, state, query, as_json)
-    shown = response.decode(dict[str, Any])
+    with SeriesRequests(client.ask, now_ms).ask_retract(state.name, query) as response:
+        shown = response.decode(dict[str, Any])
     reach: Reach | None = msgspec.convert(shown.get("reach"), Reach | None)
+    if wants_json(as_json):
+        click.echo(json.dumps(shown | {"check_ended": True} if state.check else shown))
+    else:
+        what = "; it is no longer watched" if state.check else " and any plan"
+        click.echo(f"{plain(state.name)}  retracted, with all values{what}{reached(reach)}")
+    if names := ", ".join(shown.get("unconfirmed") or ()):
+        tell(f"warning: not confirmed by {names}; {state.name} may ring there until they have linked")
     tell_lost(reach, "may still serve the values")
     if reach is not None and response.status == 202:
         end_partial(reach, query["wait"], "have deleted the values")
     if reach is None and query["wait"] is not None:
         end("the node has retracted the series, but did not confirm that others have", EXIT_PARTIAL)
-
-
-def _ask_retract_series(
-    client: Client, state: Series, query: dict[str, str | None], as_json: bool
-) -> NodeResponse:
-    """Retract the name, and print the answer."""
-    with SeriesRequests(client.ask, now_ms).ask_retract(state.name, query) as response:
-        shown = response.decode(dict[str, Any])
-    if wants_json(as_json):
-        click.echo(json.dumps(shown | {"check_ended": True} if state.check else shown))
-    else:
-        what = "; it is no longer watched" if state.check else " and any plan"
-        reach = reached(msgspec.convert(shown.get("reach"), Reach | None))
-        click.echo(f"{plain(state.name)}  retracted, with all values{what}{reach}")
-    if names := ", ".join(shown.get("unconfirmed") or ()):
-        tell(f"warning: not confirmed by {names}; {state.name} may ring there until they have linked")
-    return response
 
 
 def _ask_retract(

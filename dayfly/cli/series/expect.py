@@ -48,7 +48,13 @@ class _WithCommand(click.Command):
         if "--" in args:
             at = args.index("--")
             args, ctx.meta[_COMMAND] = args[:at], args[at + 1 :]
-        return super().parse_args(ctx, args)
+        try:
+            return super().parse_args(ctx, args[:])
+        except click.BadOptionUsage as error:
+            if not ctx.meta.get(_COMMAND) or error.option_name != args[-1]:
+                raise
+            ctx.meta[_MISTAKE] = error.message  # as from `--tz $UNSET --`
+            return super().parse_args(ctx, args[:-1])
 
     def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
         return [*super().collect_usage_pieces(ctx), "[-- COMMAND...]"]
@@ -110,8 +116,12 @@ def expect(name: str, words: tuple[str, ...], client: Client, as_json: bool, **d
     if command == []:
         end("there is no command after --", EXIT_USAGE)
     # Without its `--`, a command would be reported as a success, and never run.
-    if len(words) > 1 or (command is None and text and _is_program(text)):
+    if command is None and (len(words) > 1 or (text and _is_program(text))):
         end("write -- before a command, and quotes around the text of the alarm", EXIT_USAGE)
+    if len(words) > 1:
+        context.meta.setdefault(
+            _MISTAKE, "write quotes around a cron expression, and around the alarm's text"
+        )
     _deferred(text_to_send, context, context.command.params[1], text)
     report = partial(client.expect, name, raw=text, **definition)
     if command is None:

@@ -95,6 +95,7 @@ async def test_only_a_name_that_never_had_a_check_is_created():
         assert [await ping(it, f"{nameless}?create=1") for nameless in ("/", "/fail", "/1")] == [400] * 3
         answer = await it.ask("POST /v1/ping/a/fail?create=1", ADMIN)
         assert (answer.status, answer.body, await ping(it, "a?create=1")) == (201, b"Created", 200)
+        assert await ping(it, "a/FAIL?create=1") == 400
         assert posted(it) == ["a failed", "a reports again"]
         assert status(it, "a").check.schedule.within_ms == 25 * 3_600_000
         await define(it, "disks/1")

@@ -87,6 +87,8 @@ def test_cron_takes_the_zone_of_the_command_or_asks_for_one(run, client):
     [
         ("--cron", "61 * * * *"),
         ("--cron", "@daily", "--tz", "Mars/Olympus"),
+        ("--cron", "30", "2", "*", "*", "*"),
+        ("--cron", "@daily", "--tz"),
         ("--within", "400d"),
         ("--within", ""),
         ("--within", "2h", "--ttl", "soon"),
@@ -138,9 +140,9 @@ def test_list_get_and_doctor_show_checks_and_retract_ends_them(run, node, client
     (found,) = (each for each in run("doctor", "--no-multicast").lines if each["check"] == "checks")
     assert found["found"].startswith("failed: ")
     assert "no longer watched" in on_terminal("retract", "shown/quiet", "--node", node.url)
-    done = run("retract", "shown/")
-    assert [each["name"] for each in done.lines if "check_ended" in each] == ["shown/broken", "shown/nightly"]
-    assert (done.code, [*client.series(prefix="shown/")]) == (0, [])
+    assert run("retract", "shown/broken").lines[0]["check_ended"]
+    assert run("retract", "shown/").code == 1
+    assert [row.name for row in client.series(prefix="shown/")] == ["shown/nightly"]
 
 
 @heavy

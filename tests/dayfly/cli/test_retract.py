@@ -45,9 +45,9 @@ def test_a_folder_goes_with_all_versions_and_needs_its_slash(client, retract):
     assert retract("p/").code == 0
 
 
-def test_a_message_for_later_below_a_folder_stays_and_is_named(client, retract):
+def test_an_alarm_below_a_folder_stays_and_is_named(client, retract):
     send(client, "backups/a")
-    client.schedule("x", delay="1h", name="backups/nightly")
+    client.expect("backups/nightly", "1h")
     done = retract("backups/")
     assert (done.code, "backups/nightly" in done.err, ids(client, "backups/")) == (1, True, [])
     assert [row.name for row in client.series(prefix="backups/", waiting=True)] == ["backups/nightly"]

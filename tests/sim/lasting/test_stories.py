@@ -298,3 +298,17 @@ def test_the_last_ten_results_reach_all_nodes_and_outlast_a_crash():
     for hosts in (cluster.first, cluster.blackout(1)):
         assert [host.status(NAME).report.results for host in hosts] == [results[2:]] * 2
     assert states(cluster) == {"failed"}
+
+
+def test_a_failure_from_before_a_pause_gets_its_recovery():
+    cluster = CheckCluster((0,))
+    (a,) = cluster.first
+    cluster.define(a, NAME, every(600))
+    check = a.scheduler.checks.definition(NAME)
+    a.plans.report(NAME, check, "broken")
+    cluster.run(1)
+    cluster.hold(a, NAME, 100)
+    for failure in ("still broken", ""):
+        cluster.run(1)
+        a.plans.report(NAME, check, failure)
+    assert [value.raw for value in a.values.history(NAME)] == [check.back, "broken"]
