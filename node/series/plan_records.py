@@ -4,17 +4,25 @@ A plan's text is in its first record and in each copy. Such a record is *kept* u
 plan or its message is retracted. It then moves to `to_erase`, and the scheduler replaces it with a tombstone.
 A renewal erases nothing, because tombstones would outlive the short first records. The records of a plan that
 can still fire are never erased.
+
+Most records belong to reports that were renewed in time. Their messages never exist, so only a cancel can
+erase them, and they are kept packed: as objects they would take half as much memory as the store does.
 """
 
 from collections import deque
 from dataclasses import dataclass, field
+from struct import Struct
 from typing import Final, NamedTuple
 
 from node.series.plan import Plan
 from validator import Record
+from validator.series import PLAN_PREFIX
 
 # After a start, the journal keeps an expired row for ten minutes, in case the clock is wrong.
 LINGER_MS: Final = 11 * 60_000
+
+# The id of a plan's first record without its prefix, its time stamp, and `forget_ms`.
+_PACKED: Final = Struct("<24sQQ")
 
 
 class PlanRecord(NamedTuple):
@@ -31,6 +39,12 @@ class PlanRecord(NamedTuple):
 class _Name:
     cancelled_ms: int = -1
     kept: dict[str, PlanRecord] = field(default_factory=dict[str, PlanRecord])  # by id, in order of arrival
+    renewed: bytearray = field(default_factory=bytearray)  # of `_PACKED`, in order of arrival
+    last_report: tuple[PlanRecord, int] | None = None  # the first record of the newest, and its due time
+
+    def unpacked(self) -> list[PlanRecord]:
+        rows = _PACKED.iter_unpack(self.renewed)
+        return [PlanRecord(PLAN_PREFIX + id.decode(), at, at, "", forget_ms) for id, at, forget_ms in rows]
 
 
 class PlanRecords:
@@ -44,12 +58,15 @@ class PlanRecords:
 
     def ids(self, name: str) -> list[str]:
         """Return the ids of the kept records of all plans of a name."""
-        return list(self._names[name].kept) if name in self._names else []
+        entry = self._names.get(name) or _Name()
+        return [*(each.id for each in entry.unpacked()), *entry.kept]
 
     def add(self, record: Record, plan: Plan, wall_ms: int, *, is_leftover: bool) -> None:
         entry = self._entry(plan.name)
         while (oldest := next(iter(entry.kept.values()), None)) and oldest.forget_ms <= wall_ms:
             self._forget(entry, oldest)
+        while entry.renewed and _PACKED.unpack_from(entry.renewed)[2] <= wall_ms:
+            del entry.renewed[: _PACKED.size]
         if record.id in entry.kept:
             return
         forget_ms = max(record.ends_at(self._ttl_ms), wall_ms) + LINGER_MS
@@ -60,12 +77,26 @@ class PlanRecords:
         entry.kept[record.id] = held
         if (last := self._by_message.get(plan.id)) is None or last[1].forget_ms <= forget_ms:
             self._by_message[plan.id] = entry, held
+        if plan.expects and len(record.id.encode()) == len(PLAN_PREFIX) + 24:
+            self._renew(entry, held, plan.due_at)
+
+    def _renew(self, entry: _Name, held: PlanRecord, due_at: int) -> None:
+        last, last_due_at = entry.last_report or (held, 0)
+        if last.planned < held.planned < last_due_at and last.id in entry.kept:
+            self._forget(entry, last)
+            entry.renewed += _PACKED.pack(
+                last.id[len(PLAN_PREFIX) :].encode(), last.time_stamp, last.forget_ms
+            )
+        if last.planned <= held.planned:
+            entry.last_report = held, due_at
 
     def cancel(self, name: str, planned: int) -> None:
         """Queue for erasure the records of the plans up to this rank, also those that arrive later."""
         entry = self._entry(name)
         if planned > entry.cancelled_ms:
             entry.cancelled_ms = planned
+            entry.kept = {each.id: each for each in entry.unpacked()} | entry.kept
+            entry.renewed.clear()
             self._queue(entry, [each for each in entry.kept.values() if each.planned <= planned])
 
     def retract(self, message_id: str) -> None:
