@@ -38,6 +38,9 @@ from node.media.videos import Videos
 from node.members.driver import enrolment_of, run_monitor
 from node.members.monitor import Monitor
 from node.new_name import new_name
+from node.notify.driver import run_forwarder, url_error
+from node.notify.forwarder import Forwarder
+from node.notify.line import Parts
 from node.replica import StoreReplica
 from node.series.driver import run_scheduler
 from node.series.planner import Planner
@@ -144,6 +147,8 @@ class Node(StoreReplica):
             self.cluster.registry.use_disk(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
         self.plans = self._make_planner()
         self.checks = self.plans.scheduler.checks
+        parts = Parts(self.id.hex(), self.name, config.cluster, store, admission, self.checks, config.ttl_ms)
+        self.forwarder = Forwarder(self.cluster.registry.table, parts, url_error)
         self.cluster.on_link_up = self._saved_peers.linked.notify
         self.cluster.on_forget = self._saved_peers.forget
         self.waiters = Waiters(self.cluster, clock)
@@ -166,6 +171,9 @@ class Node(StoreReplica):
         scheduler = Scheduler(*parts, expired, registry.table, registry.write)
         registry.listeners.append(scheduler.on_entries)
         return Planner(scheduler, store, self.admission, self.series, self.wall_ms)
+
+    def now(self) -> Now:
+        return self._clock()
 
     @property
     def ready(self) -> bool:
@@ -197,6 +205,7 @@ class Node(StoreReplica):
                 nursery.start_soon(self._sweep)
                 nursery.start_soon(run_scheduler, self.plans.scheduler, self.cluster, self._clock)
                 nursery.start_soon(self._run_monitor)
+                nursery.start_soon(run_forwarder, self.forwarder, self.cluster, self.bus, self._clock)
                 nursery.start_soon(self.clock_watch.run)
                 nursery.start_soon(self._saved_peers.keep, self.cluster.addresses)
                 nursery.start_soon(self._saved_peers.keep_callers, self.cluster.has_callers)

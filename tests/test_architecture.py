@@ -60,6 +60,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "cluster/tables": ("service",),
     "cluster/tokens": ("service",),
     "node/checks": (),
+    "node/notify": ("driver", "destinations"),
     "node/members": ("driver",),
     "node/inputs": (),
     "node/series": ("driver",),

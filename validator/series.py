@@ -27,6 +27,8 @@ WHOLE: Final = "//"
 
 # The ids of plans (node/series/plan.py), with the version of their format.
 PLAN_PREFIX: Final = ".later/plan-v1/"
+# The ids of the notes of forwarding (node/notify/notes.py).
+NOTIFY_PREFIX: Final = ".later/notify-v1/"
 
 # On a failure, and on the plan that follows it. The next report reads it there, because the failure can
 # expire before a daily job runs again.

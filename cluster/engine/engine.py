@@ -187,6 +187,11 @@ class Engine:
         self._contacts.check_pause(last, now, self.deadline_s)
         return self._contacts.snapshot(relayed=self.size > 1 + len(self._peers))
 
+    def reached(self) -> set[str]:
+        """Return the ids, in hex, of the other nodes that are linked or reached through others."""
+        nodes = (*self._peers, *self.roster.present, *(each.node_id for each in self.hyparview.others))
+        return {node.hex() for node in nodes}
+
     def totals(self) -> dict[str, int | float]:
         return {
             "pushed_total": self._dissemination.pushed_total,

@@ -96,6 +96,9 @@ class Checks:
     def definition(self, name: str) -> Check | None:
         return read_value(self._table.of_kind(CHECK).get(name), Check)
 
+    def is_expected(self, name: str) -> bool:
+        return name in self._table.of_kind(CHECK) or bool((plan := self._index.get(name)) and plan.expects)
+
     def was_ended(self, name: str) -> bool:
         return (entry := self._table.get(f"{CHECK}/{name}")) is not None and not entry.value
 

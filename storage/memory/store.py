@@ -16,10 +16,11 @@ from storage.memory.by_topic import SeqList, TopicIndex
 from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE
-from validator.series import follows_from_plan, is_member
+from validator.series import NOTIFY_PREFIX, follows_from_plan, is_member
 
 # Tombstones may exceed the limits by 1/16. Otherwise a full node would forget retractions. So may
-# what follows from an accepted plan, or it would stay silent when an alarm is due.
+# what follows from an accepted plan, or it would stay silent when an alarm is due, and so may the notes of
+# forwarding, or alerts would be repeated.
 RESERVE_PARTS = 16
 
 
@@ -259,7 +260,7 @@ class MemoryStore:
             self._dropped += over
 
     def _may_use_reserve(self, record: Record) -> bool:
-        return record.is_tombstone or follows_from_plan(record)
+        return record.is_tombstone or follows_from_plan(record) or record.id.startswith(NOTIFY_PREFIX)
 
     def _insert(self, run: Mapping[int, Record], run_bytes: int) -> None:
         if not run:

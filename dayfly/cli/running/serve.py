@@ -19,6 +19,7 @@ from dayfly.cli.running.sd_notify import notify
 from dayfly.cli.running.signals import follow_parent, follow_signals
 from node.data.open_journal import close_journal, open_journal
 from node.node import Node, system_clock
+from node.notify.driver import finish
 from node.settings.config import Config
 from node.settings.key_files import KeyFileError
 from node.system import die_with_parent, raise_open_files_max
@@ -113,6 +114,7 @@ async def _run(node: Node, stopping: trio.Event, control: Control) -> float:
             until_stop.cancel_scope.cancel()
         node.waiters.close()
         nursery.cancel_scope.deadline = trio.current_time() + NODE_STOP_S
+        await finish(node.forwarder)
         await http_stopped.wait()
         node.close()
     return nursery.cancel_scope.deadline

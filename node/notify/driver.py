@@ -1,0 +1,89 @@
+"""The trio driver of `Forwarder`."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import structlog
+import trio
+
+from cluster.pacing import LogLimit
+from cluster.protocol.engine_io import Now
+from cluster.service import ClusterService
+from eventbus import Event, EventBus, RecordStored, Wakeup
+from node.notify.forwarder import Forwarder, is_away
+from node.notify.line import Job, Line, Surroundings
+from node.notify.message import name_only
+
+_log = structlog.get_logger("dayfly.node")
+
+# A stopping node waits so long for its open requests, or the next sender would repeat them.
+FINISH_S = 1.0
+
+
+def url_error(url: str) -> str:
+    from node.notify import destinations  # a node without rules loads no HTTP client
+
+    return destinations.url_error(url)
+
+
+async def finish(forwarder: Forwarder) -> None:
+    """Call this before the node says goodbye."""
+    forwarder.is_stopping = True
+    with trio.move_on_after(FINISH_S):
+        while any(line.is_busy for line in forwarder.lines.values()):  # noqa: ASYNC110 - once, at the stop
+            await trio.sleep(0.02)
+
+
+async def run_forwarder(
+    forwarder: Forwarder, cluster: ClusterService, bus: EventBus, clock: Callable[[], Now]
+) -> None:
+    """Run until cancelled. Without rules it sleeps."""
+    parts, wakeup, limit, expired = forwarder.parts, Wakeup(), LogLimit(), dict[str, int]()
+
+    def on_events(events: Sequence[Event]) -> None:
+        if forwarder.lines and any(
+            type(e) is not RecordStored or forwarder.is_news(e.record) for e in events
+        ):
+            wakeup.notify()
+
+    def follow(_: object = None) -> None:
+        forwarder.follow(has_key=bool(cluster.security.accepted))
+        wakeup.notify()
+
+    async def carry_out(line: Line, job: Job) -> None:
+        from node.notify import destinations
+
+        send = partial(destinations.send, line.rule, cluster=parts.cluster, ttl_ms=parts.ttl_ms)
+        send = partial(send, wall_ms=lambda: clock().wall_ms, connect_s=job.connect_s)
+        refusal = await send(job.message)
+        if refusal is not None and refusal.is_about_message:
+            refusal = await send(name_only(job.message))
+        if refusal is not None and limit.allows(clock().s, line.key):
+            _log.warning("cannot forward alerts", rule=line.rule.name, reason=refusal.reason)
+        line.done(job, refusal, clock())
+        wakeup.notify()
+
+    bus.listen(on_events)
+    cluster.registry.listeners.append(follow)
+    follow()
+    async with trio.open_nursery() as nursery:
+        while True:
+            with trio.move_on_after(forwarder.wait_s(clock())):
+                await wakeup.take()
+            if cluster.is_leaving:  # the links end because this node stops
+                return
+            if not forwarder.lines:
+                continue
+            now, away = clock(), is_away(cluster.registry.machines)
+            around = Surroundings(cluster.contacts(now), cluster.engine.reached(), cluster.ready, away)
+            jobs, probe = forwarder.tick(around, now)
+            for line, job in jobs:
+                nursery.start_soon(carry_out, line, job)
+            if probe:
+                cluster.feed(probe)
+            for key, line in forwarder.lines.items():
+                if (count := line.backlog.expired - expired.get(key, 0)) and limit.allows(
+                    now.s, f"{key} lost"
+                ):
+                    expired[key] = line.backlog.expired
+                    _log.error("records expired before they were forwarded", rule=line.rule.name, count=count)

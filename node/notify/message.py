@@ -1,0 +1,95 @@
+"""What goes out, in the same form for every kind of destination."""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from node.inputs.priority import priority_level
+from validator import Record
+from validator.manifest import manifest_of
+from validator.series import name_of, tags_in
+
+TEXT_CHARS_MAX, TITLE_CHARS_MAX = 1_000, 200
+DEFAULT_PRIORITY: Final = 3
+_LINE_CHARS_MAX: Final = 100
+
+
+class Message(Struct, frozen=True):
+    """Attributes:
+    id: the same in each repeat.
+    priority: 1 to 5.
+    sequence: a later message with the same one replaces this one, where the service can do that.
+    record: None for a summary, a test, a correction or a heartbeat.
+    """
+
+    id: str
+    title: str
+    text: str
+    priority: int = DEFAULT_PRIORITY
+    tags: tuple[str, ...] = ()
+    click: str = ""
+    sequence: str = ""
+    record: Record | None = None
+
+
+class Refusal(NamedTuple):
+    """Why a message was not delivered.
+
+    Attributes:
+        pause_s: what `Retry-After` asks for.
+        is_about_message: the service might take another message.
+    """
+
+    reason: str
+    pause_s: float = 0.0
+    is_about_message: bool = False
+
+
+def own_message(id: str, text: str, title: str = "") -> Message:
+    return Message(id, title, text, sequence=id)
+
+
+def priority_in(attributes: dict[str, str]) -> int:
+    return priority_level(attributes.get("priority", "")) or DEFAULT_PRIORITY
+
+
+def message_of(record: Record) -> Message:
+    """Of a file only the name and the size go out, because its bytes may be on another node."""
+    attributes, manifest = record.attributes, manifest_of(record)
+    text = record.raw if manifest is None else f"{name_of(record)} ({manifest.size:,} bytes)"
+    return Message(
+        record.id,
+        _cut(attributes.get("title", ""), TITLE_CHARS_MAX),
+        _cut(text, TEXT_CHARS_MAX),
+        priority_in(attributes),
+        tuple(tags_in(attributes)),
+        attributes.get("click", ""),
+        name_of(record),
+        record,
+    )
+
+
+def name_only(message: Message) -> Message:
+    """Return what stands for a message that the service has refused."""
+    return Message(
+        message.id, "", message.sequence or message.id, message.priority, sequence=message.sequence
+    )
+
+
+def summary(id: str, messages: Sequence[Message], count: int) -> Message:
+    """`messages` are the most important of `count`, in the order in which to name them."""
+    lines, room = list[str](), TEXT_CHARS_MAX - 30
+    for message in messages:
+        text = f"{message.title}: {message.text}" if message.title else message.text
+        line = _cut(" ".join(text.split()), _LINE_CHARS_MAX)
+        if (room := room - len(line) - 1) < 0:
+            break
+        lines.append(line)
+    more = [f"and {count - len(lines):,} more"] if count > len(lines) else []
+    priority = max(message.priority for message in messages)
+    return Message(id, f"{count:,} messages", "\n".join(lines + more), priority, sequence=id)
+
+
+def _cut(text: str, chars_max: int) -> str:
+    return text if len(text) <= chars_max else text[: chars_max - 1] + "…"
