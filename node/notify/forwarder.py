@@ -40,7 +40,7 @@ class Forwarder:
         self._prefixes: tuple[str, ...] = ()
 
     def follow(self, *, has_key: bool) -> None:
-        """Call this when the registry has changed. Without a cluster key, anybody could have written a rule."""
+        """Call this when the registry has changed. Without a cluster key, anybody could write a rule."""
         entries = self._table.of_kind(RULE) if has_key else {}
         lines: dict[str, Line] = {}
         for key, entry in entries.items():
