@@ -1,10 +1,15 @@
 """The `http.client` set-up of all outgoing requests: to nodes, webhooks and file targets."""
 
 import http.client
+import socket
 import ssl
 from base64 import b64encode
+from contextlib import ExitStack
 from hashlib import sha256
 from urllib.parse import SplitResult, unquote_to_bytes
+
+# How long one of a name's several addresses may be silent before the next is tried.
+ADDRESS_S = 2.0
 
 
 def http_connection(
@@ -15,9 +20,43 @@ def http_connection(
     Without `context`, it trusts the system's certificates. Raises ValueError for an invalid port.
     """
     host = url.hostname or ""
-    if url.scheme.endswith("https"):
-        return http.client.HTTPSConnection(host, url.port or 443, timeout=timeout_s, context=context)
-    return http.client.HTTPConnection(host, url.port or 80, timeout=timeout_s)
+    connection = (
+        http.client.HTTPSConnection(host, url.port or 443, timeout=timeout_s, context=context)
+        if url.scheme.endswith("https")
+        else http.client.HTTPConnection(host, url.port or 80, timeout=timeout_s)
+    )
+    connection._create_connection = _connect  # type: ignore[attr-defined]
+    return connection
+
+
+def _connect(address: tuple[str, int], timeout_s: float, source: tuple[str, int] | None) -> socket.socket:
+    """Like `socket.create_connection`, which would wait all of `timeout_s` for a machine that is off.
+
+    A silent address gets the rest of its time after the others have failed, since it may just be slow.
+    """
+    found = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)
+    first_s = min(ADDRESS_S, timeout_s) if len(found) > 1 else timeout_s
+    error = OSError(f"{address[0]} has no address")
+    for wait_s in filter(None, (first_s, timeout_s - first_s)):
+        silent = []
+        for each in found:
+            family, kind, protocol, _, where = each
+            try:
+                with ExitStack() as undo:
+                    sock = undo.enter_context(socket.socket(family, kind, protocol))
+                    sock.settimeout(wait_s)
+                    if source:
+                        sock.bind(source)
+                    sock.connect(where)
+                    sock.settimeout(timeout_s)
+                    undo.pop_all()
+                    return sock
+            except OSError as failed:
+                error = failed
+                if isinstance(failed, TimeoutError):
+                    silent.append(each)
+        found = silent
+    raise error
 
 
 def unverified_context() -> ssl.SSLContext:

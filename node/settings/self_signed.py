@@ -34,6 +34,11 @@ def host_names(hostname: str) -> list[str]:
     return [name for name in dict.fromkeys((full, short, f"{short}.local")) if _DNS_NAME.fullmatch(name)]
 
 
+def can_hold(host: str) -> bool:
+    """Return whether a certificate can have this name or address."""
+    return any(True for _ in _general_names([host]))
+
+
 def new_private_key() -> bytes:
     """Return PEM. P-256, because browsers take no Ed25519."""
     return ec.generate_private_key(ec.SECP256R1()).private_bytes(

@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import urlsplit
 
 import ifaddr
 
@@ -83,19 +84,21 @@ def write_setup(
     *,
     force: bool = False,
     files: Mapping[str, bytes] | None = None,
+    hosts: Sequence[str] = (),
 ) -> Setup:
     """Raises SetupError, or ConfigError for a wrong setting.
 
     Args:
         settings: by their keys in `dayfly.toml`. They win over those of a set-up.
         files: the contents of further secret files, by the key of the setting that is to name each.
+        hosts: names for clients, besides the machine's own.
     """
     file = check_setup(force=force)
     with _changing(file.parent), ExitStack() as undo:
         check_setup(force=force)  # again, under the lock
         folder, data_dir = _unused(file.parent / "keys"), _unused(data_folder() / "node")
         extra = {key: key.removesuffix("_file").replace("_", "-") for key in files or {}}
-        table = {**_closed(folder, data_dir), **{key: str(folder / name) for key, name in extra.items()}}
+        table = _closed(folder, data_dir, hosts) | {key: str(folder / name) for key, name in extra.items()}
         draft = file.parent / "keys.partial"
         system.remove_folder(draft)  # of a killed run
         draft.mkdir(0o700)
@@ -151,7 +154,7 @@ def _watching(wanted: Value | None, validator: Value | None) -> Watching:
     return Watching(USUAL_DOWN_AFTER, "because it has no battery")
 
 
-def _closed(folder: Path, data_dir: Path) -> dict[str, Value]:
+def _closed(folder: Path, data_dir: Path, hosts: Sequence[str]) -> dict[str, Value]:
     return {
         "private": True,
         "lan": True,
@@ -160,7 +163,7 @@ def _closed(folder: Path, data_dir: Path) -> dict[str, Value]:
         "http_cert": str(folder / CERTIFICATE_FILE),
         "http_key": str(folder / PRIVATE_KEY_FILE),
         "http_plain": True,
-        "http_host": host_names(socket.gethostname()),
+        "http_host": list(dict.fromkeys([*host_names(socket.gethostname()), *hosts])),
     }
 
 
@@ -205,6 +208,12 @@ def own_hosts(config: Config) -> list[str]:
     # No URL can name a link-local IPv6 address, which has a scope.
     addresses = [ip if isinstance(ip, str) else ip[0] for ip in ips if isinstance(ip, str) or not ip[2]]
     return [*host_names(socket.gethostname()), *sorted(config.http_host), *addresses]
+
+
+def shared_hosts(config: Config, name: str = "") -> list[str]:
+    """Return the names in `http_host` that do not belong to this machine, whose node is called `name`."""
+    proxy = (urlsplit(config.public_url).hostname or "").removesuffix(".")
+    return sorted(config.http_host - {*host_names(socket.gethostname()), *host_names(name), proxy})
 
 
 @contextmanager

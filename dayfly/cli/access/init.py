@@ -37,6 +37,13 @@ def checked_flags(given: Mapping[str, str | None]) -> dict[str, str]:
 @click.option("--cluster", metavar="NAME", help="Name of the cluster.  [default: dayfly]")
 @click.option("--name", metavar="NAME", help="Name of this node.  [default: the host's]")
 @click.option("--http", metavar="HOST:PORT", help="Address for clients.  [default: [::]:8080]")
+@click.option(
+    "--http-host",
+    "hosts",
+    multiple=True,
+    metavar="NAME",
+    help="A host name for all nodes, such as one with several addresses in DNS. `join` passes it on.",
+)
 @click.option("--peer", metavar="HOST:PORT", help="Address for other nodes.  [default: [::]:7946]")
 @click.option("--ttl", metavar="DURATION", help="How long a record lives.  [default: 24h]")
 @down_after_option
@@ -44,7 +51,7 @@ def checked_flags(given: Mapping[str, str | None]) -> dict[str, str]:
 @click.option(
     "--certificate", is_flag=True, help="Only renew the certificate, for this machine's present addresses."
 )
-def init(force: bool, certificate: bool, **given: str | None) -> None:
+def init(force: bool, certificate: bool, hosts: tuple[str, ...], **given: str | None) -> None:
     """Set up the first node of a closed cluster.
 
     It writes a cluster key, a certificate and dayfly.toml into your folders. `dayfly up` then needs no flag:
@@ -54,16 +61,27 @@ def init(force: bool, certificate: bool, **given: str | None) -> None:
     from node.settings.setup import SetupError, write_setup
 
     settings = checked_flags(given)
-    if certificate and (force or settings):
+    if certificate and (force or settings or hosts):
         end("--certificate changes nothing else; give it alone", EXIT_USAGE)
+    names = [_checked_host(host) for host in hosts]
     try:
         if certificate:
             _renew()
             return
-        setup = write_setup([ClusterKey(secrets.token_bytes(SECRET_BYTES))], settings, force=force)
+        key = ClusterKey(secrets.token_bytes(SECRET_BYTES))
+        setup = write_setup([key], settings, force=force, hosts=names)
     except SetupError as error:
         end(str(error), EXIT_REFUSED)
     report(setup, "This machine is set up. Only clients with a token can read and post.")
+
+
+def _checked_host(text: str) -> str:
+    from node.settings.self_signed import can_hold
+
+    checked_flags({"http_host": text})
+    if not can_hold(name := text.lower().removesuffix(".")):
+        end(f"--http-host: {text!r} cannot be in a certificate; use only a-z, 0-9, - and dots", EXIT_USAGE)
+    return name
 
 
 def _renew() -> None:
@@ -100,13 +118,16 @@ def _watched(setup: "Setup") -> list[str]:
 
 def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
     """Say what was written and what to type next. `more` follows the paths."""
-    config = setup.config
+    from node.settings.setup import shared_hosts
+
+    config, hosts = setup.config, shared_hosts(setup.config)
     lines = [
         headline,
         f"Settings:    {setup.file}",
         f"Cluster key: {config.key_file}",
         f"Certificate: {config.http_cert}",
         f"Data:        {config.data_dir}",
+        *([f"Shared name: {', '.join(hosts)}"] if hosts else []),
         *more,
         *_watched(setup),
         *_fingerprint(config.http_cert),

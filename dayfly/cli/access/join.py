@@ -28,7 +28,8 @@ PASTED_BYTES_MAX = 16 * 1024
 # More than a set-up needs.
 PROBE_BYTES = 64 * 1024
 
-# What an inviter may set. Other settings name files and programs of this machine, or open it.
+# What an inviter may set, besides adding to `http_host`. Other settings name files and programs of this
+# machine, or open it.
 SHARED_SETTINGS = ("cluster", "ttl", "validator", "mesh_max", "video_max", "multicast")
 
 
@@ -93,9 +94,10 @@ def _set_up(invitation: Invitation, own: dict[str, str], *, force: bool) -> None
     welcome, address = _fetch(invitation, own.get("name") or socket.gethostname())
     shared = {key: text for key, text in welcome.settings.items() if key in SHARED_SETTINGS}
     files = {"validator_key_file": welcome.signing_keys.encode()} if welcome.signing_keys else {}
+    hosts = welcome.settings.get("http_host", "").split()
     try:
         keys = parse_cluster_keys("\n".join(welcome.keys))
-        setup = write_setup(keys, {**shared, "join": [address], **own}, force=force, files=files)
+        setup = write_setup(keys, {**shared, "join": [address], **own}, force=force, files=files, hosts=hosts)
     except (SetupError, ConfigError, KeyTextError) as error:
         end(f"{error}\nThe invitation is used up; get a new one with: dayfly invite", EXIT_REFUSED)
     if welcome.peers and setup.config.data_dir is not None:

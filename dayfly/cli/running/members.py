@@ -245,6 +245,8 @@ class Members:
         return f"{self._node.config.cluster!r} with {self._node.rules}"
 
     def _welcome(self, signing_keys: str, guest: Guest) -> Reply:
+        from node.settings.setup import shared_hosts  # loads cryptography
+
         node, config = self._node, self._node.config
         keys = [key.line for key in node.cluster.security.keys]
         if not guest.member_of:
@@ -255,6 +257,7 @@ class Members:
                 "mesh_max": str(config.mesh_max),
                 "video_max": f"{config.video_max_s:.10g}s",
                 "multicast": format_address(*config.multicast) if config.multicast else "off",
+                "http_host": " ".join(shared_hosts(config, node.name)),
             }
             peers = [address for address in node.cluster.addresses() if not is_loopback(address)]
             return Reply(welcome=Welcome(node.name, keys, settings, signing_keys, peers))
