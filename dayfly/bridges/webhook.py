@@ -1,12 +1,9 @@
 """Post each record to a URL. Headers and signature follow the specification "Standard Webhooks"."""
 
-import hmac
 import http.client
 import ssl
-from base64 import b64decode, b64encode
 from collections.abc import Callable
-from contextlib import suppress
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlsplit
 
 import msgspec
 
@@ -14,6 +11,7 @@ from dayfly.bridges.sink import BridgeError
 from node.client import BadOption, ReceivedRecord
 from node.client.request import JSON, secret_option
 from node.delivery.endpoint import Endpoint
+from node.delivery.signing import signing_key, webhook_headers
 from node.delivery.sink import Failure
 
 WEBHOOK_TIMEOUT_S = 30.0
@@ -62,7 +60,7 @@ class Webhook:
             return Failure("it has expired meanwhile", final=True)
         body = record.raw.encode() if self._plain else msgspec.json.encode(record)
         try:
-            answer = await self._endpoint.post(body, self._headers(record, body))
+            answer = await self._endpoint.post(body, webhook_headers(record, body, self._key, self._wall_ms()))
         except (OSError, http.client.HTTPException) as error:
             why = getattr(error, "strerror", None) or error
             return Failure(f"{self._host} does not answer ({why})", away=True)
@@ -74,23 +72,10 @@ class Webhook:
             return Failure(reason, away=True, pause_s=pause_s)
         return None if 200 <= status < 300 else Failure(reason, final=status < 500, pause_s=pause_s)
 
-    def _headers(self, record: ReceivedRecord, body: bytes) -> dict[str, str]:
-        id, now = _event_id(record), str(self._wall_ms() // 1000)
-        headers = {"webhook-id": id, "webhook-timestamp": now}
-        if self._key:
-            signature = hmac.digest(self._key, f"{id}.{now}.".encode() + body, "sha256")
-            headers["webhook-signature"] = f"v1,{b64encode(signature).decode()}"
-        return headers
-
-
-def _event_id(record: ReceivedRecord) -> str:
-    """A record's id is free again when it has expired, so add the digest. Dots separate the signed parts."""
-    return f"{quote(record.id).replace('.', '%2E')}@{record.digest[:16]}"
-
 
 def _key(secret: str) -> bytes:
-    text = secret_option("--secret", secret).removeprefix("whsec_")
-    with suppress(ValueError):
-        if key := b64decode(text + "=" * (-len(text) % 4), validate=True):
-            return key
-    raise BadOption("--secret: write whsec_ and then base64, such as the output of `openssl rand -base64 32`")
+    text = secret_option("--secret", secret)
+    try:
+        return signing_key(text)
+    except ValueError as error:
+        raise BadOption(f"--secret: {error}") from None

@@ -1,6 +1,7 @@
 """POST to another system, in a thread. Redirects are not followed, because a request may hold a secret."""
 
 import http.client
+import math
 import ssl
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
@@ -68,17 +69,36 @@ class Endpoint:
             self.headers |= url_auth(parts)
 
     async def post(
-        self, body: bytes, headers: Mapping[str, str], *, path: str = "", read_bytes: int = 0
+        self,
+        body: bytes,
+        headers: Mapping[str, str],
+        *,
+        path: str = "",
+        read_bytes: int = 0,
+        connect_s: float = math.inf,
     ) -> Answer:
-        """`path` replaces that of the URL. Raises OSError or HTTPException if there is no answer."""
+        """`path` replaces that of the URL. Raises OSError or HTTPException if there is no answer.
+
+        `connect_s` limits resolving, connecting and the TLS handshake together. A connection that comes about
+        later stays unused, because the caller may have let somebody else send by then.
+        """
+        connecting = trio.move_on_after(connect_s)
+
+        def is_in_time() -> bool:
+            connecting.relative_deadline = math.inf
+            return not connecting.cancel_called
 
         def ask() -> Answer:
             with closing(http_connection(self._url, self._timeout_s, self._context)) as connection:
                 connection.connect()
+                if connect_s < math.inf and not trio.from_thread.run_sync(is_in_time):
+                    raise TimeoutError
                 with suppress(ConnectionError):  # the receiver may refuse a large body before it has read all
                     connection.request("POST", path or self._target, body, {**self.headers, **headers})
                 with connection.getresponse() as response:
                     start = response.read(read_bytes) if read_bytes else b""
                     return Answer(response.status, asked_pause_s(response, self._wall_ms()), start)
 
-        return await trio.to_thread.run_sync(ask, abandon_on_cancel=True, limiter=self._threads)
+        with connecting:
+            return await trio.to_thread.run_sync(ask, abandon_on_cancel=True, limiter=self._threads)
+        raise TimeoutError(f"no connection within {connect_s:g} s")
