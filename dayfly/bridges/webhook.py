@@ -60,7 +60,9 @@ class Webhook:
             return Failure("it has expired meanwhile", final=True)
         body = record.raw.encode() if self._plain else msgspec.json.encode(record)
         try:
-            answer = await self._endpoint.post(body, webhook_headers(record, body, self._key, self._wall_ms()))
+            answer = await self._endpoint.post(
+                body, webhook_headers(record, body, self._key, self._wall_ms())
+            )
         except (OSError, http.client.HTTPException) as error:
             why = getattr(error, "strerror", None) or error
             return Failure(f"{self._host} does not answer ({why})", away=True)

@@ -11,7 +11,7 @@ WORKDIR /source
 RUN python3 -m venv /opt/dayfly
 # The packages come first, so that a change of Dayfly itself does not install them again.
 # For buckets as targets, build with --build-arg LOCK=requirements-s3.lock
-ARG LOCK=requirements.lock
+ARG LOCK=requirements-notify.lock
 COPY ${LOCK} requirements.lock
 RUN /opt/dayfly/bin/pip install --no-cache-dir --require-hashes -r requirements.lock
 COPY . .

@@ -82,8 +82,13 @@ async def test_a_webhook_gets_signed_records_and_a_switch_gets_text(receiver):
     *signed, (_, _, beat) = receiver.requests
     whole, own, _ = (Webhook(SECRET).verify(body, dict(headers)) for _, headers, body in signed)
     assert whole == {
-        **{"id": "alerts/1", "raw": "Größe", "signature": "", "time_stamp": 1_000, "expires_at": 6_000},
-        **{"digest": record.digest.hex(), "size": 7},
+        "id": "alerts/1",
+        "raw": "Größe",
+        "signature": "",
+        "time_stamp": 1_000,
+        "expires_at": 6_000,
+        "digest": record.digest.hex(),
+        "size": 7,
     }
     assert (own.keys() - {"attributes"}, own["raw"]) == (whole.keys(), "disk full")
     assert signed[0][1]["webhook-id"] != signed[1][1]["webhook-id"] == signed[2][1]["webhook-id"]
@@ -110,7 +115,7 @@ async def test_a_refusal_has_the_cause_and_no_secret(receiver, answer, words, pa
 
 async def test_a_slow_resolver_gives_way_and_its_late_connection_sends_nothing(monkeypatch):
     resolved, resolve = threading.Event(), socket.getaddrinfo
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *given: resolved.wait() and resolve(*given))
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *a, **k: resolved.wait() and resolve(*a, **k))
     with socket.create_server(("127.0.0.1", 0)) as listener:
         refusal = await send(f"http://127.0.0.1:{listener.getsockname()[1]}/", connect_s=0.05)
         resolved.set()
