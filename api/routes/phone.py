@@ -16,6 +16,7 @@ from api.errors import Problem
 from api.http.reply import json_response
 from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
 from cluster.discovery.multicast import own_addresses
+from cluster.status import PeerView
 from cluster.tokens.entry import format_prefix
 from node.client.phone_messages import PhoneCode, PhoneStep, PhoneView
 from node.node import Node
@@ -26,6 +27,9 @@ from node.settings.exposure import is_local_only, is_local_url, phone_urls
 TOPIC_DEFAULT: Final = "alerts"
 
 ENTRY_NAME: Final = "phone"
+
+# So many other nodes are named.
+OTHERS_MAX: Final = 8
 
 _HEADERS: Final = {"content-type": JSON, "cache-control": "no-store"}
 
@@ -68,12 +72,15 @@ def make_blueprint(node: Node, paths: TopicPaths) -> Blueprint:
         live = [e for e in node.tokens.named(ENTRY_NAME) if e.is_valid(node.wall_ms()) and not e.anonymous]
         # A client learns of no topic that it may not read.
         kept = grant.narrow(prefix for entry in live for prefix in entry.read)
+        peers = location.peers(node, node.cluster.status().peers) if grant.reads_everything else []
 
         def answer() -> PhoneView:
             found = servers(config, location, listener, own_addresses())
             if isinstance(found, PhoneStep):
                 return PhoneView(topic, "", [found], [])
-            return instructions(config, topic, found, _self_signed(pem), is_admin=grant.is_admin, kept=kept)
+            view = instructions(config, topic, found, _self_signed(pem), is_admin=grant.is_admin, kept=kept)
+            view.steps.append(_one_node_step(peers))
+            return view
 
         # The imports and the choice of a QR mask take tens of milliseconds.
         return json_response(await trio.to_thread.run_sync(answer), _HEADERS)
@@ -147,6 +154,19 @@ def instructions(
             PhoneStep("Other addresses", f"If the phone gets no answer, try {' or '.join(urls[1:])}")
         )
     return PhoneView(topic, server, steps, codes)
+
+
+def _one_node_step(peers: Sequence[PeerView]) -> PhoneStep:
+    text = "The phone connects to this node only, and stays silent while it is down or out of reach."
+    if others := [
+        f"{peer.name} ({peer.http})" if peer.http and not is_local_url(peer.http) else peer.name
+        for peer in peers
+        if peer.name
+    ]:
+        more = f" and {len(others) - OTHERS_MAX} more" if others[OTHERS_MAX:] else ""
+        text += f" It can also subscribe at the others: {', '.join(others[:OTHERS_MAX])}{more}."
+    text += " To be told by whichever node lives, also away from home, forward alerts to an outside service:"
+    return PhoneStep("One node only", text, "dayfly notify add phone ntfy+https://ntfy.sh/TOPIC")
 
 
 def _token_steps(config: Config, prefixes: Sequence[str], server: str) -> Iterator[PhoneStep]:

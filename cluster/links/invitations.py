@@ -62,6 +62,7 @@ class Welcome(msgspec.Struct, frozen=True):
         signing_keys: the text of `--validator-key-file`.
         tokens: for a member, the hashes of the tokens that stay valid.
         removed: for a member, the nodes to forget.
+        rules: for a member, the digests of the notification rules that stay.
     """
 
     name: str
@@ -71,6 +72,7 @@ class Welcome(msgspec.Struct, frozen=True):
     peers: list[str] = []
     tokens: list[bytes] = []
     removed: list[str] = []
+    rules: list[bytes] = []
 
     def __repr__(self) -> str:
         return f"Welcome({self.name!r})"

@@ -11,6 +11,7 @@ import structlog
 
 from cluster.protocol.table_messages import RegistryEntry
 from node.data.saved_table import UNREADABLE, SavedTable
+from node.notify.rule import RULE
 from storage.data_dir import MEMBER_NAME, REGISTRY_NAME, read_text, replace_file
 
 _log = structlog.get_logger("dayfly.node")
@@ -27,6 +28,8 @@ class SavedRegistry(SavedTable[RegistryEntry]):
         self, data: bytes, saved_keys: list[str], entries: list[RegistryEntry]
     ) -> list[RegistryEntry]:
         """Also bring back what a start with a wrong key, or without one, has set aside."""
+        if not saved_keys:  # anybody could link with the node, and write a rule that sends its records away
+            entries = [entry for entry in entries if entry.key.partition("/")[0] != RULE]
         entries = super()._under_new_keys(data, saved_keys, entries)
         for path in sorted(self.path.parent.glob(f"{self.path.stem}-other-key-*.jsonl")):
             with suppress(*UNREADABLE):  # the journal reports a bad disk

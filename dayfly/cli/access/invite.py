@@ -70,8 +70,9 @@ def invite(addresses: tuple[str, ...], expires: str, for_member: bool, wanted: s
 @click.option(
     "--keep",
     multiple=True,
-    metavar="TOKEN",
-    help="Do not revoke this token. The machine must never have seen it.",
+    metavar="NAME",
+    help="Keep this token, which the machine must never have seen, or this rule of `dayfly notify`, whose "
+    "URL it knows. If both have the name, write token:NAME or rule:NAME.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @_address_option
@@ -83,7 +84,8 @@ def rekey(
 
     Run it on a machine that stays. It prints one line to paste on each other machine that stays. Records and
     settings are kept, and no node restarts. All named tokens and accounts are revoked, because the removed
-    machine may have added or seen any of them.
+    machine may have added or seen any of them. For the same reason, the rules of `dayfly notify` are dropped,
+    so their alerts stop.
     """
     node = own_node(wanted)
     lists = list(remove), list(keep), list(addresses)
@@ -92,6 +94,9 @@ def rekey(
         hint(f"{node.name} gets a new key, and is cut off from each other node until you paste a line there.")
         hint(f"Nodes that stay: {', '.join([node.name, *plan.staying])}")
         hint(f"Tokens to revoke: {', '.join(plan.revoked) or 'none'}")
+        if plan.dropped_rules:
+            hint(f"Alerts will stop. Rules to drop: {', '.join(plan.dropped_rules)}")
+            hint("A removed machine knows their URLs. To keep one all the same, add: --keep rule:NAME")
         if not sys.stdin.isatty():
             end("nothing was changed; to go ahead, add --yes", EXIT_USAGE)
         if not click.confirm("Go ahead?", err=True):
@@ -123,6 +128,16 @@ def report_key(node: "LocalNode", view: RekeyView) -> None:
     hint(f"{node.name} now uses the key {view.key}, and refuses the old one.")
     if view.revoked:
         hint(f"Revoked: {', '.join(view.revoked)}. Make new ones with: dayfly token add")
+    if view.dropped_rules:
+        hint(
+            f"Alerts have stopped. Dropped rules: {', '.join(view.dropped_rules)}. A removed machine knows "
+            "their URLs, so change each at its service, then: dayfly notify add NAME URL"
+        )
+    if view.kept_rules:
+        hint(
+            f"Kept rules: {', '.join(view.kept_rules)}. A removed machine knows their URLs, so change them "
+            "soon. It could also have replaced one; see that a test reaches you: dayfly notify test NAME"
+        )
     if view.unchanged:
         flags = ", ".join(f"--{key.replace('_', '-')}" for key in view.unchanged)
         hint(f"Still valid here: {flags}. Replace what a removed machine knows.")

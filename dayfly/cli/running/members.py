@@ -1,7 +1,8 @@
 """Invite machines, and shut one out by changing the cluster key.
 
 A removed machine knows the old key, so the new one travels only by invitation. Until a node has the new key,
-the removed machine can add tokens to its table. So each node revokes for itself, when it changes its key.
+the removed machine can add tokens and notification rules to its tables. So each node revokes and drops them
+for itself, when it changes its key.
 """
 
 import json
@@ -11,6 +12,7 @@ import secrets
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 import structlog
@@ -38,6 +40,7 @@ from cluster.links.invitations import (
     accept_invitation,
 )
 from cluster.tokens.entry import Entry
+from dayfly.cli.running.kept_rules import removals, rule_names, split_names
 from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.node import Node
 from node.settings.key_files import KeyFileError, read_key_text
@@ -56,6 +59,13 @@ _RETIRED, RETIRED_MAX = "# retired: ", 64
 _REMOVED, REMOVED_BYTES_MAX = "# removed: ", 4096
 
 _Removed = dict[str, list[str]]
+
+
+class _Kept(NamedTuple):
+    """The hashes of the tokens, and the digests of the rules, that outlast a change of the key."""
+
+    tokens: set[bytes]
+    rules: set[bytes]
 
 
 class Members:
@@ -93,7 +103,9 @@ class Members:
         staying = [p.name or p.address for p in peers if not any(map(p.is_called, _marks(removed)))]
         kept, count = self._kept(request.keep), min(len(staying), INVITATIONS_MAX)
         if request.dry_run:
-            return RekeyView("", self._names_besides(kept), staying)
+            dropped, left = map(sorted, split_names(self._node.cluster.registry.table, kept.rules))
+            revoked = self._names_besides(kept.tokens)
+            return RekeyView("", revoked, staying, dropped_rules=dropped, kept_rules=left)
         self._signing_keys()  # fail before the key has changed
         key = ClusterKey(secrets.token_bytes(SECRET_BYTES))
         view = await self._change_key(path, [key], kept, removed)
@@ -111,25 +123,31 @@ class Members:
         except (ValueError, InvitationRefused, InviterUnreachable) as error:
             raise InviteError(str(error)) from None
         removed = self._with_addresses(welcome.removed, path)
-        view = await self._change_key(path, keys, set(welcome.tokens), removed)
+        view = await self._change_key(path, keys, _Kept(set(welcome.tokens), set(welcome.rules)), removed)
         node.cluster.dial_now(address)
         await _until(lambda: bool(node.cluster.links))
         view.linked = [peer.name for peer in node.cluster.linked()]
         return view
 
     async def _change_key(
-        self, path: Path, keys: Sequence[ClusterKey], kept: Collection[bytes], removed: _Removed
+        self, path: Path, keys: Sequence[ClusterKey], kept: _Kept, removed: _Removed
     ) -> RekeyView:
         node, cluster = self._node, self._node.cluster
         inviters = cluster.joins_to(_marks(removed))
         # A client that hangs up must not stop this halfway.
         with trio.CancelScope(shield=True):
-            revoked = await self._revoke_besides(kept)  # while the old links still reach the other nodes
+            # While the old links still reach the other nodes.
+            async with trio.open_nursery() as nursery:
+                dropped, ended = self._drop_rules(kept.rules)
+                if ended:
+                    nursery.start_soon(cluster.registry.confirm, ended)
+                revoked = await self._revoke_besides(kept.tokens)
             for address in inviters:
                 self._drop_inviter(address)
             # No checkpoint from here until those links are closed: the new key must never be on the disk
-            # beside a token that came over them.
-            late = self._names_besides(kept)
+            # beside a token or rule that came over them.
+            dropped |= self._drop_rules(kept.rules)[0]
+            late = self._names_besides(kept.tokens)
             node.tokens.revoke_for_keys(late, [key.fingerprint for key in keys])
             cluster.registry.save_for_keys([key.fingerprint for key in keys])
             revoked += late
@@ -141,7 +159,9 @@ class Members:
                 replace_file(path, "".join(f"{line}\n" for line in lines).encode())
                 node.rekey()
             except (OSError, KeyFileError) as error:
-                raise InviteError(f"the tokens are revoked, but the old key stays in use: {error}") from None
+                rules = f" and alerts to {', '.join(sorted(dropped))} have stopped" if dropped else ""
+                done = f"the tokens are revoked{rules}"
+                raise InviteError(f"{done}, but the old key stays in use: {error}") from None
             accepted = cluster.security.accepted
             await _until(lambda: all(link.key in accepted for link in cluster.links.values()))
         for mark in _marks(removed):
@@ -152,7 +172,20 @@ class Members:
         ]
         if any(node.tokens.is_local(entry.key) for entry in node.tokens.entries()):
             secrets_left.append("tokens_file")
-        return RekeyView(cluster.security.fingerprint, sorted(set(revoked)), unchanged=secrets_left)
+        view = RekeyView(cluster.security.fingerprint, sorted(set(revoked)), unchanged=secrets_left)
+        view.dropped_rules = sorted(dropped)
+        view.kept_rules = sorted(split_names(cluster.registry.table, kept.rules)[1])
+        return view
+
+    def _drop_rules(self, kept: Collection[bytes]) -> tuple[set[str], list[str]]:
+        """Return the names of the dropped rules, and the keys of their entries."""
+        registry = self._node.cluster.registry
+        names, _ = split_names(registry.table, kept)
+        if entries := removals(registry.table, kept, self._node.wall_ms()):
+            registry.write(entries)
+        if names:
+            _log.warning("alerts have stopped: a new cluster key drops these rules", rules=sorted(names))
+        return names, [entry.key for entry in entries]
 
     def _with_addresses(self, names: Sequence[str], path: Path) -> _Removed:
         """Leave out an address that a staying node has too, as when it has replaced a member that is off."""
@@ -177,19 +210,28 @@ class Members:
         tokens = self._node.tokens
         return [entry for entry in tokens.entries() if not tokens.is_local(entry.key)]
 
-    def _kept(self, names: Sequence[str]) -> set[bytes]:
+    def _kept(self, names: Sequence[str]) -> _Kept:
         """A name must be unambiguous, since the removed machine can revoke a token and reuse its name."""
-        kept: set[bytes] = set()
-        for name in names:
-            named = [entry for entry in self._shared_entries() if entry.name == name]
-            if all(entry.revoked for entry in named):
-                raise InviteError(f"there is no token {name!r} to keep; see: dayfly token list")
-            if len(named) > 1:
+        kept, known = _Kept(set(), set()), rule_names(self._node.cluster.registry.table)
+        for text in names:
+            kind, name = text.split(":", 1) if text.startswith(("token:", "rule:")) else ("", text)
+            tokens = [entry for entry in self._shared_entries() if entry.name == name and kind != "rule"]
+            rules = [digest for digest in known if known[digest] == name and kind != "token"]
+            has_token = not all(entry.revoked for entry in tokens)
+            if not (has_token or rules):
+                lists = "dayfly token list, dayfly notify list"
+                raise InviteError(f"there is no {kind or 'token or rule'} {name!r} to keep; see: {lists}")
+            if has_token and rules:
                 raise InviteError(
-                    f"cannot keep {name!r}: {len(named)} tokens have had this name, and the removed machine "
-                    "may have added one; add it again afterwards"
+                    f"{name!r} is a token and a rule; write --keep token:{name}, --keep rule:{name}, or both"
                 )
-            kept.add(named[0].key)
+            if (count := len(rules or tokens)) > 1:
+                raise InviteError(
+                    f"cannot keep {name!r}: {count} {'rules' if rules else 'tokens'} have had this name, and "
+                    "the removed machine may have added one; add it again afterwards"
+                )
+            kept.rules.update(rules)
+            kept.tokens.update(entry.key for entry in tokens if has_token)
         return kept
 
     def _names_besides(self, kept: Collection[bytes]) -> list[str]:
@@ -274,7 +316,8 @@ class Members:
             return Reply(f"this node has the key of {node.name} already; the invitation is not used up")
         valid = [entry.key for entry in self._shared_entries() if not entry.revoked]
         removed = list(_removed(config.key_file)) if config.key_file else []
-        return Reply(welcome=Welcome(node.name, keys, {}, tokens=valid, removed=removed))
+        rules = list(rule_names(node.cluster.registry.table))
+        return Reply(welcome=Welcome(node.name, keys, {}, tokens=valid, removed=removed, rules=rules))
 
 
 def _comments(path: Path, start: str) -> list[str]:

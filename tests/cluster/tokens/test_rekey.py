@@ -3,6 +3,7 @@
 import contextlib
 import shutil
 
+import msgspec
 import pytest
 import trio
 
@@ -10,13 +11,17 @@ from api.routes.admin import InviteError
 from cluster.engine import readiness
 from cluster.keys.cluster_key import ClusterKey
 from cluster.protocol import engine_io as io
+from cluster.protocol.table_messages import RegistryEntry
 from cluster.tables import service
 from cluster.tokens.entry import Entry, key_of
+from dayfly.cli.access.invite import report_key
 from dayfly.cli.running import members
+from dayfly.cli.running.kept_rules import rule_names
 from dayfly.cli.running.members import Members
 from node.client.admin_messages import RekeyRequest
 from node.data import saved_table
 from node.node import Node
+from node.notify.rule import Rule
 from storage import open_store
 from storage.data_dir import replace_file
 from tests.cluster.peer import config, until
@@ -94,6 +99,55 @@ async def test_no_crash_leaves_the_new_key_with_a_token_of_the_removed_machine(s
                 assert (await Members(again).rekey(REMOVE)).revoked == []
                 finished += 1
     assert finished
+
+
+def add_rule(node, key, name, version=1, url="nowhere"):
+    value = msgspec.json.encode(Rule(name, url, 1))
+    node.cluster.registry.write([RegistryEntry(f"rule/{key}", version, value)])
+
+
+def rules(node):
+    return sorted(rule_names(node.cluster.registry.table).values())
+
+
+async def test_each_node_drops_the_rules_that_are_not_kept(start, monkeypatch, capsys):
+    async with start("a") as a, start("b", a) as b, start("gone", a) as gone:
+        await until(lambda: len(a.cluster.links) == len(b.cluster.links) == 2, "a full mesh")
+        await a.tokens.add(KEPT)
+        for name in ("kept", "altered", "chat"):
+            add_rule(a, name, name)
+        for name, why in (("kept", "a token and a rule"), ("token:chat", "no token"), ("x", "token or rule")):
+            with pytest.raises(InviteError, match=why):
+                await Members(a).rekey(RekeyRequest(keep=[name]))
+        request = RekeyRequest(remove=["gone"], keep=["rule:kept", "altered"])
+        plan = await Members(a).rekey(msgspec.structs.replace(request, dry_run=True))
+        assert (plan.dropped_rules, rules(a)) == (["chat"], ["altered", "chat", "kept"])
+        revoke = a.tokens.revoke
+
+        async def revoke_and_get_a_rule(name):
+            confirmation = await revoke(name)
+            add_rule(gone, "late", "late", version=2**63 - 1)
+            await until(lambda: "late" in rules(a), "the late rule arrives")
+            return confirmation
+
+        monkeypatch.setattr(a.tokens, "revoke", revoke_and_get_a_rule)
+        view = await Members(a).rekey(request)
+        assert (view.revoked, rules(a)) == (["kept"], ["altered", "kept"])
+        report_key(a, view)
+        said = " ".join(capsys.readouterr().err.split())
+        assert "Alerts have stopped. Dropped rules: chat, late." in said
+        assert "Kept rules: altered, kept." in said
+
+        add_rule(gone, "later", "later")
+        add_rule(gone, "altered", "altered", version=2, url="elsewhere")
+        add_rule(gone, "last", "last")
+        await until(lambda: "last" in rules(b), "the removed machine still reaches b")
+        taken = await Members(b).rekey(RekeyRequest(invitation=view.lines[0]))
+        assert {"altered", "last", "later"} <= set(taken.dropped_rules)
+        assert rules(b) == taken.kept_rules == ["kept"]
+        await until(lambda: rules(a) == ["kept"], "both agree")
+    async with start("b") as b:
+        assert rules(b) == ["kept"]
 
 
 async def test_the_command_can_be_repeated_after_the_name_is_forgotten(start):

@@ -3,6 +3,7 @@
 import pytest
 from structlog.testing import capture_logs
 
+from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.machines import MemberValue
 from cluster.registry.table import read_value
 from node.data.saved_registry import SavedRegistry, read_member_id
@@ -43,6 +44,16 @@ def test_starts_with_wrong_keys_or_none_show_nothing_and_lose_nothing(folder, wr
         assert start(folder, keys) == []
     for _ in range(2):
         assert start(folder, "one") == REGISTRY
+
+
+@pytest.mark.parametrize(("saved_under", "stays"), [("", False), ("one", True)])
+def test_rules_are_private_and_outlast_a_rotation_but_not_the_first_key(tmp_path, saved_under, stays):
+    rule = RegistryEntry("rule/ab", 1, b'{"name":"phone","url":"https://a.example/secret","created":1}')
+    (file := tmp_path / "registry.jsonl").touch(0o644)
+    SavedRegistry(tmp_path, saved_under.split).write([*REGISTRY, rule])
+    assert file.stat().st_mode & 0o777 == 0o600
+    for keys in ("one two", "two", "two"):
+        assert start(tmp_path, keys) == REGISTRY + [rule] * stays
 
 
 def test_damaged_files_count_as_missing_and_are_reported(folder):
