@@ -109,13 +109,8 @@ def write_setup(
             table["down_after"] = watching.down_after
         text = _toml(table)
         config = _checked(draft / FILE_NAME, text)
-        private_key = new_private_key()
-        for name, content in {
-            KEY_FILE: "".join(f"{key.line}\n" for key in keys).encode(),
-            PRIVATE_KEY_FILE: private_key,
-            CERTIFICATE_FILE: self_signed(private_key, own_hosts(config), system_wall_ms()),
-            **{extra[key]: content for key, content in (files or {}).items()},
-        }.items():
+        more = {extra[key]: content for key, content in (files or {}).items()}
+        for name, content in (_key_files(keys, config) | more).items():
             replace_file(draft / name, content)
         if "data_dir" not in settings:
             data_dir.parent.mkdir(0o700, parents=True, exist_ok=True)
@@ -139,6 +134,15 @@ def write_setup(
         with suppress(OSError):
             system.sync_directory(file.parent)
     return Setup(file, config, earlier, watching)
+
+
+def _key_files(keys: Sequence[ClusterKey], config: Config) -> dict[str, bytes]:
+    private_key = new_private_key()
+    return {
+        KEY_FILE: "".join(f"{key.line}\n" for key in keys).encode(),
+        PRIVATE_KEY_FILE: private_key,
+        CERTIFICATE_FILE: self_signed(private_key, own_hosts(config), system_wall_ms()),
+    }
 
 
 def _watching(wanted: Value | None, validator: Value | None) -> Watching:
