@@ -72,8 +72,8 @@ async def send(
     rule: Rule, message: Message, *, cluster: str, ttl_ms: int, wall_ms: Callable[[], int], connect_s: float
 ) -> Refusal | None:
     """Return None if the receiver took the message. Never raises, and ends within `SEND_TIMEOUT_S`."""
-    if error := url_error(rule.url) or secret_error(rule.secret):
-        return Refusal(error)
+    if reason := url_error(rule.url) or secret_error(rule.secret):
+        return Refusal(reason)
     with trio.move_on_after(SEND_TIMEOUT_S):
         try:
             if _scheme(rule.url) in _OWN_SCHEMES:
@@ -97,7 +97,9 @@ async def _post(
     is_ntfy = scheme.startswith("ntfy+")
     url = rule.url[len("ntfy+") :] if is_ntfy else rule.url
     if is_ntfy:
-        body, headers = ntfy.request(urlsplit(url), message, cluster)
+        # Each heartbeat must replace the one that waits. Two clusters may share a topic.
+        series = f"\n{rule.name}" if rule.every_ms else message.sequence or message.id
+        body, headers = ntfy.request(urlsplit(url), message, f"{cluster}\n{series}")
     else:
         body, headers = webhook.request(rule, message, ttl_ms, wall_ms())
     # Each endpoint has threads of its own, so a receiver that hangs holds up no other.

@@ -112,7 +112,7 @@ def _watch_mail(failure: Json, connect_s: float, read_s: float) -> None:
             failure["error"] = f"the mail server answered {code}"
         return code, text
 
-    socket.create_connection = connect  # type: ignore[assignment]
+    socket.create_connection = connect
     smtplib.SMTP.getreply = reply  # type: ignore[method-assign]
 
 

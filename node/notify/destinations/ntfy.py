@@ -20,8 +20,11 @@ def url_error(url: SplitResult) -> str:
     return ""
 
 
-def request(url: SplitResult, message: Message, cluster: str) -> tuple[bytes, dict[str, str]]:
-    """Return the body and the headers. What the message leaves open, the URL's query may set."""
+def request(url: SplitResult, message: Message, series: str) -> tuple[bytes, dict[str, str]]:
+    """Return the body and the headers. What the message leaves open, the URL's query may set.
+
+    The message replaces an earlier one of the same `series`, unless the URL's path has a sequence id.
+    """
     texts = {"x-title": message.title, "x-tags": ",".join(message.tags)}
     headers = {name: _encoded(_cut(text, _HEADER_BYTES_MAX)) for name, text in texts.items() if text}
     headers["content-type"] = "text/plain; charset=utf-8"
@@ -29,9 +32,7 @@ def request(url: SplitResult, message: Message, cluster: str) -> tuple[bytes, di
         headers["x-click"] = _encoded(click)
     if message.priority != _DEFAULT_PRIORITY:
         headers["x-priority"] = str(message.priority)
-    # ntfy allows only 64 letters and digits. Two clusters may share a topic and the name of a series.
-    series = f"{cluster}\n{message.sequence or message.id}"
-    headers["x-sequence-id"] = sha256(series.encode()).hexdigest()[:32]
+    headers["x-sequence-id"] = sha256(series.encode()).hexdigest()[:32]  # ntfy allows few characters
     if url.username and url.password is None:
         headers["authorization"] = f"Bearer {quote(unquote(url.username), '+/=')}"
     return _cut(message.text, _BODY_BYTES_MAX), headers

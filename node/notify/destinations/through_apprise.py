@@ -4,6 +4,7 @@ Apprise cannot be interrupted, and would keep tens of megabytes in the node. The
 standard input, where no process list shows it.
 """
 
+import re
 import subprocess
 import sys
 from importlib.util import find_spec
@@ -16,6 +17,11 @@ from node.delivery.endpoint import Answer
 from node.notify.message import Message
 
 _CHILD = str(Path(__file__).with_name("apprise_child.py"))
+
+# Apprise escapes HTML and Markdown, but not a chat's mentions, nor RFC 2047 in the subject of a mail.
+# A space of zero width after their first character keeps them text.
+_MENTION = re.compile(r"(?<!\w)@(?=(?:everyone|here|channel|all|room)\b)|<(?=@[!&]?\d)")
+_NO_WIDTH = "\N{ZERO WIDTH SPACE}"
 
 
 class _Outcome(msgspec.Struct):
@@ -44,9 +50,11 @@ async def check(url: str, total_s: float) -> str:
 async def send(url: str, message: Message, connect_s: float, read_s: float, total_s: float) -> Answer | str:
     """Return "" after a success. Otherwise return the service's answer if it gave one, or else the reason."""
     text = f"{message.text}\n{message.click}" if message.click else message.text
+    title = " ".join(message.title.split()).replace("=?", f"={_NO_WIDTH}?")
+    title, text = (_MENTION.sub(rf"\g<0>{_NO_WIDTH}", each) for each in (title, text))
     outcome = await _run(
         url=url,
-        title=" ".join(message.title.split()),  # it may become the header of a mail
+        title=title,
         text=text if text.strip() else message.id,  # Apprise refuses an empty text
         priority=message.priority,
         connect_s=connect_s,

@@ -156,11 +156,11 @@ def test_a_bad_url_is_refused_with_the_reason(monkeypatch, url, words):
 
 async def test_apprise_sends_and_tells_the_status_and_the_pause(receiver):
     receiver.answer = (429, {"retry-after": "7"}, b"")
-    refusal = await send(f"json://{receiver.host}/hidden", message("Größe", title="NAS"))
+    refusal = await send(f"json://{receiver.host}/hidden", message("Größe @here me@here", title="NAS"))
     assert refusal.reason.endswith("answered 429 Too Many Requests")
     assert refusal.pause_s == 7
     [(_, _, body)] = receiver.requests
-    assert (json.loads(body)["title"], json.loads(body)["message"]) == ("NAS", "Größe")
+    assert (json.loads(body)["title"], json.loads(body)["message"]) == ("NAS", "Größe @\u200bhere me@here")
 
 
 @pytest.mark.heavy
