@@ -26,6 +26,8 @@ from storage import Store, candidates_of
 SETTLE_S: Final = 1.0
 # The longest wait for comparisons and steady links.
 HELD_S_MAX: Final = 60.0
+# A full node sends out of turn if no receipt has come for so long, times the number of nodes before it.
+TURN_S: Final = 30.0
 
 BACKOFF: Final = (1.0, 60.0, 2.0)
 RETRY_AFTER_S_MAX: Final = 6 * 3_600.0
@@ -111,6 +113,7 @@ class Line:
         self._failures = 0
         self._awake_s = self._not_before_s = self._settled_s = self._pruned_s = -inf
         self._held_s = inf
+        self._stalled_s = inf  # since when another node should have sent
         self._empty_ms: int | None = None  # since when no node has been in line
 
     # --- reading ----------------------------------------------------------------------------------------
@@ -138,6 +141,8 @@ class Line:
         if isinstance(note, Receipt):
             self.backlog.note_receipt(note, time_stamp, now)
             self._success_ms = max(self._success_ms, note.at)
+            if note.node != self._parts.node:
+                self._stalled_s = inf
             if note.lane in self._heats:
                 self._heats[note.lane] = max(
                     self._heats[note.lane], flood.Heat(note.lane, note.at, note.heat)
@@ -165,9 +170,13 @@ class Line:
     # --- for clients ------------------------------------------------------------------------------------
 
     def failing_since(self) -> int | None:
-        if self._failure is not None and self._failure.failed_at > self._success_ms:
-            return self._failure.failing_since
-        return self._empty_ms
+        failure = self._failure
+        if failure is None or failure.failed_at <= self._success_ms:
+            return self._empty_ms
+        # All nodes send a test at once, and a failure usually takes longer than the successes.
+        if failure.test and any(not ticket.error for ticket in self._line):
+            return None
+        return failure.failing_since
 
     def view(self, now: Now) -> LineView:
         nodes, failure = [(ticket.name, ticket.error) for ticket in self._line], self._failure
@@ -236,7 +245,10 @@ class Line:
             return
         self._failures, self._not_before_s = 0, -inf
         at = max(now.wall_ms, self._failure.failed_at + 1 if self._failure else 0)
-        heat = self._heats[job.lane].now(at) + 1 if job.lane else 0.0
+        heat = 0.0
+        if job.lane:  # the last sender's clock may be ahead, and only the latest heat counts
+            at = max(at, self._heats[job.lane].at + 1)
+            heat = self._heats[job.lane].now(at) + 1
         for start in range(0, max(len(job.items), 1), notes.RECEIPT_KEYS_MAX):
             items = job.items[start : start + notes.RECEIPT_KEYS_MAX]
             keys = b"".join(item.key for item in items)
@@ -311,24 +323,30 @@ class Line:
     def _next_job(self, around: Surroundings, now: Now, *, may_beat: bool) -> Job | None:
         firsts = [self.backlog.first(lane, now, is_away=around.is_away) for lane in self._heats]
         is_beat = may_beat and not around.is_away and 0 < self.rule.every_ms <= now.wall_ms - self._success_ms
-        if not (is_beat or any(firsts)) or self._line[0].node != self._parts.node:
+        items = sorted(item for item in firsts if item is not None)
+        if not self.rule.is_webhook:
+            items = [item for item in items if self._heats[item.lane].allowed(now.wall_ms)]
+        if not (is_beat or items) or now.wall_ms < self._retry_ms:
+            self._held_s = self._stalled_s = inf
+            return None
+        if not self._has_turn(now):
             self._held_s = inf
             return None
-        if now.s < max(self._not_before_s, self._settled_s) or now.wall_ms < self._retry_ms:
-            return None
-        if not self._is_settled(around.contacts, now):
+        if now.s < max(self._not_before_s, self._settled_s) or not self._is_settled(around.contacts, now):
             return None
         if is_beat:
             return Job(self._heartbeat(self._success_ms), self._connect_s())
-        items = sorted(item for item in firsts if item is not None)
-        if self.rule.is_webhook:
-            if self.backlog.length_at_most(flood.OTHERS) > flood.BURST:
-                items.sort(key=lambda item: item.lane == flood.OTHERS)
-            return Job(self.backlog.message_of(items[0]), self._connect_s(), items[:1])
-        for item in items:
-            if allowed := self._heats[item.lane].allowed(now.wall_ms):
-                return self._job_for(item, allowed, around, now)
-        return None
+        if not self.rule.is_webhook:
+            return self._job_for(items[0], around, now)
+        if self.backlog.length_at_most(flood.OTHERS) > flood.BURST:
+            items.sort(key=lambda item: item.lane == flood.OTHERS)
+        return Job(self.backlog.message_of(items[0]), self._connect_s(), items[:1])
+
+    def _has_turn(self, now: Now) -> bool:
+        """A full node cannot trust the line: it may lack tickets, and it stays behind nodes that fail."""
+        place = [ticket.node for ticket in self._line].index(self._parts.node)
+        self._stalled_s = min(self._stalled_s, now.s) if place and self._is_full() else inf
+        return not place or now.s >= self._stalled_s + place * TURN_S
 
     def _is_settled(self, contacts: Contacts, now: Now) -> bool:
         is_steady = firing.links_are_steady(contacts, now)
@@ -339,9 +357,9 @@ class Line:
         self.is_held = now.s < self._held_s + HELD_S_MAX
         return not self.is_held
 
-    def _job_for(self, first: Item, allowed: int, around: Surroundings, now: Now) -> Job:
+    def _job_for(self, first: Item, around: Surroundings, now: Now) -> Job:
         items = list(self.backlog.all_of(first.lane, now, is_away=around.is_away))
-        if len(items) <= allowed:
+        if len(items) <= self._heats[first.lane].allowed(now.wall_ms):
             return Job(self.backlog.message_of(first), self._connect_s(), (first,), first.lane)
         named = nsmallest(_SUMMARY_LINES_MAX, items, key=lambda item: (-item.priority, item.time_stamp))
         message = summary(f"summary-{first.key.hex()}", [*map(self.backlog.message_of, named)], len(items))

@@ -7,6 +7,7 @@ from tests.planted import (
     of_files,
     of_links,
     of_members,
+    of_notify,
     of_plans,
     of_records,
     of_spreading,
@@ -25,4 +26,5 @@ BUGS = (
     *of_tokens.BUGS,
     *of_members.BUGS,
     *of_checks.BUGS,
+    *of_notify.BUGS,
 )

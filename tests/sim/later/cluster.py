@@ -21,12 +21,15 @@ class Cluster:
     ):
         self.world = World(seed, delay_s, ttl_ms=ttl_s * 1000, watch=watch)
         self.promises = self.promises_type(self.world)
-        self.machines = [Machine(f"10.0.0.{n + 1}:7946", offset) for n, offset in enumerate(offsets_ms)]
+        self.machines = [self._new_machine(n, offset) for n, offset in enumerate(offsets_ms)]
         self._released = {self.machines[n] for n in released}
         self._disks = {}
         self._values = 0
         self.first = [self.start(machine) for machine in self.machines]
         assert self.world.run_until(lambda: not checks.unlinked(self.world), 60, every_s=0.5)
+
+    def _new_machine(self, n, offset_ms):
+        return Machine(f"10.0.0.{n + 1}:7946", offset_ms)
 
     def run(self, seconds):
         self.world.run(seconds)

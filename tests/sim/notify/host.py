@@ -1,0 +1,72 @@
+"""A simulated node with the real forwarder. It stands in for node/notify/driver.py."""
+
+from dataclasses import replace
+from functools import partial
+from math import inf
+
+from cluster.registry.machines import Enrolment
+from eventbus import RecordStored
+from node.notify.forwarder import Forwarder, is_away
+from node.notify.line import Parts, Surroundings
+from tests.sim.lasting.host import CheckHost
+
+
+class NotifyHost(CheckHost):
+    """`laptops` are the machines that are not watched."""
+
+    def __init__(self, receiver, laptops, *arguments):
+        self.forwarder = self._tick_s = None
+        self._receiver, self._laptops = receiver, laptops
+        super().__init__(*arguments)
+        parts = Parts(
+            self.node_id.hex(), self.address, "home", self.store, self.admission, self.checks, self.ttl_ms
+        )
+        self.forwarder = Forwarder(self.engine.registry_table, parts, lambda url: "")
+        self.bus.listen(self._on_news)
+        self._follow()
+
+    def line(self, name="phone"):
+        return self.forwarder.lines[name]
+
+    def view(self, name="phone"):
+        return self.line(name).view(self.now())
+
+    def _new_engine(self, config):
+        down_after_ms = 0 if self.machine in self._laptops else 10_000
+        enrolment = Enrolment(self.address.encode().hex()[:16], self.address, down_after_ms)
+        return super()._new_engine(replace(config, enrolment=enrolment))
+
+    def _changed(self, entries):
+        super()._changed(entries)
+        if self.forwarder is not None:
+            self._follow()
+
+    def _follow(self):
+        self.forwarder.follow(has_key=True)
+        self._forward_in(0.0)
+
+    def _on_news(self, events):
+        if any(type(e) is not RecordStored or self.forwarder.is_news(e.record) for e in events):
+            self._forward_in(0.0)
+
+    def _forward_in(self, wait_s):
+        at_s = self.world.now_s + wait_s + 0.001
+        if wait_s != inf and (self._tick_s is None or at_s < self._tick_s):
+            self._tick_s = at_s
+            self.world.at(at_s, partial(self.do, partial(self._forward, at_s)))
+
+    def _forward(self, at_s):
+        if at_s != self._tick_s:
+            return
+        self._tick_s, now, engine = None, self.now(), self.engine
+        around = Surroundings(engine.contacts(now), engine.reached(), engine.ready, is_away(engine.machines))
+        jobs, probe = self.forwarder.tick(around, now)
+        for line, job in jobs:
+            self._receiver.request(self, line.rule.name, job, partial(self._done, line, job))
+        if probe:
+            self.feed(probe)
+        self._forward_in(self.forwarder.wait_s(now))
+
+    def _done(self, line, job, refusal):
+        line.done(job, refusal, self.now())
+        self._forward_in(0.0)

@@ -1,0 +1,65 @@
+"""The services outside the cluster, and what they have accepted."""
+
+from collections import Counter, defaultdict
+from functools import partial
+from typing import NamedTuple
+
+from node.notify.message import Refusal
+
+ANSWER_S = 15.0
+
+
+class Delivery(NamedTuple):
+    """`records` are those that the message stands for."""
+
+    at_s: float
+    host: object
+    message: object
+    records: list
+
+
+class Receiver:
+    """Attributes:
+    got, tries: by rule, the accepted messages and the times of all requests that arrived.
+    is_away: no node can connect.
+    unreachable: the machines that cannot connect.
+    loses_answers: it accepts messages, but their senders time out.
+    refusals: by rule, the answer in place of a success.
+    """
+
+    def __init__(self):
+        self.got, self.tries = defaultdict(list), defaultdict(list)
+        self.is_away = self.loses_answers = False
+        self.unreachable, self.refusals = set(), {}
+
+    def texts(self, rule="phone"):
+        return [each.message.text for each in self.got[rule]]
+
+    def records(self, rule="phone"):
+        return [record for each in self.got[rule] for record in each.records]
+
+    def repeats(self, rule="phone"):
+        counts = Counter(record.digest for record in self.records(rule))
+        return counts.total() - len(counts)
+
+    def request(self, host, rule, job, done):
+        world = host.world
+        way_s = world.rng.uniform(0.01, 0.1)
+
+        def answer(after_s, refusal):
+            world.at(world.now_s + after_s, partial(host.do, partial(done, refusal)))
+
+        def arrive():
+            self.tries[rule].append(world.now_s)
+            if rule not in self.refusals:
+                world.note(f"{rule} gets {job.message.text!r} from {host}")
+                self.got[rule].append(Delivery(world.now_s, host, job.message, [i.record for i in job.items]))
+            if self.loses_answers or host.address in world.dark:
+                answer(ANSWER_S, Refusal("no answer"))
+            else:
+                answer(way_s, self.refusals.get(rule))
+
+        if self.is_away or host.machine in self.unreachable:
+            answer(job.connect_s, Refusal("cannot connect"))
+        else:
+            world.at(world.now_s + way_s, arrive)

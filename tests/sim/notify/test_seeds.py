@@ -1,0 +1,20 @@
+"""Forwarding under random faults. `NOTIFY_SEEDS=500` runs more; `Run(seed, print).run()` traces one."""
+
+import os
+
+import pytest
+
+from tests.sim.notify.seeds import CalmRun, Run
+
+COUNT = int(os.environ.get("NOTIFY_SEEDS", "40"))
+SEEDS = [0, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(1, COUNT))]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_record_is_lost(seed):
+    Run(seed).run()
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_without_faults_each_record_arrives_once_and_in_order(seed):
+    CalmRun(seed).run()

@@ -1,0 +1,302 @@
+"""Stories about the line of senders."""
+
+from itertools import pairwise
+
+import pytest
+
+from node.notify.message import Refusal
+from storage import StoreLimits
+from tests.sim.lasting.cluster import DAY_S, every
+from tests.sim.later.test_days import IDLE_INTERVALS
+from tests.sim.notify.cluster import WEBHOOK, NotifyCluster
+from validator.series import DOWN_TAG, RECOVERED_TAG
+
+
+def post_for(cluster, host, seconds, gap_s=0.5):
+    for _ in range(round(seconds / gap_s)):
+        cluster.post(host)
+        cluster.run(gap_s)
+
+
+def each_came_once(cluster):
+    assert not cluster.receiver.repeats(), "twice"
+    assert {r.digest for r in cluster.receiver.records()} == {r.digest for r in cluster.posts}, "lost"
+
+
+def idle_rarely(monkeypatch, seconds):
+    for name in (*IDLE_INTERVALS, "node.notify.forwarder.WAIT_S_MAX", "tests.sim.lasting.host.FLUSH_S"):
+        monkeypatch.setattr(name, seconds)
+
+
+# --- the line -------------------------------------------------------------------------------------------
+
+
+def test_the_next_node_sends_within_10_s_of_the_plug():
+    cluster = NotifyCluster()
+    sender, _, last = cluster.in_line()
+    cluster.stop(sender, "power")
+    cluster.wait_for(cluster.post(last), 10)
+    cluster.start(sender.machine)
+    cluster.run(20)
+    each_came_once(cluster)
+
+
+def test_a_node_that_cannot_reach_the_receiver_gives_way():
+    cluster = NotifyCluster()
+    sender, *others = cluster.in_line()
+    cluster.receiver.unreachable.add(sender.machine)
+    cluster.wait_for(cluster.post(sender), 3)
+    cluster.wait_for(cluster.post(sender), 0.5)
+    cluster.run(1)
+    assert cluster.in_line() == [*others, sender]
+    assert sender.view().state == "up"
+    each_came_once(cluster)
+
+
+def test_nothing_is_lost_while_the_receiver_is_away():
+    cluster = NotifyCluster()
+    cluster.receiver.is_away = True
+    post_for(cluster, cluster.first[0], 120, gap_s=20)
+    assert {(host.view().state, host.view().waiting) for host in cluster.first} == {("failing", 6)}
+    cluster.receiver.is_away = False
+    cluster.wait_for(cluster.posts[-1], 80)
+    assert cluster.receiver.records() == cluster.posts
+
+
+@pytest.mark.parametrize("disk", [True, False], ids=["restarted", "new"])
+def test_a_node_that_starts_repeats_nothing_and_displaces_nobody(disk):
+    cluster = NotifyCluster(url=WEBHOOK)
+    for _ in range(3):
+        sender, *others = cluster.in_line()
+        record = cluster.post(sender)
+        assert cluster.world.run_until(lambda: record in cluster.receiver.records(), 2)  # noqa: B023
+        cluster.finish(sender)  # the answer is still on its way
+        post_for(cluster, others[0], 2)
+        if not disk:
+            cluster._disks[sender.machine] = (), cluster._disks[sender.machine][1]
+            del cluster._registries[sender.machine]
+        new = cluster.start(sender.machine)
+        post_for(cluster, others[0], 8, gap_s=1)
+        assert cluster.in_line() == [*others, new], "displaced"
+    each_came_once(cluster)
+
+
+def test_a_sender_that_wakes_goes_to_the_end_of_the_line():
+    cluster = NotifyCluster(url=WEBHOOK)
+    sender, *others = cluster.in_line()
+    cluster.pause(sender, suspend=True)
+    post_for(cluster, others[0], 15, gap_s=1)
+    cluster.resume(sender)
+    post_for(cluster, others[0], 15, gap_s=1)
+    assert cluster.in_line() == [*others, sender], "displaced"
+    each_came_once(cluster)
+
+
+@pytest.mark.heavy
+def test_a_sender_that_returns_from_a_split_waits_for_the_receipts():
+    cluster = NotifyCluster(url=WEBHOOK)
+    sender, other, _ = cluster.in_line()
+    cluster.cut(sender)
+    cluster.run(10)
+    for _ in range(300):
+        cluster.post(other, "long " * 2_000)
+    cluster.run(60)
+    cluster.heal()
+    cluster.run(60)
+    assert len(sender.listing()) == 300
+    each_came_once(cluster)
+
+
+def test_retry_after_binds_all_nodes():
+    cluster = NotifyCluster()
+    sender, receiver = cluster.in_line()[0], cluster.receiver
+    receiver.refusals["phone"] = Refusal("429", pause_s=40)
+    record = cluster.post(sender)
+    cluster.run(1)
+    receiver.refusals.clear()
+    cluster.stop(sender)
+    cluster.start(sender.machine)
+    cluster.wait_for(record, 41)
+    refused_s, accepted_s = receiver.tries["phone"]
+    assert accepted_s - refused_s >= 40
+
+
+def fill_during_an_outage(records_max, full):
+    """The tickets fill what the alerts leave free."""
+    cluster = NotifyCluster(limits=dict.fromkeys(full, StoreLimits(records_max=records_max)))
+    cluster.receiver.is_away = True
+    for _ in range(records_max - 3):
+        cluster.post(cluster.first[1])
+    cluster.run(15)
+    cluster.receiver.is_away = False
+    return cluster
+
+
+@pytest.mark.heavy
+def test_full_stores_keep_the_receipts_in_their_reserve():
+    cluster = fill_during_an_outage(400, (0, 1, 2))
+    cluster.run(100)
+    each_came_once(cluster)
+
+
+def test_nothing_is_lost_when_no_store_has_room_for_a_ticket():
+    """There is none for a receipt either, so each node may send."""
+    cluster = fill_during_an_outage(20, (0, 1, 2))
+    cluster.wait_for(cluster.posts[-1], 70)
+    assert cluster.receiver.records()[:17] == cluster.posts
+
+
+@pytest.mark.heavy
+def test_a_full_node_sends_if_no_other_can():
+    cluster = fill_during_an_outage(400, (1,))
+    cluster.receiver.unreachable = {cluster.machines[0], cluster.machines[2]}
+    cluster.wait_for(cluster.posts[-1], 70)
+    cluster.receiver.unreachable.clear()
+    cluster.run(65)
+    each_came_once(cluster)
+
+
+# --- what is sent ---------------------------------------------------------------------------------------
+
+
+def test_a_retracted_record_is_skipped():
+    cluster = NotifyCluster()
+    cluster.receiver.is_away = True
+    host = cluster.first[0]
+    retracted, kept = cluster.post(host), cluster.post(host)
+    cluster.run(1)
+    host.admission.retract(retracted.id, None, host.wall_ms())
+    cluster.receiver.is_away = False
+    cluster.run(10)
+    assert cluster.receiver.records() == [kept]
+    assert [each.view().waiting for each in cluster.first] == [0, 0, 0]
+
+
+def test_a_value_is_skipped_after_a_newer_one():
+    cluster = NotifyCluster()
+    sender, _, last = cluster.in_line()
+    cluster.cut(last)
+    cluster.receiver.unreachable.add(last.machine)
+    old = cluster.post(last, "open", series="door")
+    cluster.run(10)
+    cluster.post(sender, "shut", series="door")
+    cluster.heal()
+    cluster.run(40)
+    assert sender.store.has(old.digest)
+    assert cluster.receiver.texts() == ["shut"], "out of order"
+
+
+def test_min_priority_judges_a_recovery_by_its_alarm():
+    cluster = NotifyCluster()
+    cluster.add_rule("pager", min_priority=4)
+    host = cluster.first[0]
+    cluster.define(host, "jobs/quiet", every(10))
+    cluster.post(host, "nas is down", "nodes", series="nas", tags=DOWN_TAG, priority="high")
+    cluster.run(13)
+    cluster.ping(host, "jobs/quiet")
+    cluster.post(host, "nas is back", "nodes", series="nas", tags=RECOVERED_TAG)
+    cluster.run(3)
+    assert len(cluster.receiver.texts()) == 4
+    assert cluster.receiver.texts("pager") == ["nas is down", "nas is back"]
+
+
+def run_apart(cluster, host):
+    """The job reports on time to another node, while `host` is cut off for 30 s."""
+    home = next(each for each in cluster.first if each is not host)
+    cluster.define(home, "jobs/a", every(15))
+    cluster.run(1)
+    cluster.cut(host)
+    for step in range(24):
+        cluster.run(5)
+        cluster.ping(home, "jobs/a")
+        if step == 5:
+            cluster.heal()
+    assert (cluster.said(), cluster.standing()) == (["alarm"], [])
+
+
+def test_an_alarm_that_proves_false_is_corrected_once():
+    cluster = NotifyCluster()
+    run_apart(cluster, cluster.first[2])
+    assert cluster.receiver.texts() == ["missing", "jobs/a reports again"]
+
+
+def test_a_laptop_that_is_away_accuses_nobody():
+    cluster = NotifyCluster(laptops=[2])
+    run_apart(cluster, cluster.first[2])
+    assert cluster.receiver.texts() == []
+
+
+# --- floods ---------------------------------------------------------------------------------------------
+
+
+def test_a_webhook_gets_every_record_of_a_flood_and_a_phone_gets_summaries():
+    cluster = NotifyCluster(url=WEBHOOK)
+    cluster.add_rule("chat")
+    post_for(cluster, cluster.first[0], 5, gap_s=0.1)
+    cluster.run(15)
+    assert [each.message.record for each in cluster.receiver.got["phone"]] == cluster.posts
+    assert len(cluster.receiver.records("chat")) == 50
+    assert len(cluster.receiver.got["chat"]) <= 12
+
+
+@pytest.mark.heavy
+def test_a_day_of_flood_stays_under_250_messages_and_holds_up_no_alarm(monkeypatch):
+    idle_rarely(monkeypatch, 600.0)
+    monkeypatch.setattr("node.notify.forwarder.POLL_S", 30.0)
+    cluster = NotifyCluster((0, 700), ttl_s=DAY_S)
+    host = cluster.first[0]
+    for minute in range(24 * 60):
+        cluster.post(host)
+        cluster.post(host, "flaps", "nodes", series="pi", tags=(DOWN_TAG, RECOVERED_TAG)[minute % 2])
+        if minute % 120 == 60:
+            cluster.wait_for(cluster.post(host, "down", "nodes", series=f"nas{minute}", tags=DOWN_TAG), 1)
+        cluster.run(60)
+    assert len(cluster.receiver.got["phone"]) < 250
+    cluster.run(3_700)
+    each_came_once(cluster)
+
+
+# --- heartbeats -----------------------------------------------------------------------------------------
+
+
+def test_heartbeats_go_on_while_any_node_lives():
+    cluster = NotifyCluster()
+    cluster.add_rule("outside", every_ms=10_000)
+    for host in cluster.in_line("outside"):
+        cluster.run(30)
+        cluster.stop(host, "power")
+    times_s = [each.at_s for each in cluster.receiver.got["outside"]]
+    assert all(10 <= later - earlier < 20 for earlier, later in pairwise(times_s)), times_s
+    assert cluster.world.now_s - times_s[-1] < 11
+
+
+@pytest.mark.heavy
+def test_heartbeats_stop_while_another_rule_has_failed_for_15_minutes(monkeypatch):
+    idle_rarely(monkeypatch, 10.0)
+    monkeypatch.setattr("node.notify.forwarder.POLL_S", 1.0)
+    cluster = NotifyCluster((0, 700), ttl_s=DAY_S)
+    cluster.add_rule("outside", every_ms=60_000)
+    receiver, start_s = cluster.receiver, cluster.world.now_s
+    receiver.refusals["phone"] = Refusal("401")
+    cluster.post(cluster.first[0])
+    cluster.run(20 * 60)
+    assert 13.9 * 60 < receiver.got["outside"][-1].at_s - start_s < 15.1 * 60
+    receiver.refusals.clear()
+    cluster.run(62)
+    assert receiver.got["outside"][-1].at_s > start_s + 20 * 60
+
+
+def test_a_test_that_fails_on_one_node_leaves_the_rule_up():
+    """Otherwise the heartbeats would stop 15 minutes later, although alerts get out."""
+    cluster = NotifyCluster()
+    first, second, third = cluster.in_line()
+    cluster.receiver.unreachable.add(third.machine)
+    id = first.line().ask_test(first.now())
+    cluster.run(20)
+    results = {first.address: "", second.address: "", third.address: "cannot connect"}
+    assert first.line().test_results(id) == results
+    assert [host.view().state for host in cluster.first] == ["up"] * 3
+    cluster.receiver.is_away = True
+    first.line().ask_test(first.now())
+    cluster.run(20)
+    assert [host.view().state for host in cluster.first] == ["failing"] * 3
