@@ -28,6 +28,7 @@ from api.legacy import accounts, broadcaster, gossip, uploads
 from api.login import routes as login_routes
 from api.login.passwords import Passwords
 from api.media import jobs, player, videos
+from api.notify import routes as notify_routes
 from api.ntfy import account, links, reading
 from api.ntfy import routes as ntfy_routes
 from api.ntfy.attachments import Attachments
@@ -82,6 +83,7 @@ def create_app(
     app.register_blueprint(login)
     app.register_blueprint(admin.make_blueprint(process))
     app.register_blueprint(tokens.make_blueprint(node))
+    app.register_blueprint(notify_routes.make_blueprint(node))
     app.register_blueprint(metrics.make_blueprint(feeds, statistics))
     app.register_blueprint(websocket_routes.make_blueprint(feeds, access, sockets))
     app.register_blueprint(broadcaster.make_blueprint(feeds, access, sockets))

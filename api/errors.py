@@ -41,6 +41,8 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "cannot-change-tokens": (409, "The node has no table of tokens, or it is full"),
     "cannot-invite": (409, "The node cannot invite, or change its key"),
     "cannot-pause": (409, "The cluster has too many pauses"),
+    "cannot-notify": (409, "The cluster cannot take this notification rule"),
+    "test-failed": (409, "The test of a notification rule failed, or came back"),
     "still-paused": (409, "The pause of a prefix still holds for this name"),
     "upload-offset": (409, "The upload is at another position"),
     "retracted": (410, "The text with this id was retracted"),

@@ -15,6 +15,7 @@ from api.access.origin import SAFE_METHODS
 
 # These need the administrator's token, even on an open node. Loopback is not enough: proxies run there.
 ADMIN_PATHS_PREFIX: Final = "/v1/admin/"
+NOTIFY_PATH: Final = "/v1/notify"
 
 # The server keeps only the end of a body that is sent here, and logs refusals.
 PING_PATHS_PREFIX: Final = "/v1/ping/"
@@ -121,7 +122,8 @@ class Policies:
 
     def _find(self, method: str, path: str) -> Policy:
         retracts = method == "DELETE" or (method == "PUT" and path.startswith(PAUSE_PATHS_PREFIX))
-        policy = Policy(method not in SAFE_METHODS, retracts, path.startswith(ADMIN_PATHS_PREFIX))
+        needs_admin = path == NOTIFY_PATH or path.startswith((ADMIN_PATHS_PREFIX, f"{NOTIFY_PATH}/"))
+        policy = Policy(method not in SAFE_METHODS, retracts, needs_admin)
         for prefix, amend in self._by_prefix:
             if path.startswith(prefix):
                 policy = amend(policy, method, path)

@@ -1,7 +1,7 @@
 """`/metrics`, for Prometheus.
 
 No label holds a record's id or a client's address, so the number of series depends only on the number of
-peers.
+peers and rules.
 """
 
 from collections import Counter
@@ -16,6 +16,7 @@ from quart import Blueprint, Response
 
 from api.access.grant import Need, needs
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
+from api.notify.views import rule_views
 from api.openapi.declare import PLAIN, TEXT, ResponseDoc, operation
 from api.statistics import ServerStatistics, UpstreamStatistics
 from node.checks.checks import State
@@ -180,6 +181,16 @@ def _plans(node: Node) -> Iterator[Metric]:
     yield metric("dayfly_planned_total", "Messages for later, by what this node did.", totals, "result")
 
 
+def _rules(node: Node) -> Iterator[Metric]:
+    views = sorted(rule_views(node), key=lambda view: view.state == "failing")  # the worse namesake counts
+    failing = {view.name: view.state == "failing" for view in views}
+    nodes = {view.name: sum(not each.error for each in view.nodes) for view in views}
+    waiting = {view.name: view.waiting for view in views}
+    yield metric("dayfly_notify_failing", "1 while a notification rule fails.", failing, "rule")
+    yield metric("dayfly_notify_nodes", "Nodes in line whose last attempt did not fail.", nodes, "rule")
+    yield metric("dayfly_notify_waiting", "Records that a rule has not sent yet.", waiting, "rule")
+
+
 def _videos(node: Node) -> Iterator[Metric]:
     view, worker = node.videos.view(), node.videos.worker
     states = {state: view.states.get(state, 0) for state in JOB_STATES}
@@ -226,4 +237,4 @@ def _feeds(counts: FeedStatistics) -> Iterator[Metric]:
     yield metric("dayfly_feed_records_total", "Records sent to clients of feeds.", records, "kind")
 
 
-SOURCES: tuple[Source, ...] = (_node, _store, _admission, _cluster, _files, _waiters, _plans, _videos)
+SOURCES: tuple[Source, ...] = (_node, _store, _admission, _cluster, _files, _waiters, _plans, _rules, _videos)

@@ -24,6 +24,7 @@ from dayfly.cli.folders.inbox import inbox
 from dayfly.cli.health import check_health
 from dayfly.cli.jobs import jobs
 from dayfly.cli.keygen import keygen
+from dayfly.cli.notify import notify
 from dayfly.cli.options import json_option, node_options, setting_options
 from dayfly.cli.peers import forget, peers
 from dayfly.cli.phone import phone
@@ -246,7 +247,7 @@ def health(flags: dict[str, Sequence[str]], file: Path | None, ready: bool) -> N
 SECTIONS: dict[str, tuple[click.Command, ...]] = {
     "Run nodes": (demo, init, invite, join, up, service),
     "Publish": (post, set_value, expect, send, retract),
-    "Receive": (get, inbox, list_records, watch, phone, bridge),
+    "Receive": (get, inbox, list_records, watch, phone, notify, bridge),
     "Operate": (pause, resume, jobs, peers, forget, doctor, health),
     "Control access": (token, login, logout, keygen, rekey, reload),
 }

@@ -81,6 +81,20 @@ groups:
         annotations:
           summary: "Checks that are late or have failed in {{ $labels.job }}: {{ $value }}."
 
+      - alert: DayflyRuleFails
+        expr: max by (job, rule) (dayfly_notify_failing) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The notification rule {{ $labels.rule }} fails, so its alerts reach nobody."
+
+      - alert: DayflyRuleHasOneNode
+        expr: max by (job, rule) (dayfly_notify_nodes) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Only one node can serve the notification rule {{ $labels.rule }}."
+
       - alert: DayflyOverloaded
         expr: dayfly_loop_lag_seconds > 0.5
         for: 5m

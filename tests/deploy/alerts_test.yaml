@@ -169,6 +169,27 @@ tests:
           - exp_labels: {severity: warning, job: dayfly, instance: a, name: b}
             exp_annotations: {summary: "The clocks of a and b differ by 7 s."}
 
+  - name: one notification rule fails, and another has one node
+    interval: 1m
+    input_series:
+      - {series: 'dayfly_notify_failing{job="dayfly", instance="a", rule="chat"}', values: "1x40"}
+      - {series: 'dayfly_notify_failing{job="dayfly", instance="b", rule="chat"}', values: "1x40"}
+      - {series: 'dayfly_notify_failing{job="dayfly", instance="a", rule="phone"}', values: "0x40"}
+      - {series: 'dayfly_notify_nodes{job="dayfly", instance="a", rule="chat"}', values: "0x40"}
+      - {series: 'dayfly_notify_nodes{job="dayfly", instance="a", rule="phone"}', values: "1x40"}
+      - {series: 'dayfly_notify_nodes{job="dayfly", instance="a", rule="mail"}', values: "2x40"}
+    alert_rule_test:
+      - alertname: DayflyRuleFails
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dayfly, rule: chat}
+            exp_annotations: {summary: "The notification rule chat fails, so its alerts reach nobody."}
+      - alertname: DayflyRuleHasOneNode
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dayfly, rule: phone}
+            exp_annotations: {summary: "Only one node can serve the notification rule phone."}
+
   - name: a machine is overloaded
     interval: 1m
     input_series:

@@ -1,4 +1,4 @@
-"""The finding of `dayfly doctor` on the checks that `dayfly expect` defines."""
+"""The findings of `dayfly doctor` on checks, and on the rules that forward their alarms."""
 
 from collections.abc import Iterator
 
@@ -6,10 +6,21 @@ from dayfly.cli.checks.finding import Finding
 from dayfly.cli.peer_words import listed
 from dayfly.cli.records import now_ms
 from node.client import Client, NodeRefused, NodeUnreachable
+from node.client.notify_messages import WarningsView
 from node.client.series import SeriesRequests
 
 
 def alarm_findings(client: Client) -> Iterator[Finding]:
+    yield from _checks(client)
+    try:
+        with client.ask("GET", "/v1/warnings") as response:
+            warnings = response.decode(WarningsView).notify
+    except (NodeRefused, NodeUnreachable):  # an earlier release, or other findings name the cause
+        return
+    yield from (Finding("notify", "warning", warning.found, warning.fix) for warning in warnings)
+
+
+def _checks(client: Client) -> Iterator[Finding]:
     """A late job is no fault of the node, so it is only a warning."""
     try:
         rows = [*SeriesRequests(client.ask, now_ms).listing("", waiting=True, caught_up=False)]

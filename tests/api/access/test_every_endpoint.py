@@ -65,6 +65,10 @@ ROWS = (
     Row("admin", "POST /v1/admin/tokens", 200, b'{"name": "new", "read": ["new/"]}', (JSON,)),
     Row("admin", "GET /v1/admin/tokens"),
     Row("admin", "DELETE /v1/admin/tokens/new"),
+    Row("admin", "GET /v1/notify"),
+    Row("admin", "PUT /v1/notify/new", 400, b'{"url": ""}', (JSON,)),
+    *(Row("admin", line, 404) for line in ("POST /v1/notify/new/test", "DELETE /v1/notify/new")),
+    Row("everything", "GET /v1/warnings"),
     *(Row("any", f"GET {path}") for path in ("/v1/node", "/v1/health", "/v1/account", "/in?up=1")),
     *(Row("any", f"GET {path}") for path in ("/docs", "/openapi.json", "/v1/phone")),
     Row("any", "POST /v1/account/token"),
@@ -185,7 +189,7 @@ async def tokens_by_right(endpoints):
 def expected(row, case):
     if row.right == "public" or case == "right" or (row.right, case) == ("any", "prefix"):
         return row.ok
-    if case in ("none", "expired", "revoked") or "/v1/admin/" in row.line:
+    if case in ("none", "expired", "revoked") or "/v1/admin/" in row.line or "/v1/notify" in row.line:
         return 401
     return row.elsewhere if case == "prefix" else 403
 

@@ -44,6 +44,7 @@ def test_help_names_every_command() -> None:
             "phone",
         ),
         *(
+            "notify",
             "bridge",
             "pause",
             "resume",

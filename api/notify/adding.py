@@ -1,0 +1,137 @@
+"""Judge a new notification rule, try its URL, and store it. No error quotes the URL or the secret."""
+
+import secrets
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+import trio
+
+from api.errors import Problem
+from api.notify.views import rule_view, rule_views, warnings
+from api.publish import wait_for_registry
+from cluster.protocol.table_messages import VALUE_BYTES_MAX
+from cluster.registry.table import read_value
+from node.checks.schedule import SPAN_MS_MAX
+from node.client.notify_messages import AddedRuleView, NewRule
+from node.inputs.duration import duration_s
+from node.inputs.priority import required_level
+from node.node import Node
+from node.notify.destinations import check_url, send, url_error
+from node.notify.message import own_message
+from node.notify.rule import RULE, RULES_MAX, Rule
+from validator.series import is_notice, name_of
+
+EVERY_S_MIN: Final = 10
+# How long a test may take to come back, and how long the other nodes get to join the line.
+LOOP_S, JOIN_S = 2.0, 3.0
+
+_CONNECT_S: Final = 10.0
+_POLL_S: Final = 0.05
+_PAGE: Final = 500
+
+
+def rules_named(node: Node, name: str) -> dict[str, Rule]:
+    """Return the rules by key. Two sides of a split can each add one with the same name."""
+    entries = node.cluster.registry.table.of_kind(RULE).values()
+    return {e.key: rule for e in entries if (rule := read_value(e, Rule)) and rule.name == name}
+
+
+async def wait_until(condition: Callable[[], bool], timeout_s: float) -> None:
+    with trio.move_on_after(timeout_s):
+        while not condition():  # noqa: ASYNC110
+            await trio.sleep(_POLL_S)
+
+
+async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
+    """Raises Problem, and has then stored nothing, except with `not-durable`."""
+    rule, registry = _parse(name, new), node.cluster.registry
+    if node.config.validator == "ed25519":
+        raise Problem("cannot-notify", "rules need nodes that can sign, unlike with --validator ed25519")
+    if not node.tokens.has_table:
+        fix = "make one with `dayfly init`, or start the node with --key-file"
+        raise Problem("cannot-notify", f"a rule's URL is a secret, and this node has no cluster key; {fix}")
+    _same_rule(node, rule)
+    if error := url_error(rule.url) or await check_url(rule.url):
+        raise Problem("bad-request", error)
+    if new.test:
+        await _try(node, rule)
+    key = _same_rule(node, rule)  # again, because the table may have changed during the test
+    if is_new := not key:
+        key, now_ms = f"{RULE}/{secrets.token_hex(8)}", node.wall_ms()
+        # A peer with a slow clock must not stamp a later record as older than the rule.
+        rule = msgspec.structs.replace(rule, created=now_ms + min([0, *node.cluster.least_offsets_ms()]))
+        registry.write([registry.table.edit(key, rule, now_ms)])
+    await wait_for_registry(node)
+    done = await registry.confirm([key])
+    await wait_until(lambda: len(rule_view(node, key, rule).nodes) >= len(done.confirmed), JOIN_S)
+    found = [str(warning) for warning in warnings(node, rule_views(node))]
+    if not done.saved:
+        found.append("no disk has saved the rule, so it ends when the last node stops; use --data-dir")
+    view = rule_view(node, key, rule)
+    return AddedRuleView(view, is_new, new.test, list(done.unconfirmed), list(done.unable), found)
+
+
+def _parse(name: str, new: NewRule) -> Rule:
+    try:
+        level = required_level(str(new.min_priority))
+        every_s = 0 if new.every is None else duration_s(str(new.every), SPAN_MS_MAX / 1000)
+    except ValueError as error:
+        raise Problem("bad-request", str(error)) from None
+    if new.every is not None and every_s < EVERY_S_MIN:
+        raise Problem("bad-request", f"--every must be at least {EVERY_S_MIN}s, not {every_s:g}s")
+    if every_s and (new.prefixes or level > 1):
+        fix = "leave out --prefix and --min-priority, or add two rules"
+        raise Problem("bad-request", f"a rule with --every forwards no records; {fix}")
+    prefixes = tuple(sorted(set(new.prefixes)))
+    if wrong := next((each for each in prefixes if "*" in each or not each.isprintable()), ""):
+        fix = "give the plain beginning of the names, such as alerts/, or '' for all"
+        raise Problem("bad-request", f"the prefix {wrong[:80]!r} has a * or a control character; {fix}")
+    rule = Rule(name, new.url.strip(), 0, prefixes, level, round(every_s * 1000), new.secret)
+    if error := url_error(rule.url):
+        raise Problem("bad-request", error)
+    if rule.secret and not rule.is_webhook:
+        raise Problem("bad-request", "--secret signs webhooks only; put a login into the URL instead")
+    if len(msgspec.json.encode(rule)) + len(str(2**63)) > VALUE_BYTES_MAX:  # `created` is still 0
+        raise Problem("bad-request", f"the URL and the prefixes must fit into {VALUE_BYTES_MAX} bytes")
+    return rule
+
+
+def _same_rule(node: Node, rule: Rule) -> str:
+    """Return the key of an equal rule, or "" if this one can be added. Raises Problem."""
+    named = rules_named(node, rule.name)
+    if any(msgspec.structs.replace(held, created=0) != rule for held in named.values()):
+        fix = f"choose another name, or first type: dayfly notify remove {rule.name}"
+        raise Problem("cannot-notify", f"the rule {rule.name} exists with other settings; {fix}")
+    if not named and len(node.cluster.registry.table.of_kind(RULE)) >= RULES_MAX:
+        raise Problem("cannot-notify", f"the cluster has {RULES_MAX} rules; remove one first")
+    return min(named, default="")
+
+
+async def _try(node: Node, rule: Rule) -> None:
+    word, seq = secrets.token_hex(6), node.store_statistics().seq
+    text = f"This is a test of the rule {rule.name}, from {node.name} ({word})."
+    refusal = await send(
+        rule,
+        own_message(f"test-{word}", text, "Dayfly"),
+        cluster=node.config.cluster,
+        ttl_ms=node.config.ttl_ms,
+        wall_ms=node.wall_ms,
+        connect_s=_CONNECT_S,
+    )
+    if refusal is not None:
+        fix = "check the URL, or add the rule anyway with --no-test"
+        raise Problem("test-failed", f"the test failed, so no rule was added: {refusal.reason}; {fix}")
+    end_s = trio.current_time() + LOOP_S * (not rule.every_ms)
+    while True:
+        is_last, arrived = trio.current_time() >= end_s, node.arrivals(seq, _PAGE)
+        for record in (record for _, record in arrived if record and word in record.raw):
+            # Real messages may have a higher priority than the test, and take their tags with them.
+            if rule.takes(name_of(record), 5, is_notice(record) or not rule.is_webhook):
+                found = f"the test came back into this cluster as {record.id[:80]!r}"
+                fix = "use a service outside of the cluster"
+                raise Problem("test-failed", f"{found}, so the rule would loop and was not added; {fix}")
+        if is_last and len(arrived) < _PAGE:
+            return
+        seq = arrived[-1][0] if arrived else seq
+        await trio.sleep(_POLL_S * (len(arrived) < _PAGE))

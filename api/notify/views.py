@@ -1,0 +1,86 @@
+"""The state of the notification rules, and every warning that an alert might reach nobody."""
+
+from collections.abc import Iterator, Sequence
+
+from node.client.notify_messages import RuleView, SenderView, WarningView
+from node.inputs.priority import priority_level
+from node.members.notices import series_name
+from node.node import Node
+from node.notify.rule import Rule
+
+_NAMED_MAX = 3
+_DOWN_PRIORITY = 4
+
+
+def rule_view(node: Node, key: str, rule: Rule) -> RuleView:
+    """A rule is also failing if no node is in line."""
+    settings = rule.name, rule.shown_url, list(rule.prefixes), rule.min_priority, rule.every_ms
+    if (line := node.forwarder.lines.get(key)) is None:
+        return RuleView(*settings, "failing", "", [], 0, None, "", None)
+    it = line.view(node.now())
+    state, nodes = it.state if it.nodes else "failing", [SenderView(*each) for each in it.nodes]
+    return RuleView(
+        *settings, state, it.sender, nodes, it.waiting, it.last_success, it.last_error, it.last_error_at
+    )
+
+
+def rule_views(node: Node) -> list[RuleView]:
+    views = (rule_view(node, key, line.rule) for key, line in node.forwarder.lines.items())
+    return sorted(views, key=lambda view: view.name)
+
+
+def warnings(node: Node, views: Sequence[RuleView]) -> list[WarningView]:
+    members = node.cluster.registry.machines
+    values = filter(None, (members.own, *(machine.value for machine in members.others())))
+    watched = {value.name for value in values if value.down_after_ms}
+    found = [warning for view in views for warning in _of_rule(view)]
+    return [*found, *_untaken(node, watched), *_unwatched(node, views, watched)]
+
+
+def _of_rule(view: RuleView) -> Iterator[WarningView]:
+    able = [each.name for each in view.nodes if not each.error]
+    errors = "; ".join(f"{each.name}: {each.error}" for each in view.nodes if each.error)
+    test = f"try it with: dayfly notify test {view.name}"
+    if not view.nodes:
+        fix = "wait until this node has caught up; Apprise's URLs need dayfly[notify] on the nodes"
+        yield WarningView(f"no node can serve the rule {view.name}", fix)
+    elif view.state == "failing":
+        found = f"the rule {view.name} fails ({view.last_error or errors})"
+        yield WarningView(found, f"check the service and the URL, and {test}")
+    elif len(able) < 2 and errors:
+        found = f"{f'only {able[0]}' if able else 'no node'} can serve the rule {view.name} ({errors})"
+        yield WarningView(found, f"let the other nodes reach {view.url}, and {test}")
+    elif len(able) < 2:
+        fix = "start or upgrade another node, or add one with `dayfly invite`"
+        if not view.url.startswith(("http", "ntfy+")):
+            fix += "; it needs dayfly[notify]"
+        yield WarningView(f"only {able[0]} can serve the rule {view.name}", fix)
+
+
+def _untaken(node: Node, watched: set[str]) -> Iterator[WarningView]:
+    rules = [line.rule for line in node.forwarder.lines.values()]
+    alarms = [(series_name(name), _DOWN_PRIORITY) for name in sorted(watched)]
+    for status in node.checks.under("", "", node.wall_ms()):
+        alarms.append((status.name, priority_level(status.check.attributes.get("priority", "")) or 3))
+    if names := [name for name, level in alarms if not any(r.takes(name, level, True) for r in rules)]:
+        more = f" and {len(names) - _NAMED_MAX} more" * (len(names) > _NAMED_MAX)
+        fix = "add one without filters: dayfly notify add phone ntfy+https://ntfy.sh/TOPIC"
+        if not node.tokens.has_table:
+            fix = f"give the node a cluster key with `dayfly init`, then {fix}"
+        yield WarningView(f"no rule forwards the alarms of {', '.join(names[:_NAMED_MAX])}{more}", fix)
+
+
+def _unwatched(node: Node, views: Sequence[RuleView], watched: set[str]) -> Iterator[WarningView]:
+    """Only a watched machine reports another one, and a node that is not watched may be away."""
+    rules = [line.rule for line in node.forwarder.lines.values()]
+    reporting = {r.name for r in rules for n in watched if r.takes(series_name(n), _DOWN_PRIORITY, True)}
+    relevant = [view for view in views if view.name in reporting] or views
+    able = watched & {each.name for view in relevant for each in view.nodes if not each.error}
+    if views and len(able) < 2:
+        who = f"{min(able)} is the only watched machine that" if able else "no watched machine"
+        found = f"{who} can send, so nobody may report a machine that goes down"
+        if len(watched) < 2:
+            fix = "set --down-after 30s on two machines that stay on, and restart their nodes"
+        else:
+            fix = f"check {', '.join(sorted(watched - able))} with `dayfly peers` and `dayfly notify test`"
+        yield WarningView(found, fix)

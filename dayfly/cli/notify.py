@@ -1,0 +1,217 @@
+"""`dayfly notify`. A URL is a secret, so nothing here prints one that the node has not shortened."""
+
+import json
+import sys
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from dayfly.cli.connect.local import admin_response
+from dayfly.cli.options import json_option, wants_json
+from dayfly.cli.peer_words import FORGET_HINT
+from dayfly.cli.records import now_ms
+from dayfly.cli.reload import choose, own_node_option
+from dayfly.cli.series.plans import delay_option
+from dayfly.cli.table import print_table, time_span, wrapped
+from node.client.notify_messages import (
+    AddedRuleView,
+    NewRule,
+    RemovedRuleView,
+    RulesView,
+    RuleView,
+    TestedRuleView,
+    name_error,
+)
+from node.client.request import BadOption, NodeRefused, NodeResponse, secret_option
+from node.client.series import OLD_NODE, is_from_old_node
+from node.inputs.duration import duration_text
+from node.inputs.priority import PRIORITIES
+from node.terminal import EXIT_PARTIAL, EXIT_REFUSED
+
+# The node answers only when its tests have ended.
+_RESPONSE_S_MAX = 120.0
+
+
+def _rule_name(_ctx: click.Context, _param: click.Parameter, name: str) -> str:
+    if error := name_error(name):
+        raise click.BadParameter(error)
+    return name
+
+
+_name_argument = click.argument("name", callback=_rule_name)
+
+
+@click.group()
+def notify() -> None:
+    """Forward alerts to a phone, a chat or a webhook.
+
+    \b
+    dayfly notify add phone ntfy+https://ntfy.sh/TOPIC
+    dayfly notify list
+    dayfly notify test phone
+
+    Run it on any node's machine, as the user who started the node. A rule holds for the whole cluster, and
+    one living node sends each alert.
+    """
+
+
+@notify.command(context_settings={"allow_extra_args": True})  # click's own error would quote the URL
+@_name_argument
+@click.argument("url")
+@click.option(
+    "--prefix",
+    "prefixes",
+    multiple=True,
+    metavar="PREFIX",
+    help="Take the names that begin with PREFIX. Can be repeated.  [default: alarms, notices and alerts/]",
+)
+@click.option("--min-priority", default="min", metavar="LEVEL", help="Skip lower priorities, such as high.")
+@click.option(
+    "--every", callback=delay_option, metavar="TIME", help="Send only a heartbeat, this often. At least 10s."
+)
+@click.option("--secret", metavar="SECRET", help="Sign a webhook's requests. file:PATH reads it from a file.")
+@click.option("--no-test", is_flag=True, help="Send no test, and so notice no wrong URL and no loop.")
+@own_node_option
+@json_option
+def add(
+    name: str, url: str, secret: str | None, no_test: bool, wanted: str, as_json: bool, **settings: Any
+) -> None:
+    """Send a test to URL, and add a rule if it arrives.
+
+    \b
+    dayfly notify add phone ntfy+https://ntfy.sh/TOPIC
+    dayfly notify add chat file:telegram.url --min-priority high
+    dayfly notify add outside --every 5m https://hc-ping.com/UUID
+
+    URL is ntfy+http(s)://, http(s):// for a webhook, or one of Apprise's. To keep it out of the process list,
+    give file:PATH, or - for standard input.
+
+    The exit code is 4 if a node has not confirmed the rule.
+    """
+    if click.get_current_context().args:
+        raise BadOption("give one NAME and one URL; put quotes around a URL with spaces")
+    secret = "" if secret is None else secret_option("--secret", secret)
+    new = NewRule(_read_url(url), secret=secret, test=not no_test, **settings)
+    response = _ask(wanted, "PUT", f"/{name}", new)
+    added = response.decode(AddedRuleView)
+    rule = added.rule
+    state = ("added" if added.new else "unchanged") + ", and the test was sent" * added.tested
+    _print(response, as_json, [f"{name}  {state}: {_takes(rule)} to {rule.url}"])
+    _warn(added.warnings)
+    if added.unable:
+        _warn([f"unable to send, because the release is too old: {', '.join(added.unable)}; upgrade"])
+    _end_unconfirmed(added.unconfirmed, "they cannot send")
+
+
+@notify.command("list")
+@own_node_option
+@json_option
+def list_rules(wanted: str, as_json: bool) -> None:
+    """List the rules, who sends, and what is wrong."""
+    response = _ask(wanted, "GET", "")
+    found = response.decode(RulesView)
+    if wants_json(as_json):
+        for as_sent in response.decode(dict[str, Any])["rules"]:
+            click.echo(json.dumps(as_sent))
+    else:
+        header = ["name", "to", "state", "sender", "nodes", "waiting", "last sent"]
+        empty = "no rules; add one with: dayfly notify add NAME URL"
+        print_table(header, [_row(rule) for rule in found.rules], spare=(), empty=empty)
+        for rule in found.rules:
+            if rule.prefixes or rule.every_ms or rule.min_priority > 1:
+                click.echo(wrapped(f"{rule.name} sends {_takes(rule)}"))
+            if rule.last_error and rule.state == "up":  # a warning has the error of a failing rule
+                click.echo(wrapped(f"{rule.name} last failed {_ago(rule.last_error_at)}: {rule.last_error}"))
+    _warn(found.warnings)
+
+
+@notify.command("test")
+@_name_argument
+@own_node_option
+@json_option
+def test_rule(name: str, wanted: str, as_json: bool) -> None:
+    """Let each node in line send one message.
+
+    The exit code is 1 if one of them fails.
+    """
+    response = _ask(wanted, "POST", f"/{name}/test")
+    tested = response.decode(TestedRuleView)
+    lines = [f"{each.name}  {f'failed: {each.error}' if each.error else 'sent'}" for each in tested.nodes]
+    _print(response, as_json, lines)
+    if not tested.nodes:
+        _warn([f"no node can serve the rule {name}, so nothing was sent; see: dayfly notify list"])
+    if not tested.ok:
+        sys.exit(EXIT_REFUSED)
+
+
+@notify.command()
+@_name_argument
+@own_node_option
+@json_option
+def remove(name: str, wanted: str, as_json: bool) -> None:
+    """Remove a rule from every node.
+
+    The exit code is 4 if a node has not confirmed.
+    """
+    response = _ask(wanted, "DELETE", f"/{name}")
+    removed = response.decode(RemovedRuleView)
+    _print(response, as_json, [f"{name}  removed"])
+    _end_unconfirmed(removed.unconfirmed, "they may go on sending")
+
+
+def _read_url(given: str) -> str:
+    if given.startswith("file:"):
+        return secret_option("URL", given)
+    if given == "-":
+        given = click.get_binary_stream("stdin").readline(65_536).decode("utf-8-sig", "replace").strip()
+    elif sys.stderr.isatty():
+        _warn(["the process list shows the URL while this command runs; file:PATH or - hides it"])
+    if not given or not given.isprintable() or "\ufffd" in given:
+        raise BadOption("the URL is empty, has a control character, or is not UTF-8")
+    return given
+
+
+def _ask(wanted: str, method: str, path: str, body: object = None) -> NodeResponse:
+    try:
+        return admin_response(choose(wanted), method, f"/v1/notify{path}", body, _RESPONSE_S_MAX)
+    except NodeRefused as refused:
+        if is_from_old_node(refused):
+            reason = "the node runs an earlier release, without rules; restart or upgrade it"
+            raise NodeRefused(refused.status, OLD_NODE, reason) from None
+        raise
+
+
+def _takes(rule: RuleView) -> str:
+    if rule.every_ms:
+        return f"a heartbeat every {duration_text(rule.every_ms)}"
+    what = ", ".join(f"{prefix}*" for prefix in rule.prefixes) or "alarms, notices and the topic alerts"
+    return what + f" from priority {PRIORITIES[rule.min_priority - 1]} up" * (rule.min_priority > 1)
+
+
+def _row(rule: RuleView) -> list[str]:
+    able = sum(not each.error for each in rule.nodes)
+    nodes = str(able) + f" of {len(rule.nodes)}" * (able < len(rule.nodes))
+    sender = rule.sender or "-"
+    return [rule.name, rule.url, rule.state, sender, nodes, str(rule.waiting), _ago(rule.last_success)]
+
+
+def _ago(time_ms: int | None) -> str:
+    return "-" if time_ms is None else f"{time_span(now_ms() - time_ms)} ago"
+
+
+def _print(response: NodeResponse, as_json: bool, lines: Sequence[str]) -> None:
+    for line in [json.dumps(response.decode(object))] if wants_json(as_json) else map(wrapped, lines):
+        click.echo(line)
+
+
+def _warn(warnings: Sequence[str]) -> None:
+    for warning in warnings:
+        click.echo(wrapped(f"warning: {warning}"), err=True)
+
+
+def _end_unconfirmed(nodes: Sequence[str], risk: str) -> None:
+    if nodes:
+        _warn([f"not confirmed by {', '.join(nodes)}; {risk} until they have linked"])
+        click.echo(wrapped(FORGET_HINT), err=True)
+        sys.exit(EXIT_PARTIAL)

@@ -1,0 +1,106 @@
+"""The bodies of `/v1/notify` and `/v1/warnings`, for the node and its commands.
+
+A command also decodes the responses of older nodes, so a new field of a response needs a default.
+"""
+
+import re
+from typing import Final
+
+import msgspec
+
+NAME_PATTERN: Final = "^[A-Za-z0-9][-._A-Za-z0-9]{0,63}$"
+
+
+def name_error(name: str) -> str:
+    """The error does not quote the name, which may be a URL in the wrong place."""
+    if re.fullmatch(NAME_PATTERN, name):
+        return ""
+    return "a rule's name has 1 to 64 letters, digits, dots, dashes or underscores, such as phone"
+
+
+class NewRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Without `prefixes`, the rule takes alarms, notices and the topic `alerts`. With `every`, in seconds or
+    as a duration such as `5m`, it sends only heartbeats. `secret` signs the requests of a webhook. With
+    `test`, the node first sends a message, and refuses a URL that fails or leads back into the cluster."""
+
+    url: str
+    prefixes: list[str] = []
+    min_priority: int | str = 1
+    every: int | str | None = None
+    secret: str = ""
+    test: bool = True
+
+
+class SenderView(msgspec.Struct, frozen=True):
+    """A node in line. `error` is empty unless its last attempt failed."""
+
+    name: str
+    error: str
+
+
+class RuleView(msgspec.Struct, frozen=True):
+    """`url` has at most the scheme and the host. `state` is `up` or `failing`. `sender` is the first of the
+    `nodes` in line, and `waiting` counts the records that are not sent yet."""
+
+    name: str
+    url: str
+    prefixes: list[str]
+    min_priority: int
+    every_ms: int
+    state: str
+    sender: str
+    nodes: list[SenderView]
+    waiting: int
+    last_success: int | None
+    last_error: str
+    last_error_at: int | None
+
+
+class RulesView(msgspec.Struct, frozen=True):
+    """The rules by name. Each of `warnings` says why an alert might reach nobody, and what to do."""
+
+    rules: list[RuleView]
+    warnings: list[str]
+
+
+class AddedRuleView(msgspec.Struct, frozen=True):
+    """`new` is false if the same rule existed. `unconfirmed` names the nodes that have not confirmed it, and
+    `unable` those whose release knows no rules."""
+
+    rule: RuleView
+    new: bool
+    tested: bool
+    unconfirmed: list[str]
+    unable: list[str]
+    warnings: list[str]
+
+
+class RemovedRuleView(msgspec.Struct, frozen=True):
+    """`unconfirmed` names the nodes that may send until they have linked."""
+
+    name: str
+    unconfirmed: list[str]
+
+
+class TestedRuleView(msgspec.Struct, frozen=True):
+    """The result of each node in line. `ok` is true if there is one, and none has an `error`."""
+
+    name: str
+    ok: bool
+    nodes: list[SenderView]
+
+
+class WarningView(msgspec.Struct, frozen=True):
+    """Why an alert might reach nobody, and what to do."""
+
+    found: str
+    fix: str
+
+    def __str__(self) -> str:
+        return f"{self.found}; {self.fix}"
+
+
+class WarningsView(msgspec.Struct, frozen=True):
+    """`notify` has the warnings about notification rules."""
+
+    notify: list[WarningView]
