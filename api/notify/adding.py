@@ -33,8 +33,8 @@ _PAGE: Final = 500
 
 def rules_named(node: Node, name: str) -> dict[str, Rule]:
     """Return the rules by key. Two sides of a split can each add one with the same name."""
-    entries = node.cluster.registry.table.of_kind(RULE).values()
-    return {e.key: rule for e in entries if (rule := read_value(e, Rule)) and rule.name == name}
+    entries = node.cluster.registry.table.of_kind(RULE).items()
+    return {key: rule for key, e in entries if (rule := read_value(e, Rule)) and rule.name == name}
 
 
 async def wait_until(condition: Callable[[], bool], timeout_s: float) -> None:
@@ -58,12 +58,12 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
         await _try(node, rule)
     key = _same_rule(node, rule)  # again, because the table may have changed during the test
     if is_new := not key:
-        key, now_ms = f"{RULE}/{secrets.token_hex(8)}", node.wall_ms()
+        key, now_ms = secrets.token_hex(8), node.wall_ms()
         # A peer with a slow clock must not stamp a later record as older than the rule.
         rule = msgspec.structs.replace(rule, created=now_ms + min([0, *node.cluster.least_offsets_ms()]))
-        registry.write([registry.table.edit(key, rule, now_ms)])
+        registry.write([registry.table.edit(f"{RULE}/{key}", rule, now_ms)])
     await wait_for_registry(node)
-    done = await registry.confirm([key])
+    done = await registry.confirm([f"{RULE}/{key}"])
     await wait_until(lambda: len(rule_view(node, key, rule).nodes) >= len(done.confirmed), JOIN_S)
     found = [str(warning) for warning in warnings(node, rule_views(node))]
     if not done.saved:

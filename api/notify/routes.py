@@ -28,7 +28,7 @@ from node.client.notify_messages import (
     name_error,
 )
 from node.node import Node
-from node.notify.rule import Rule
+from node.notify.rule import RULE, Rule
 
 # A node may first have to finish another request. Each ends within 30 s.
 TEST_S_MAX: Final = 65.0
@@ -97,7 +97,7 @@ def _add_changes(routes: Blueprint, node: Node) -> None:
     )
     async def delete_rule(name: str) -> Response:
         """Remove a notification rule. Needs the administrator's token."""
-        keys, registry = list(await _existing(node, name)), node.cluster.registry
+        keys, registry = [f"{RULE}/{key}" for key in await _existing(node, name)], node.cluster.registry
         registry.write([registry.table.tombstone(key, node.wall_ms()) for key in keys])
         await wait_for_registry(node)
         unconfirmed = (await registry.confirm(keys)).unconfirmed

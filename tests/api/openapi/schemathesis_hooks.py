@@ -72,6 +72,9 @@ def filter_failure(context, failure, case, response):
 @schemathesis.hook
 def before_call(context, case, kwargs):
     """Shorten every valid waiting time. Invalid values stay, because the node should refuse them."""
+    # The run has no administrator's token. Even with one, no node may send to a generated URL.
+    if case.path.startswith("/v1/notify") and isinstance(case.body, dict) and "url" in case.body:
+        case.body = {**case.body, "url": "" if isinstance(case.body["url"], str) else None}
     query = dict(case.query or {})
     if case.method == "GET":
         if _is(_DURATION, query.get("wait")):
