@@ -17,7 +17,7 @@ from node.client.notify_messages import AddedRuleView, NewRule
 from node.inputs.duration import duration_s
 from node.inputs.priority import required_level
 from node.node import Node
-from node.notify.destinations import check_url, send, url_error
+from node.notify.driver import url_error
 from node.notify.message import own_message
 from node.notify.rule import RULE, RULES_MAX, Rule
 from validator.series import is_notice, name_of
@@ -45,6 +45,8 @@ async def wait_until(condition: Callable[[], bool], timeout_s: float) -> None:
 
 async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
     """Raises Problem, and has then stored nothing, except with `not-durable`."""
+    from node.notify.destinations import check_url, secret_error  # only a node with rules needs these
+
     rule, registry = _parse(name, new), node.cluster.registry
     if node.config.validator == "ed25519":
         raise Problem("cannot-notify", "rules need nodes that can sign, unlike with --validator ed25519")
@@ -52,7 +54,7 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
         fix = "make one with `dayfly init`, or start the node with --key-file"
         raise Problem("cannot-notify", f"a rule's URL is a secret, and this node has no cluster key; {fix}")
     _same_rule(node, rule)
-    if error := url_error(rule.url) or await check_url(rule.url):
+    if error := secret_error(rule.secret) or await check_url(rule.url):
         raise Problem("bad-request", error)
     if new.test:
         await _try(node, rule)
@@ -109,6 +111,8 @@ def _same_rule(node: Node, rule: Rule) -> str:
 
 
 async def _try(node: Node, rule: Rule) -> None:
+    from node.notify.destinations import send
+
     word, seq = secrets.token_hex(6), node.store_statistics().seq
     text = f"This is a test of the rule {rule.name}, from {node.name} ({word})."
     refusal = await send(

@@ -66,7 +66,7 @@ ROWS = (
     Row("admin", "GET /v1/admin/tokens"),
     Row("admin", "DELETE /v1/admin/tokens/new"),
     Row("admin", "GET /v1/notify"),
-    Row("admin", "PUT /v1/notify/new", 400, b'{"url": ""}', (JSON,)),
+    Row("admin", "PUT /v1/notify/new", 400, b"{}", (JSON,)),
     *(Row("admin", line, 404) for line in ("POST /v1/notify/new/test", "DELETE /v1/notify/new")),
     Row("everything", "GET /v1/warnings"),
     *(Row("any", f"GET {path}") for path in ("/v1/node", "/v1/health", "/v1/account", "/in?up=1")),

@@ -1,0 +1,145 @@
+"""`dayfly notify` and doctor's findings on rules, with real nodes and a receiver on loopback."""
+
+import json
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from tests.dayfly.cli.test_tokens import key, run  # noqa: F401 - fixtures
+
+from tests.api.nodes import lone_node
+from tests.dayfly.commands import dayfly
+from tests.processes import cluster, wait_until
+
+# ruff: noqa: F811
+pytestmark = pytest.mark.heavy
+
+SECRET = "s3cr3t"
+
+
+class Receiver(ThreadingHTTPServer):
+    """Refuses paths that begin with `/broken`. Those with `/hangs` wait until `released` is set."""
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.requests, self.released = [], threading.Event()
+        self.origin = f"http://127.0.0.1:{self.server_port}"
+
+    def url(self, path):
+        return f"{self.origin}/{path}/{SECRET}"
+
+    def count(self, path, text):
+        return sum(text in body for asked, body in self.requests if asked.startswith(f"/{path}/"))
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.server.requests.append(
+            (self.path, self.rfile.read(int(self.headers["content-length"])).decode())
+        )
+        if self.path.startswith("/hangs"):
+            self.server.released.wait()
+        self.send_response(503 if self.path.startswith("/broken") else 204)
+        self.send_header("content-length", "0")
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def receiver():
+    with Receiver() as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        yield server
+        server.released.set()
+        server.shutdown()
+
+
+@pytest.fixture
+def notify(run):
+    def checked(*arguments):
+        done = run("notify", *arguments)
+        assert SECRET not in done.out + done.err
+        done.err = " ".join(done.err.split())
+        return done
+
+    return checked
+
+
+def doctor(run, node):
+    found = run("doctor", "--no-multicast", "--http", node.url).lines
+    return " ".join(each["found"] for each in found if each["check"] == "notify")
+
+
+def test_a_rule_holds_for_the_cluster_and_a_broken_way_out_is_loud(run, notify, key, receiver, tmp_path):
+    with cluster("--key-file", key, "--down-after", "5m") as nodes:
+        a, b = (nodes.add("--name", name, "--data-dir", str(tmp_path / name)) for name in "ab")
+        wait_until(lambda: "the alarms of nodes/a, nodes/b" in doctor(run, a), "doctor misses a rule")
+        add = ["notify", "add", "hook", "-", "--node", "a"]
+        added = dayfly(*add, stdin=receiver.url("good").encode(), XDG_STATE_HOME=str(tmp_path / "state"))
+        assert (added.code, added.lines[0]["new"], receiver.count("good", "a test")) == (0, True, 1)
+        wait_until(lambda: not doctor(run, b), "both nodes are in line")
+        assert not notify("add", "hook", receiver.url("good"), "--no-test", "--node", "b").lines[0]["new"]
+        assert "other settings" in notify("add", "hook", receiver.url("other"), "--node", "b").err
+        (rule,) = notify("list", "--node", "b").lines
+        assert (rule["url"], rule["state"], len(rule["nodes"])) == (receiver.origin, "up", 2)
+        tested = notify("test", "hook", "--node", "b")
+        assert (tested.code, [receiver.count("good", f"sent by {name}") for name in "ab"]) == (0, [1, 1])
+
+        assert notify("add", "chat", receiver.url("broken"), "--no-test", "--node", "a").code == 0
+        tested = notify("test", "chat", "--node", "a")
+        assert (tested.code, {"503" in each["error"] for each in tested.lines[0]["nodes"]}) == (1, {True})
+        assert "the rule chat fails" in notify("list", "--node", "a").err
+        assert "the rule chat fails" in doctor(run, a)
+        metrics = a.ask("GET", "/metrics").body.decode()
+        assert 'dayfly_notify_failing{rule="chat"} 1' in metrics
+        assert 'dayfly_notify_nodes{rule="hook"} 2' in metrics
+
+        b.kill()
+        removed = notify("remove", "chat", "--node", "a")
+        assert (removed.code, removed.lines[0]["unconfirmed"]) == (4, ["b"])
+        wait_until(lambda: "only a can serve the rule hook" in doctor(run, a), "doctor misses b")
+        assert "a is the only watched machine that can send" in notify("list").err
+        assert SECRET not in a.log.read_text() + b.log.read_text() + metrics
+
+
+def test_a_refused_rule_is_not_stored(notify, key, receiver):
+    good = receiver.url("good")
+    with lone_node() as node:
+        assert "no cluster key" in notify("add", "x", good).err
+    with lone_node("--key-file", key) as node:
+        wait_until(lambda: node.ask("GET", "/readyz").status == 200, "the node is ready")
+        for reason, *arguments in (
+            ("a rule's name", good, "x"),
+            ("one NAME and one URL", "my", "phone", good),
+            ("URL", "x", f"http:/{SECRET}"),
+            ("nothing", "x", f"nothing://{SECRET}"),
+            ("at least 10s", "x", good, "--every", "9s"),
+            ("forwards no records", "x", good, "--every", "1m", "--prefix", "a/"),
+            ("no priority", "x", good, "--min-priority", "loud"),
+            ("whsec_", "x", good, "--secret", f"!{SECRET}", "--no-test"),
+            ("503", "x", receiver.url("broken")),
+            ("would loop", "x", f"ntfy+{node.url}/alerts", "--min-priority", "high"),
+            ("would loop", "x", f"{node.url}/in", "--prefix", "in/"),
+        ):
+            refused = notify("add", *arguments)
+            assert (refused.code in (1, 2), reason in refused.err) == (True, True), refused.err
+        assert (notify("list").lines, receiver.count("good", "")) == ([], 0)
+        assert [notify(verb, "x").code for verb in ("test", "remove")] == [1, 1]
+        assert node.ask("PUT", "/v1/notify/x", json.dumps({"url": good})).status == 401
+
+
+def test_a_receiver_that_hangs_delays_no_post_and_no_other_rule(notify, key, receiver):
+    with lone_node("--key-file", key) as node:
+        wait_until(lambda: node.ask("GET", "/readyz").status == 200, "the node is ready")
+        for name in ("hangs", "good"):
+            assert notify("add", name, receiver.url(name), "--no-test").code == 0
+        node.ask("POST", "/alerts", "first")
+        wait_until(lambda: receiver.count("hangs", "first"), "a request hangs")
+        assert node.ask("POST", "/alerts", "second").status == 200
+        wait_until(lambda: receiver.count("good", "second"), "the other rule goes on")
+        (hangs,) = (rule for rule in notify("list").lines if rule["name"] == "hangs")
+        assert (hangs["waiting"], hangs["last_error"]) == (2, "")  # the first request is still open
+        receiver.released.set()
+        wait_until(lambda: receiver.count("hangs", "second"), "the receiver gets the rest")
