@@ -90,8 +90,8 @@ def _parse(name: str, new: NewRule) -> Rule:
         fix = "give the plain beginning of the names, such as alerts/, or '' for all"
         raise Problem("bad-request", f"the prefix {wrong[:80]!r} has a * or a control character; {fix}")
     rule = Rule(name, new.url.strip(), 0, prefixes, level, round(every_s * 1000), new.secret)
-    if error := url_error(rule.url):
-        raise Problem("bad-request", error)
+    if reason := url_error(rule.url):
+        raise Problem("bad-request", reason)
     if rule.secret and not rule.is_webhook:
         raise Problem("bad-request", "--secret signs webhooks only; put a login into the URL instead")
     if len(msgspec.json.encode(rule)) + len(str(2**63)) > VALUE_BYTES_MAX:  # `created` is still 0

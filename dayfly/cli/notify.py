@@ -164,7 +164,7 @@ def _read_url(given: str) -> str:
     if given.startswith("file:"):
         return secret_option("URL", given)
     if given == "-":
-        given = click.get_binary_stream("stdin").readline(65_536).decode("utf-8-sig", "replace").strip()
+        given = sys.stdin.buffer.readline(65_536).decode("utf-8-sig", "replace").strip()
     elif sys.stderr.isatty():
         _warn(["the process list shows the URL while this command runs; file:PATH or - hides it"])
     if not given or not given.isprintable() or "\ufffd" in given:
