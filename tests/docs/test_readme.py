@@ -102,9 +102,10 @@ def test_a_node_is_set_up_and_a_token_posts_until_it_is_revoked(installed: Insta
                 assert (output.count("OK"), "auth-required" in output) == (1, True), output
             output = installed.run("python", *PATIENT_DOCTOR, "--no-multicast", folder=tmp_path, **home)
             found = map(json.loads, output.splitlines())
-            # No second machine is there yet to report this one.
+            # No second machine is there yet to report this one, and no rule would forward the notice.
             assert [(f["check"], f["level"]) for f in found if f["level"] != "good"] == [
-                ("watched", "warning")
+                ("watched", "warning"),
+                ("notify", "warning"),
             ]
         finally:
             node.terminate()
