@@ -1,7 +1,6 @@
 """The trio driver of `Forwarder`."""
 
 from collections.abc import Callable, Sequence
-from functools import partial
 
 import structlog
 import trio
@@ -12,7 +11,7 @@ from cluster.service import ClusterService
 from eventbus import Event, EventBus, RecordStored, Wakeup
 from node.notify.forwarder import Forwarder, is_away
 from node.notify.line import Job, Line, Surroundings
-from node.notify.message import name_only
+from node.notify.message import Message, Refusal, name_only
 
 _log = structlog.get_logger("dayfly.node")
 
@@ -50,14 +49,26 @@ async def run_forwarder(
         forwarder.follow(has_key=bool(cluster.security.accepted))
         wakeup.notify()
 
-    async def carry_out(line: Line, job: Job) -> None:
+    async def send(line: Line, message: Message, connect_s: float) -> Refusal | None:
         from node.notify import destinations
 
-        send = partial(destinations.send, line.rule, cluster=parts.cluster, ttl_ms=parts.ttl_ms)
-        send = partial(send, wall_ms=lambda: clock().wall_ms, connect_s=job.connect_s)
-        refusal = await send(job.message)
+        wall_ms = clock().wall_ms  # `clock` needs the event loop, and a request runs in a thread
+        try:
+            return await destinations.send(
+                line.rule,
+                message,
+                cluster=parts.cluster,
+                ttl_ms=parts.ttl_ms,
+                wall_ms=lambda: wall_ms,
+                connect_s=connect_s,
+            )
+        except Exception as error:  # its text may have the URL
+            return Refusal(f"internal error ({type(error).__name__})")
+
+    async def carry_out(line: Line, job: Job) -> None:
+        refusal = await send(line, job.message, job.connect_s)
         if refusal is not None and refusal.is_about_message:
-            refusal = await send(name_only(job.message))
+            refusal = await send(line, name_only(job.message), job.connect_s)
         if refusal is not None and limit.allows(clock().s, line.key):
             _log.warning("cannot forward alerts", rule=line.rule.name, reason=refusal.reason)
         line.done(job, refusal, clock())

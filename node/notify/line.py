@@ -295,8 +295,8 @@ class Line:
 
     def _copy_ticket(self, own: Ticket, now: Now) -> None:
         """An error must not outlive the receipt that has ended it."""
-        copy = replace(own, issued=max(now.wall_ms, own.issued + 1), test="")
-        self._write(replace(copy, error="") if own.failed_at < self._success_ms else copy, now)
+        copy = replace(own, issued=max(now.wall_ms, own.issued + 1))
+        self._write(replace(copy, error="", test="") if own.failed_at < self._success_ms else copy, now)
 
     def _form_line(self, around: Surroundings, now: Now, *, is_awake: bool) -> None:
         own, before = self._parts.node, self._line[0].node if self._line else ""
