@@ -28,7 +28,7 @@ pytestmark = [
 ]
 
 BASE = "localhost/dayfly-test-python"
-SIZE_MAX = 80_000_000
+SIZE_MAX = 103_000_000
 """The largest size of the image in bytes, without its base."""
 
 USER = 65532
@@ -142,7 +142,7 @@ def containers(image: str, tmp_path: Path) -> Iterator[list[Container]]:
 
 
 def test_the_image_is_small(image: str) -> None:
-    """Dayfly and its packages add less than 80 MB to the base image."""
+    """Dayfly and its packages add less than 80 MB to the base image, and Apprise 23 MB more."""
     whole, base = (int(podman("image", "inspect", "--format={{.Size}}", name)) for name in (image, BASE))
     print(f"\nthe image adds {(whole - base) / 1e6:.1f} MB to its base")
     assert whole - base < SIZE_MAX
