@@ -82,6 +82,7 @@ class Endpoint:
         `connect_s` limits resolving, connecting and the TLS handshake together. A connection that comes about
         later stays unused, because the caller may have let somebody else send by then.
         """
+        wall_ms = self._wall_ms()  # a node's clock cannot be read in another thread
         connecting = trio.move_on_after(connect_s)
 
         def is_in_time() -> bool:
@@ -97,7 +98,7 @@ class Endpoint:
                     connection.request("POST", path or self._target, body, {**self.headers, **headers})
                 with connection.getresponse() as response:
                     start = response.read(read_bytes) if read_bytes else b""
-                    return Answer(response.status, asked_pause_s(response, self._wall_ms()), start)
+                    return Answer(response.status, asked_pause_s(response, wall_ms), start)
 
         with connecting:
             return await trio.to_thread.run_sync(ask, abandon_on_cancel=True, limiter=self._threads)

@@ -60,7 +60,8 @@ def _work(job: Json) -> Json:
 
 def _without_url(text: str, url: str) -> str:
     """Apprise quotes the part of the URL that it rejects, mostly in parentheses."""
-    secret = f"{url} {unquote(url)}".lower()
+    values = re.sub(r"[?&]\w+=", " ", url)  # the names of parameters are no secret
+    secret = f"{values} {unquote(values)}".lower()
     words = set(re.findall(r"[^\W_]+", secret))
 
     def hidden(match: re.Match[str]) -> str:

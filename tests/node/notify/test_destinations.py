@@ -56,8 +56,11 @@ def message(text="disk full", **fields):
 
 
 async def send(url, sent=None, connect_s=20.0, **fields):
-    rule, now = Rule(name="phone", url=url, created=0, **fields), lambda: int(time.time() * 1000)
-    sent = sent or message()
+    def now():
+        trio.current_time()  # like a node's clock, it fails in another thread
+        return int(time.time() * 1000)
+
+    rule, sent = Rule(name="phone", url=url, created=0, **fields), sent or message()
     return await destinations.send(rule, sent, cluster="home", ttl_ms=5_000, wall_ms=now, connect_s=connect_s)
 
 
@@ -169,7 +172,7 @@ async def test_apprise_judges_a_url_without_sending_or_quoting_it(receiver):
     assert "the scheme nosuch:// is unknown" in await check_url("nosuch://hidden")
     assert "Apprise rejects" in await check_url("tgram://hidden/1")
     reason = await check_url(f"json://{receiver.host}/?method=hidden")
-    assert "method" in reason.lower() or "invalid" in reason
+    assert "method specified is invalid" in reason
     assert "hidden" not in reason.lower()
     assert not receiver.requests
 
