@@ -214,6 +214,9 @@ class ClusterService:
     def contacts(self, now: Now) -> Contacts:
         return self.engine.contacts(now)
 
+    def reached(self) -> set[str]:
+        return self.engine.reached()
+
     def use_keys(self, keys: Sequence[ClusterKey]) -> None:
         """Replace the cluster keys, and close links that use a removed one. On OSError the old keys stay."""
         before = self.security.accepted

@@ -10,7 +10,7 @@ from cluster.protocol.engine_io import Now
 from cluster.service import ClusterService
 from eventbus import Event, EventBus, RecordStored, Wakeup
 from node.notify.forwarder import Forwarder, is_away
-from node.notify.line import Job, Line, Surroundings
+from node.notify.line import Job, Line, Parts, Surroundings
 from node.notify.message import Message, Refusal, name_only
 
 _log = structlog.get_logger("dayfly.node")
@@ -33,6 +33,23 @@ async def finish(forwarder: Forwarder) -> None:
             await trio.sleep(0.02)
 
 
+async def _send(parts: Parts, line: Line, message: Message, connect_s: float, wall_ms: int) -> Refusal | None:
+    """The time is fixed, because the node's clock needs the event loop, and a request runs in a thread."""
+    from node.notify import destinations
+
+    try:
+        return await destinations.send(
+            line.rule,
+            message,
+            cluster=parts.cluster,
+            ttl_ms=parts.ttl_ms,
+            wall_ms=lambda: wall_ms,
+            connect_s=connect_s,
+        )
+    except Exception as error:  # its text may have the URL
+        return Refusal(f"internal error ({type(error).__name__})")
+
+
 async def run_forwarder(
     forwarder: Forwarder, cluster: ClusterService, bus: EventBus, clock: Callable[[], Now]
 ) -> None:
@@ -49,26 +66,10 @@ async def run_forwarder(
         forwarder.follow(has_key=bool(cluster.security.accepted))
         wakeup.notify()
 
-    async def send(line: Line, message: Message, connect_s: float) -> Refusal | None:
-        from node.notify import destinations
-
-        wall_ms = clock().wall_ms  # `clock` needs the event loop, and a request runs in a thread
-        try:
-            return await destinations.send(
-                line.rule,
-                message,
-                cluster=parts.cluster,
-                ttl_ms=parts.ttl_ms,
-                wall_ms=lambda: wall_ms,
-                connect_s=connect_s,
-            )
-        except Exception as error:  # its text may have the URL
-            return Refusal(f"internal error ({type(error).__name__})")
-
     async def carry_out(line: Line, job: Job) -> None:
-        refusal = await send(line, job.message, job.connect_s)
+        refusal = await _send(parts, line, job.message, job.connect_s, clock().wall_ms)
         if refusal is not None and refusal.is_about_message:
-            refusal = await send(line, name_only(job.message), job.connect_s)
+            refusal = await _send(parts, line, name_only(job.message), job.connect_s, clock().wall_ms)
         if refusal is not None and limit.allows(clock().s, line.key):
             _log.warning("cannot forward alerts", rule=line.rule.name, reason=refusal.reason)
         line.done(job, refusal, clock())
@@ -86,7 +87,7 @@ async def run_forwarder(
             if not forwarder.lines:
                 continue
             now, away = clock(), is_away(cluster.registry.machines)
-            around = Surroundings(cluster.contacts(now), cluster.engine.reached(), cluster.ready, away)
+            around = Surroundings(cluster.contacts(now), cluster.reached(), cluster.ready, away)
             jobs, probe = forwarder.tick(around, now)
             for line, job in jobs:
                 nursery.start_soon(carry_out, line, job)
