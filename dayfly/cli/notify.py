@@ -115,12 +115,11 @@ def list_rules(wanted: str, as_json: bool) -> None:
         for as_sent in response.decode(dict[str, Any])["rules"]:
             click.echo(json.dumps(as_sent))
     else:
-        header = ["name", "to", "state", "sender", "nodes", "waiting", "last sent"]
+        header = ["name", "state", "sender", "nodes", "waiting", "last sent"]
         empty = "no rules; add one with: dayfly notify add NAME URL"
         print_table(header, [_row(rule) for rule in found.rules], spare=(), empty=empty)
         for rule in found.rules:
-            if rule.prefixes or rule.every_ms or rule.min_priority > 1:
-                click.echo(wrapped(f"{rule.name} sends {_takes(rule)}"))
+            click.echo(wrapped(f"{rule.name} sends {_takes(rule)} to {rule.url}"))
             if rule.last_error and rule.state == "up":  # a warning has the error of a failing rule
                 click.echo(wrapped(f"{rule.name} last failed {_ago(rule.last_error_at)}: {rule.last_error}"))
     _warn(found.warnings)
@@ -185,15 +184,15 @@ def _ask(wanted: str, method: str, path: str, body: object = None) -> NodeRespon
 def _takes(rule: RuleView) -> str:
     if rule.every_ms:
         return f"a heartbeat every {duration_text(rule.every_ms)}"
-    what = ", ".join(f"{prefix}*" for prefix in rule.prefixes) or "alarms, notices and the topic alerts"
-    return what + f" from priority {PRIORITIES[rule.min_priority - 1]} up" * (rule.min_priority > 1)
+    what = ", ".join(f"{prefix}*" for prefix in rule.prefixes) or "alarms, notices and alerts/*"
+    return what + f" (priority {PRIORITIES[rule.min_priority - 1]} or above)" * (rule.min_priority > 1)
 
 
 def _row(rule: RuleView) -> list[str]:
     able = sum(not each.error for each in rule.nodes)
     nodes = str(able) + f" of {len(rule.nodes)}" * (able < len(rule.nodes))
     sender = rule.sender or "-"
-    return [rule.name, rule.url, rule.state, sender, nodes, str(rule.waiting), _ago(rule.last_success)]
+    return [rule.name, rule.state, sender, nodes, str(rule.waiting), _ago(rule.last_success)]
 
 
 def _ago(time_ms: int | None) -> str:

@@ -1,0 +1,46 @@
+"""What `PUT /v1/notify` stores, and which alarms count as forwarded. No test here sends to the URL."""
+
+import json
+import secrets
+
+import pytest
+
+from api.notify import adding
+from node.notify.rule import RULES_MAX
+from tests.api.access.test_grants import ADMIN, ready, site  # noqa: F401 - a fixture
+
+RULE = {"url": "http://127.0.0.1:1/hook", "test": False}
+
+
+@pytest.fixture
+def key_file(tmp_path, monkeypatch):
+    monkeypatch.setattr(adding, "JOIN_S", 0)  # these nodes never join a line
+    (file := tmp_path / "key").write_text(secrets.token_hex(32))
+    file.chmod(0o600)
+    return str(file)
+
+
+async def test_a_rule_is_as_old_as_the_slowest_clock_and_their_number_is_limited(key_file, monkeypatch):
+    async with site(key_file=key_file) as it:
+        monkeypatch.setattr(it.node.cluster, "least_offsets_ms", lambda: [5_000, -50_000])
+        before_ms = it.node.wall_ms()
+        for number in (*range(RULES_MAX), 0):
+            assert await it.status(ADMIN, f"PUT /v1/notify/r{number}", RULE) == 200
+        (rule,) = adding.rules_named(it.node, "r0").values()
+        assert before_ms <= rule.created + 50_000 <= it.node.wall_ms()
+        assert b"has 64 rules" in (await it.ask(ADMIN, "PUT /v1/notify/more", RULE)).body
+
+
+async def test_a_check_is_named_until_a_rule_takes_its_alarm(key_file):
+    async with site(key_file=key_file) as it:
+        assert await it.status(ADMIN, "PUT /v1/series/jobs/a?in=1h&back=back", "alarm") < 300
+        for name, filters, is_named in (
+            ("elsewhere", {"prefixes": ["other/"]}, True),
+            ("loud", {"min_priority": "max"}, True),
+            ("beat", {"every": "5m"}, True),
+            ("jobs", {"prefixes": ["jobs/"]}, False),
+        ):
+            assert await it.status(ADMIN, f"PUT /v1/notify/{name}", RULE | filters) == 200
+            it.node.forwarder.follow(has_key=True)
+            warnings = json.dumps(await it.get_json(ADMIN, "/v1/warnings"))
+            assert ("the alarms of jobs/a" in warnings) == is_named, name
