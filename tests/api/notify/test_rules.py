@@ -15,7 +15,7 @@ RULE = {"url": "http://127.0.0.1:1/hook", "test": False}
 @pytest.fixture
 def key_file(tmp_path, monkeypatch):
     monkeypatch.setattr(adding, "JOIN_S", 0)  # these nodes never join a line
-    (file := tmp_path / "key").write_text(secrets.token_hex(32))
+    (file := tmp_path / "key").write_text("dayfly1:" + secrets.token_urlsafe(32))
     file.chmod(0o600)
     return str(file)
 
@@ -44,3 +44,11 @@ async def test_a_check_is_named_until_a_rule_takes_its_alarm(key_file):
             it.node.forwarder.follow(has_key=True)
             warnings = json.dumps(await it.get_json(ADMIN, "/v1/warnings"))
             assert ("the alarms of jobs/a" in warnings) == is_named, name
+
+
+async def test_nodes_that_cannot_sign_refuse_rules(key_file, tmp_path):
+    keys = tmp_path / "publishers"
+    keys.write_text("dayfly-public1:alerts:4G3e3WCvRGUMAykqMDRG-_TDTffbtNuL1374zye_VZc\n")
+    async with site(key_file=key_file, validator="ed25519", validator_key_file=str(keys)) as it:
+        answer = await it.ask(ADMIN, "PUT /v1/notify/x", RULE)
+        assert (answer.status, b"ed25519" in answer.body, adding.rules_named(it.node, "x")) == (409, True, {})

@@ -8,7 +8,8 @@ import pytest
 
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.test_tokens import key, run  # noqa: F401 - fixtures
-from tests.processes import wait_until
+from tests.dayfly.commands import dayfly
+from tests.processes import cluster, wait_until
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.heavy
@@ -66,6 +67,43 @@ def notify(run):
     return checked
 
 
+def doctor(run, node):
+    found = run("doctor", "--no-multicast", "--http", node.url).lines
+    return " ".join(each["found"] for each in found if each["check"] == "notify")
+
+
+def test_a_rule_holds_for_the_cluster_and_a_broken_way_out_is_loud(run, notify, key, receiver, tmp_path):
+    with cluster("--key-file", key, "--down-after", "5m") as nodes:
+        a, b = (nodes.add("--name", name, "--data-dir", str(tmp_path / name)) for name in "ab")
+        wait_until(lambda: "the alarms of nodes/a, nodes/b" in doctor(run, a), "doctor misses a rule")
+        add = ["notify", "add", "hook", "-", "--node", "a"]
+        added = dayfly(*add, stdin=receiver.url("good").encode(), XDG_STATE_HOME=str(tmp_path / "state"))
+        assert (added.code, added.lines[0]["new"], receiver.count("good", "a test")) == (0, True, 1)
+        wait_until(lambda: not doctor(run, b), "both nodes are in line")
+        assert not notify("add", "hook", receiver.url("good"), "--no-test", "--node", "b").lines[0]["new"]
+        assert "other settings" in notify("add", "hook", receiver.url("other"), "--node", "b").err
+        (rule,) = notify("list", "--node", "b").lines
+        assert (rule["url"], rule["state"], len(rule["nodes"])) == (receiver.origin, "up", 2)
+        tested = notify("test", "hook", "--node", "b")
+        assert (tested.code, [receiver.count("good", f"sent by {name}") for name in "ab"]) == (0, [1, 1])
+
+        assert notify("add", "chat", receiver.url("broken"), "--no-test", "--node", "a").code == 0
+        tested = notify("test", "chat", "--node", "a")
+        assert (tested.code, {"503" in each["error"] for each in tested.lines[0]["nodes"]}) == (1, {True})
+        assert "the rule chat fails" in notify("list", "--node", "a").err
+        assert "the rule chat fails" in doctor(run, a)
+        metrics = a.ask("GET", "/metrics").body.decode()
+        assert 'dayfly_notify_failing{rule="chat"} 1' in metrics
+        assert 'dayfly_notify_nodes{rule="hook"} 2' in metrics
+
+        b.kill()
+        removed = notify("remove", "chat", "--node", "a")
+        assert (removed.code, removed.lines[0]["unconfirmed"]) == (4, ["b"])
+        wait_until(lambda: "only a can serve the rule hook" in doctor(run, a), "doctor misses b")
+        assert "a is the only watched machine that can send" in notify("list").err
+        assert SECRET not in a.log.read_text() + b.log.read_text() + metrics
+
+
 def test_a_refused_rule_is_not_stored(notify, key, receiver):
     good = receiver.url("good")
     with lone_node() as node:
@@ -90,3 +128,18 @@ def test_a_refused_rule_is_not_stored(notify, key, receiver):
         assert (notify("list").lines, receiver.count("good", "")) == ([], 0)
         assert [notify(verb, "x").code for verb in ("test", "remove")] == [1, 1]
         assert node.ask("PUT", "/v1/notify/x", json.dumps({"url": good})).status == 401
+
+
+def test_a_receiver_that_hangs_delays_no_post_and_no_other_rule(notify, key, receiver):
+    with lone_node("--key-file", key) as node:
+        wait_until(lambda: node.ask("GET", "/readyz").status == 200, "the node is ready")
+        for name in ("hangs", "good"):
+            assert notify("add", name, receiver.url(name), "--no-test").code == 0
+        node.ask("POST", "/alerts", "first")
+        wait_until(lambda: receiver.count("hangs", "first"), "a request hangs")
+        assert node.ask("POST", "/alerts", "second").status == 200
+        wait_until(lambda: receiver.count("good", "second"), "the other rule goes on")
+        (hangs,) = (rule for rule in notify("list").lines if rule["name"] == "hangs")
+        assert (hangs["waiting"], hangs["last_error"]) == (2, "")  # the first request is still open
+        receiver.released.set()
+        wait_until(lambda: receiver.count("hangs", "second"), "the receiver gets the rest")
