@@ -47,14 +47,18 @@ def _of_rule(view: RuleView) -> Iterator[WarningView]:
     elif view.state == "failing":
         found = f"the rule {view.name} fails ({view.last_error or errors})"
         yield WarningView(found, f"check the service and the URL, and {test}")
-    elif len(able) < 2 and errors:
-        found = f"{f'only {able[0]}' if able else 'no node'} can serve the rule {view.name} ({errors})"
-        yield WarningView(found, f"let the other nodes reach {view.url}, and {test}")
-    elif len(able) < 2:
+    elif len(able) < 2 <= len(view.nodes):
+        # Only the sender tries again, so the errors of the others outlast an outage of the service.
+        who = f"only {able[0]}" if able else "no node"
+        found = (
+            f"{who} is known to serve the rule {view.name}; the others failed at their last try ({errors})"
+        )
+        yield WarningView(found, f"a test that passes clears this: dayfly notify test {view.name}")
+    elif len(view.nodes) < 2:
         fix = "start or upgrade another node, or add one with `dayfly invite`"
         if not view.url.startswith(("http", "ntfy+")):
             fix += "; it needs dayfly[notify]"
-        yield WarningView(f"only {able[0]} can serve the rule {view.name}", fix)
+        yield WarningView(f"only {view.nodes[0].name} can serve the rule {view.name}", fix)
 
 
 def _untaken(node: Node, watched: set[str]) -> Iterator[WarningView]:
@@ -75,7 +79,7 @@ def _unwatched(node: Node, views: Sequence[RuleView], watched: set[str]) -> Iter
     rules = [line.rule for line in node.forwarder.lines.values()]
     reporting = {r.name for r in rules for n in watched if r.takes(series_name(n), _DOWN_PRIORITY, True)}
     relevant = [view for view in views if view.name in reporting] or views
-    able = watched & {each.name for view in relevant for each in view.nodes if not each.error}
+    able = watched & {each.name for view in relevant for each in view.nodes}
     if views and len(able) < 2:
         who = f"{min(able)} is the only watched machine that" if able else "no watched machine"
         found = f"{who} can send, so nobody may report a machine that goes down"

@@ -184,10 +184,10 @@ def _plans(node: Node) -> Iterator[Metric]:
 def _rules(node: Node) -> Iterator[Metric]:
     views = sorted(rule_views(node), key=lambda view: view.state == "failing")  # the worse namesake counts
     failing = {view.name: view.state == "failing" for view in views}
-    nodes = {view.name: sum(not each.error for each in view.nodes) for view in views}
+    nodes = {view.name: len(view.nodes) for view in views}
     waiting = {view.name: view.waiting for view in views}
     yield metric("dayfly_notify_failing", "1 while a notification rule fails.", failing, "rule")
-    yield metric("dayfly_notify_nodes", "Nodes in line whose last attempt did not fail.", nodes, "rule")
+    yield metric("dayfly_notify_nodes", "Nodes in line for a rule.", nodes, "rule")
     yield metric("dayfly_notify_waiting", "Records that a rule has not sent yet.", waiting, "rule")
 
 

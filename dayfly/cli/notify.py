@@ -1,6 +1,7 @@
 """`dayfly notify`. A URL is a secret, so nothing here prints one that the node has not shortened."""
 
 import json
+import re
 import sys
 from collections.abc import Sequence
 from typing import Any
@@ -161,6 +162,8 @@ def remove(name: str, wanted: str, as_json: bool) -> None:
 
 def _read_url(given: str) -> str:
     if given.startswith("file:"):
+        if re.search(r"\w\w:/", given.removeprefix("file:")):  # an error would quote it; C:/ is a path
+            raise BadOption("file: takes the path of a file that holds the URL; leave it out before a URL")
         return secret_option("URL", given)
     if given == "-":
         given = sys.stdin.buffer.readline(65_536).decode("utf-8-sig", "replace").strip()

@@ -94,7 +94,7 @@ def test_a_rule_holds_for_the_cluster_and_a_broken_way_out_is_loud(run, notify, 
         assert "the rule chat fails" in doctor(run, a)
         metrics = a.ask("GET", "/metrics").body.decode()
         assert 'dayfly_notify_failing{rule="chat"} 1' in metrics
-        assert 'dayfly_notify_nodes{rule="hook"} 2' in metrics
+        assert 'dayfly_notify_nodes{rule="chat"} 2' in metrics
 
         b.kill()
         removed = notify("remove", "chat", "--node", "a")
@@ -114,6 +114,7 @@ def test_a_refused_rule_is_not_stored(notify, key, receiver):
             ("a rule's name", good, "x"),
             ("one NAME and one URL", "my", "phone", good),
             ("URL", "x", f"http:/{SECRET}"),
+            ("leave it out", "x", f"file:{good}"),
             ("nothing", "x", f"nothing://{SECRET}"),
             ("at least 10s", "x", good, "--every", "9s"),
             ("forwards no records", "x", good, "--every", "1m", "--prefix", "a/"),
