@@ -24,6 +24,10 @@ SOURCES = {
     "checks in a cluster": "node.checks.entries:ENTRIES_MAX",
     "pauses in a cluster": "node.checks.entries:ENTRIES_MAX",
     "results of a check": "node.checks.entries:RESULTS_MAX",
+    "[forwarding](forwarding.md) rules in a cluster": "node.notify.rule:RULES_MAX",
+    "forwarded text and title, except to a webhook": "node.notify.message:TEXT_CHARS_MAX "
+    "node.notify.message:TITLE_CHARS_MAX",
+    "requests of a rule, except to a webhook": "node.notify.flood:BURST",
     "a duration": "node.inputs.duration:CHARS_MAX",
     "request line and headers": "header_bytes_max headers_max",
     "body, except uploads": "body_bytes_max",
