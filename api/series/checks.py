@@ -20,9 +20,11 @@ from node.node import Node
 from validator.series import FAILED_TAG
 
 _GIVEN: Final = {**TEXT, "minLength": 1}
+# A plain value ignores `grace` and `tz`, also if they are empty.
+_SCHEMAS: Final = {"values": SWITCH, "grace": TEXT, "tz": TEXT}
 
 CHECK_PARAMETERS: Final = tuple(
-    Parameter(name, "query", text, SWITCH if name == "values" else _GIVEN)
+    Parameter(name, "query", text, _SCHEMAS.get(name, _GIVEN))
     for name, text in {
         "back": "Defines a check and reports; the body is its alarm. Posted first if this report is late.",
         "failure": "This report is a failure. Posted first, and the next report posts `back`.",
