@@ -31,6 +31,9 @@ from validator.series import (
 # A record that arrives later than this waits a while, because its receipt may be behind it.
 LATE_MS, LATE_WAIT_S = 2_000, 3.0
 
+# A record that a service has refused this often lets the others go first.
+REFUSALS_MAX: Final = 3
+
 _MACHINE_PRIORITY: Final = 4
 
 
@@ -67,8 +70,9 @@ class Backlog:
         self._checks = checks
         self._ttl_ms = ttl_ms
         self._items: dict[bytes, Item] = {}
-        # These three may hold items that no longer wait.
-        self._lanes: dict[str, list[tuple[int, bytes]]] = {lane: [] for lane in flood.GAP_MS_MAX}  # heaps
+        self._refusals: dict[bytes, int] = {}
+        # These three may hold items that no longer wait. A lane is a heap of `place_of`.
+        self._lanes: dict[str, list[tuple[int, int, bytes]]] = {lane: [] for lane in flood.GAP_MS_MAX}
         self._late = deque[tuple[float, Item]]()
         self._withheld: list[Item] = []
         # The first number of each value is a time stamp, by which `prune` forgets it.
@@ -97,15 +101,29 @@ class Backlog:
             if (held := self._store.get(id, now.wall_ms)) is not None and held.is_tombstone:
                 self._note_tombstone(held, now)
 
+    def note_refusal(self, item: Item) -> None:
+        before, heap = self.place_of(item), self._lanes[item.lane]
+        self._refusals[item.key] = self._refusals.get(item.key, 0) + 1
+        if self.is_set_back(item) and before in heap:
+            heap[heap.index(before)] = self.place_of(item)
+            heapify(heap)
+
+    def place_of(self, item: Item) -> tuple[int, int, bytes]:
+        """The oldest comes first, but those that were often refused come last, and take turns."""
+        return max(self._refusals.get(item.key, 0) + 1 - REFUSALS_MAX, 0), item.time_stamp, item.key
+
+    def is_set_back(self, item: Item) -> bool:
+        return self._refusals.get(item.key, 0) >= REFUSALS_MAX
+
     def first(self, lane: str, now: Now, *, is_away: bool) -> Item | None:
-        """Return the oldest item that may go. A node that `is_away` withholds alarms until it is back."""
+        """Return the first item that may go. A node that `is_away` withholds alarms until it is back."""
         while self._withheld and not is_away:
             self._late.append((now.s + LATE_WAIT_S, self._withheld.pop()))
         while self._late and self._late[0][0] <= now.s:
             self._queue(self._late.popleft()[1])
         heap = self._lanes[lane]
         while heap:
-            if (item := self._items.get(heap[0][1])) is not None and self._still_waits(item, now.wall_ms):
+            if (item := self._items.get(heap[0][2])) is not None and self._still_waits(item, now.wall_ms):
                 if not (is_away and item.is_alarm):
                     return item
                 self._withheld.append(item)
@@ -113,7 +131,7 @@ class Backlog:
         return None
 
     def all_of(self, lane: str, now: Now, *, is_away: bool) -> Iterator[Item]:
-        for _, key in self._lanes[lane]:
+        for _, _, key in self._lanes[lane]:
             item = self._items.get(key)
             if item is not None and not (is_away and item.is_alarm) and self._still_waits(item, now.wall_ms):
                 yield item
@@ -132,8 +150,9 @@ class Backlog:
         for item in list(self._items.values()):
             self._still_waits(item, wall_ms)
         for heap in self._lanes.values():
-            heap[:] = [each for each in heap if each[1] in self._items]
+            heap[:] = [each for each in heap if each[2] in self._items]
             heapify(heap)
+        self._refusals = {key: count for key, count in self._refusals.items() if key in self._items}
         floor_ms = wall_ms - self._ttl_ms
         self._sent = {key: value for key, value in self._sent.items() if value[0] > floor_ms}
         self._sent_alarms = {key: value for key, value in self._sent_alarms.items() if value[0] > floor_ms}
@@ -162,7 +181,9 @@ class Backlog:
         last_ms, count = self._rows.get(name, (0, 0))
         count = count + 1 if time_stamp - last_ms < flood.ROW_GAP_MS else 1
         self._rows[name] = max(last_ms, time_stamp), count
-        return flood.REPEATS if count > flood.ROW_MAX else flood.NOTICES
+        if count > flood.ROW_MAX:
+            return flood.REPEATS
+        return flood.MACHINES if name.startswith(MACHINES) else flood.NOTICES
 
     def _note_tombstone(self, tombstone: Record, now: Now) -> None:
         if (sent := self._sent_alarms.get(tombstone.id)) is not None:
@@ -184,7 +205,7 @@ class Backlog:
 
     def _queue(self, item: Item) -> None:
         if item.key in self._items:
-            heappush(self._lanes[item.lane], (item.time_stamp, item.key))
+            heappush(self._lanes[item.lane], self.place_of(item))
 
     def _note_sent(self, item: Item) -> None:
         if item.series is not None and not self._is_outdated(item):

@@ -69,6 +69,8 @@ async def run_forwarder(
     async def carry_out(line: Line, job: Job) -> None:
         refusal = await _send(parts, line, job.message, job.connect_s, clock().wall_ms)
         if refusal is not None and refusal.is_about_message:
+            if limit.allows(clock().s, f"{line.key} text"):
+                _log.warning("a text was refused", rule=line.rule.name, id=job.message.id, why=refusal.reason)
             refusal = await _send(parts, line, name_only(job.message), job.connect_s, clock().wall_ms)
         if refusal is not None and limit.allows(clock().s, line.key):
             _log.warning("cannot forward alerts", rule=line.rule.name, reason=refusal.reason)

@@ -1,15 +1,15 @@
 """How many requests a rule may make, so that a day of flood stays under ntfy.sh's 250 messages.
 
-Records wait in three lanes, each with its own limit, so that no flood holds up a new alarm. Each request adds
+Records wait in four lanes, each with its own limit, so that no flood holds up a new alarm. Each request adds
 1 to its lane's *heat*, and each longest gap takes 1 away. Up to `BURST`, requests go at once. Beyond it, the
-gap between them grows with the heat. A day has at most 96 + 96 + 50 requests.
+gap between them grows with the heat. A day has at most 40 + 73 + 51 + 73 requests.
 """
 
 from typing import Final, NamedTuple
 
-# Notices about checks and machines; those of a name that flaps or reminds often; all other records.
-NOTICES, REPEATS, OTHERS = "notices", "repeats", "others"
-GAP_MS_MAX: Final = {NOTICES: 20 * 60_000, REPEATS: 60 * 60_000, OTHERS: 20 * 60_000}
+# Notices about machines; those about checks; those of a name that flaps or reminds often; all other records.
+MACHINES, NOTICES, REPEATS, OTHERS = "machines", "notices", "repeats", "others"
+GAP_MS_MAX: Final = {MACHINES: 120 * 60_000, NOTICES: 30 * 60_000, REPEATS: 60 * 60_000, OTHERS: 30 * 60_000}
 
 BURST: Final = 10
 FIRST_GAP_MS, GAP_FACTOR = 6_000, 1.5

@@ -61,7 +61,7 @@ class Forwarder:
         lines = self.lines.values()
         for line in lines:
             line.read(now)
-        since = (line.failing_since() for line in lines if not line.rule.every_ms)
+        since = (line.failing_since() for line in lines if not line.rule.every_ms and line.is_needed)
         may_beat = all(since_ms is None or now.wall_ms < since_ms + FAILING_MS for since_ms in since)
         if self.is_stopping or not lines:
             return [], None

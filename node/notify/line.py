@@ -31,8 +31,9 @@ TURN_S: Final = 30.0
 
 BACKOFF: Final = (1.0, 60.0, 2.0)
 RETRY_AFTER_S_MAX: Final = 6 * 3_600.0
-# The time to resolve and connect. It is short at first, so that a node without a route soon gives way.
-CONNECT_S, PATIENT_CONNECT_S = 2.0, 15.0
+# The time to resolve and connect. It is short at first, so that a node without a route soon gives way, but
+# it is longer than the client's wait for one address of a name.
+CONNECT_S, PATIENT_CONNECT_S = 2.5, 15.0
 
 # A node answers no older request for a test.
 TEST_MS: Final = 90_000
@@ -111,6 +112,7 @@ class Line:
         self._tests: dict[str, dict[str, str | None]] = {}  # this node's, by id and node
         self._unstored = deque[Draft]()
         self._failures = 0
+        self._blames_item = False  # the last failure was that of an item that is set back
         self._awake_s = self._not_before_s = self._settled_s = self._pruned_s = -inf
         self._held_s = inf
         self._stalled_s = inf  # since when another node should have sent
@@ -168,6 +170,11 @@ class Line:
             self._unstored.popleft()
 
     # --- for clients ------------------------------------------------------------------------------------
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether a failure holds up alerts. Otherwise nothing is tried again, so it would never end."""
+        return bool(self.backlog) or not self._line
 
     def failing_since(self) -> int | None:
         failure = self._failure
@@ -240,6 +247,10 @@ class Line:
         self.is_busy = False
         if refusal is not None:
             self._failures += 1
+            self._blames_item = False
+            if job.items and refusal.may_be_about_message:
+                self.backlog.note_refusal(item := min(job.items, key=self.backlog.place_of))
+                self._blames_item = self.backlog.is_set_back(item)
             self._not_before_s = now.s + backoff_s(self._failures, *BACKOFF)
             self._take_ticket(now, refusal, job.test)
             return
@@ -323,7 +334,7 @@ class Line:
     def _next_job(self, around: Surroundings, now: Now, *, may_beat: bool) -> Job | None:
         firsts = [self.backlog.first(lane, now, is_away=around.is_away) for lane in self._heats]
         is_beat = may_beat and not around.is_away and 0 < self.rule.every_ms <= now.wall_ms - self._success_ms
-        items = sorted(item for item in firsts if item is not None)
+        items = sorted((item for item in firsts if item is not None), key=self.backlog.place_of)
         if not self.rule.is_webhook:
             items = [item for item in items if self._heats[item.lane].allowed(now.wall_ms)]
         if not (is_beat or items) or now.wall_ms < self._retry_ms:
@@ -332,14 +343,17 @@ class Line:
         if not self._has_turn(now):
             self._held_s = inf
             return None
-        if now.s < max(self._not_before_s, self._settled_s) or not self._is_settled(around.contacts, now):
+        is_other = self._blames_item and items and not self.backlog.is_set_back(items[0])
+        if now.s < self._settled_s or (now.s < self._not_before_s and not is_other):
+            return None
+        if not self._is_settled(around.contacts, now):
             return None
         if is_beat:
             return Job(self._heartbeat(self._success_ms), self._connect_s())
         if not self.rule.is_webhook:
             return self._job_for(items[0], around, now)
         if self.backlog.length_at_most(flood.OTHERS) > flood.BURST:
-            items.sort(key=lambda item: item.lane == flood.OTHERS)
+            items.sort(key=lambda item: (self.backlog.is_set_back(item), item.lane == flood.OTHERS))
         return Job(self.backlog.message_of(items[0]), self._connect_s(), items[:1])
 
     def _has_turn(self, now: Now) -> bool:
@@ -359,6 +373,8 @@ class Line:
 
     def _job_for(self, first: Item, around: Surroundings, now: Now) -> Job:
         items = list(self.backlog.all_of(first.lane, now, is_away=around.is_away))
+        if not self.backlog.is_set_back(first):
+            items = [item for item in items if not self.backlog.is_set_back(item)]
         if len(items) <= self._heats[first.lane].allowed(now.wall_ms):
             return Job(self.backlog.message_of(first), self._connect_s(), (first,), first.lane)
         named = nsmallest(_SUMMARY_LINES_MAX, items, key=lambda item: (-item.priority, item.time_stamp))

@@ -1,5 +1,6 @@
 """What goes out, in the same form for every kind of destination."""
 
+import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -13,6 +14,8 @@ from validator.series import name_of, tags_in
 TEXT_CHARS_MAX, TITLE_CHARS_MAX = 1_000, 200
 DEFAULT_PRIORITY: Final = 3
 _LINE_CHARS_MAX: Final = 100
+# The words of `destinations` for a service that was reached, without the statuses that no message causes.
+_REACHED: Final = re.compile(r" answered (?!401|408|429|50[234])[45]| failed: ")
 
 
 class Message(Struct, frozen=True):
@@ -45,6 +48,10 @@ class Refusal(NamedTuple):
     pause_s: float = 0.0
     is_about_message: bool = False
 
+    @property
+    def may_be_about_message(self) -> bool:
+        return self.is_about_message or _REACHED.search(self.reason) is not None
+
 
 def own_message(id: str, text: str, title: str = "") -> Message:
     return Message(id, title, text, sequence=id)
@@ -72,9 +79,8 @@ def message_of(record: Record) -> Message:
 
 def name_only(message: Message) -> Message:
     """Return what stands for a message that the service has refused."""
-    return Message(
-        message.id, "", message.sequence or message.id, message.priority, sequence=message.sequence
-    )
+    text = f"{message.sequence or message.id} (its text was refused)"
+    return Message(f"{message.id}~refused", "", text, message.priority, sequence=message.sequence)
 
 
 def summary(id: str, messages: Sequence[Message], count: int) -> Message:

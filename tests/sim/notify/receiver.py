@@ -25,12 +25,13 @@ class Receiver:
     unreachable: the machines that cannot connect.
     loses_answers: it accepts messages, but their senders time out.
     refusals: by rule, the answer in place of a success.
+    banned: texts that it refuses.
     """
 
     def __init__(self):
         self.got, self.tries = defaultdict(list), defaultdict(list)
         self.is_away = self.loses_answers = False
-        self.unreachable, self.refusals = set(), {}
+        self.unreachable, self.refusals, self.banned = set(), {}, set()
 
     def texts(self, rule="phone"):
         return [each.message.text for each in self.got[rule]]
@@ -51,13 +52,15 @@ class Receiver:
 
         def arrive():
             self.tries[rule].append(world.now_s)
-            if rule not in self.refusals:
+            is_banned = job.message.text in self.banned
+            refusal = Refusal("it answered 403 Forbidden") if is_banned else self.refusals.get(rule)
+            if refusal is None:
                 world.note(f"{rule} gets {job.message.text!r} from {host}")
                 self.got[rule].append(Delivery(world.now_s, host, job.message, [i.record for i in job.items]))
             if self.loses_answers or host.address in world.dark:
                 answer(ANSWER_S, Refusal("no answer"))
             else:
-                answer(way_s, self.refusals.get(rule))
+                answer(way_s, refusal)
 
         if self.is_away or host.machine in self.unreachable:
             answer(job.connect_s, Refusal("cannot connect"))

@@ -9,7 +9,7 @@ from storage import StoreLimits
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.later.test_days import IDLE_INTERVALS
 from tests.sim.notify.cluster import WEBHOOK, NotifyCluster
-from validator.series import DOWN_TAG, RECOVERED_TAG
+from validator.series import DOWN_TAG, FAILED_TAG, RECOVERED_TAG
 
 
 def post_for(cluster, host, seconds, gap_s=0.5):
@@ -45,7 +45,7 @@ def test_a_node_that_cannot_reach_the_receiver_gives_way():
     cluster = NotifyCluster()
     sender, *others = cluster.in_line()
     cluster.receiver.unreachable.add(sender.machine)
-    cluster.wait_for(cluster.post(sender), 3)
+    cluster.wait_for(cluster.post(sender), 3.5)
     cluster.wait_for(cluster.post(sender), 0.5)
     cluster.run(1)
     assert cluster.in_line() == [*others, sender]
@@ -121,6 +121,19 @@ def test_retry_after_binds_all_nodes():
     assert accepted_s - refused_s >= 40
 
 
+def test_a_message_that_is_refused_holds_up_no_other():
+    cluster = NotifyCluster()
+    host = cluster.first[0]
+    cluster.receiver.banned.add("spam")
+    refused = cluster.post(host, "spam")
+    cluster.wait_for(cluster.post(host), 10)
+    cluster.run(35)
+    cluster.wait_for(cluster.post(host), 1)
+    cluster.receiver.banned.clear()
+    cluster.wait_for(refused, 61)
+    each_came_once(cluster)
+
+
 def fill_during_an_outage(records_max, full):
     """The tickets fill what the alerts leave free."""
     cluster = NotifyCluster(limits=dict.fromkeys(full, StoreLimits(records_max=records_max)))
@@ -139,6 +152,7 @@ def test_full_stores_keep_the_receipts_in_their_reserve():
     each_came_once(cluster)
 
 
+@pytest.mark.heavy
 def test_nothing_is_lost_when_no_store_has_room_for_a_ticket():
     """There is none for a receipt either, so each node may send."""
     cluster = fill_during_an_outage(20, (0, 1, 2))
@@ -229,6 +243,7 @@ def test_a_laptop_that_is_away_accuses_nobody():
 # --- floods ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 def test_a_webhook_gets_every_record_of_a_flood_and_a_phone_gets_summaries():
     cluster = NotifyCluster(url=WEBHOOK)
     cluster.add_rule("chat")
@@ -248,6 +263,7 @@ def test_a_day_of_flood_stays_under_250_messages_and_holds_up_no_alarm(monkeypat
     for minute in range(24 * 60):
         cluster.post(host)
         cluster.post(host, "flaps", "nodes", series="pi", tags=(DOWN_TAG, RECOVERED_TAG)[minute % 2])
+        cluster.post(host, "failed", "jobs", series=f"job{minute}", tags=FAILED_TAG)
         if minute % 120 == 60:
             cluster.wait_for(cluster.post(host, "down", "nodes", series=f"nas{minute}", tags=DOWN_TAG), 1)
         cluster.run(60)
@@ -284,10 +300,14 @@ def test_heartbeats_stop_while_another_rule_has_failed_for_15_minutes(monkeypatc
     receiver.refusals.clear()
     cluster.run(62)
     assert receiver.got["outside"][-1].at_s > start_s + 20 * 60
+    receiver.refusals["phone"] = Refusal("401")
+    cluster.first[0].line().ask_test(cluster.first[0].now())
+    cluster.run(20 * 60)
+    assert cluster.first[0].view().state == "failing"
+    assert receiver.got["outside"][-1].at_s > cluster.world.now_s - 62, "no alert waits, so they go on"
 
 
 def test_a_test_that_fails_on_one_node_leaves_the_rule_up():
-    """Otherwise the heartbeats would stop 15 minutes later, although alerts get out."""
     cluster = NotifyCluster()
     first, second, third = cluster.in_line()
     cluster.receiver.unreachable.add(third.machine)
