@@ -172,7 +172,9 @@ class Backlog:
         if ending_of(record) or not any(self._rule.takes(each, judged, notice) for each in (record.id, name)):
             return None
         lane = self._lane_of(name, record.time_stamp) if notice else flood.OTHERS
-        series, rank = (name, notice) if is_member(record) else None, (rank_of(record)[0], record.time_stamp)
+        # A webhook gets every value, and can order them by their time stamps.
+        series = (name, notice) if is_member(record) and (notice or not self._rule.is_webhook) else None
+        rank = rank_of(record)[0], record.time_stamp
         return Item(
             record.time_stamp, record.digest[:KEY_BYTES], record, lane, series, rank, priority, is_alarm
         )

@@ -14,16 +14,18 @@ LATEST_S = 300.0
 
 
 class Run:
-    """Every record that a node holds at the end must have arrived, unless a newer value has."""
+    """Every record that a node holds at the end must have arrived, unless a phone got a newer value."""
 
     skews_ms = (0, 300, 5_000, 20_000)
 
     def __init__(self, seed, watch=None):
         self.rng = rng = Random(f"notify {seed}")
         count, skew_ms = rng.choice((2, 3, 3, 4)), rng.choice(self.skews_ms)
+        offsets_ms = [rng.randint(-skew_ms, skew_ms) for _ in range(count)]
+        self._url = rng.choice((NTFY, WEBHOOK))
         self.cluster = NotifyCluster(
-            [rng.randint(-skew_ms, skew_ms) for _ in range(count)],
-            rng.choice((NTFY, WEBHOOK)),
+            offsets_ms,
+            self._url,
             seed=seed,
             delay_s=rng.choice(((0.0005, 0.002), (0.005, 0.1))),
             watch=watch,
@@ -48,7 +50,8 @@ class Run:
     def _missing(self):
         got = self.receiver.records()
         held = [r for r in self.cluster.posts if any(h.store.has(r.digest) for h in self.world.living())]
-        return [r for r in held if r not in got and not any(_outdates(other, r) for other in got)]
+        newer = [] if self._url == WEBHOOK else got
+        return [r for r in held if r not in got and not any(_outdates(other, r) for other in newer)]
 
     def _after(self, seconds, action):
         if self.world.now_s + seconds < self._end_s:
@@ -97,7 +100,7 @@ class CalmRun(Run):
     """Without faults each record arrives once, and those of one node in the order of their posting."""
 
     def run(self):
-        totals, got = super().run(), self.receiver.records()
+        totals = super().run()
         if totals["repeats"]:
             raise Violation(f"twice: {self.receiver.texts()}")
         alone = [each.records[0] for each in self.receiver.got["phone"] if each.message.record]
@@ -105,8 +108,6 @@ class CalmRun(Run):
             places = [self.cluster.posts.index(r) for r in alone if self._origins[r.digest] is host]
             if places != sorted(places):
                 raise Violation(f"out of order: {places}")
-        if self.cluster.first[0].line().rule.is_webhook and len(got) != len(self.cluster.posts):
-            raise Violation(f"the webhook lacks {[r.raw for r in self.cluster.posts if r not in got]}")
         return totals
 
     def _strike(self):
