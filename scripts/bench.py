@@ -445,6 +445,33 @@ def hub(homes: int, posts: int, **report: Any) -> None:
 
 
 @bench.command()
+@click.option("--only", type=click.Choice(["delivery", "cost"]))
+@click.option("--alerts", default=30, show_default=True, type=click.IntRange(1), help="While all is well.")
+@click.option(
+    "--watch", default="35s", show_default=True, callback=in_seconds, help="How long to wait for repeats."
+)
+@click.option("--records", default=100_000, show_default=True, type=click.IntRange(1_000, 900_000))
+@reported
+def notify(only: str | None, alerts: int, watch: float, records: int, **report: Any) -> None:
+    """Measure forwarding to a webhook. This needs root.
+
+    \b
+    delivery  time and copies, with and without faults; needs Alertmanager
+    cost      a post with a rule; an alert in a large store
+    """
+    from scripts.benches import notify as forwarding  # needs the packages for tests
+
+    if only != "cost" and shutil.which(forwarding.ALERTMANAGER) is None:
+        raise click.UsageError(f"{forwarding.ALERTMANAGER} is not installed; run .ci/install")
+    if only != "delivery":
+        case = Case("dayfly", partial(forwarding.measure_cost, alerts, records), forwarding.COST_REQUIRED)
+        run_on_hosts("notify, cost", [case], **report)
+    if only != "cost":
+        cases = forwarding.delivery_cases(alerts, watch)
+        run_on_hosts("notify, delivery", cases, compared=forwarding.DELIVERY_COMPARED, **report)
+
+
+@bench.command()
 @click.argument("name", type=click.Choice(["sharing", "takeover", "posts", "failover"]))
 @reported
 def videos(name: str, **report: Any) -> None:

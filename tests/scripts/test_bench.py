@@ -22,13 +22,13 @@ ROOT = Path(__file__).parents[2]
 NAMESPACE = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--user", "--map-root-user", "--net"]
 
 
-def bench(*arguments: str, **environment: str) -> "subprocess.CompletedProcess[str]":
+def bench(*arguments: str, timeout_s: float = 100, **environment: str) -> "subprocess.CompletedProcess[str]":
     """Run the script from the root folder, because it must work from every folder."""
     return subprocess.run(
         [sys.executable, str(ROOT / "scripts" / "bench.py"), *arguments],
         capture_output=True,
         text=True,
-        timeout=100,
+        timeout=timeout_s,
         check=False,
         cwd="/",
         env=os.environ | environment,
@@ -66,6 +66,19 @@ def test_start_tells_when_a_node_listens() -> None:
 def test_token_compares_a_private_node_with_an_open_one() -> None:
     figures = summary(bench("token", "--posts", "500", "--json"), 2)["median"]
     assert figures["token_to_plain"] == pytest.approx(figures["token_cpu_us"] / figures["plain_cpu_us"], 0.01)
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(300)
+@pytest.mark.skipif(os.geteuid() != 0, reason="the hosts need root")
+def test_notify_tells_how_soon_and_how_often_an_alert_arrives() -> None:
+    """The measurement fails if an alert is lost, or if no node says that it is the sender."""
+    need("prometheus-alertmanager")
+    ended = bench("notify", "--alerts", "2", "--watch", "1s", "--records", "1000", "--json", timeout_s=280)
+    figures = summary(ended, 6)["median"]
+    assert 0 < figures["well_ms"] < figures["plug_ms"]
+    assert figures["well_copies"] == 1
+    assert json.loads(ended.stdout.splitlines()[0])["rule_to_plain"] > 0
 
 
 @pytest.mark.heavy
