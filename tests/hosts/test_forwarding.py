@@ -1,6 +1,6 @@
 """Three machines, set up by the README's lines, forward to the real ntfy server on a fourth.
 
-The test makes nine notices and ten alerts. Over ten of either would be a flood. `-s` shows the times.
+The test posts ten alerts. One more would be a flood, and could go in a summary. `-s` shows the times.
 """
 
 import json
