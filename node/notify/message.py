@@ -1,6 +1,5 @@
 """What goes out, in the same form for every kind of destination."""
 
-import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -14,8 +13,6 @@ from validator.series import name_of, tags_in
 TEXT_CHARS_MAX, TITLE_CHARS_MAX = 1_000, 200
 DEFAULT_PRIORITY: Final = 3
 _LINE_CHARS_MAX: Final = 100
-# The words of `destinations` for a service that was reached, without the statuses that no message causes.
-_REACHED: Final = re.compile(r" answered (?!401|408|429|50[234])[45]| failed: ")
 
 
 class Message(Struct, frozen=True):
@@ -41,16 +38,14 @@ class Refusal(NamedTuple):
 
     Attributes:
         pause_s: what `Retry-After` asks for.
-        is_about_message: the service might take another message.
+        is_about_message: the service has refused the text, and might take the name alone.
+        may_be_about_message: the service was reached, and might take other messages.
     """
 
     reason: str
     pause_s: float = 0.0
     is_about_message: bool = False
-
-    @property
-    def may_be_about_message(self) -> bool:
-        return self.is_about_message or _REACHED.search(self.reason) is not None
+    may_be_about_message: bool = False
 
 
 def own_message(id: str, text: str, title: str = "") -> Message:

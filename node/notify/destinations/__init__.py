@@ -30,6 +30,8 @@ _EXAMPLE = "write for example ntfy+https://ntfy.sh/TOPIC"
 
 # The receiver may accept another message.
 _ABOUT_MESSAGE = (400, 413, 422)
+# No message causes these.
+_ABOUT_SERVICE = (401, 408, 429, 502, 503, 504)
 
 
 def url_error(url: str) -> str:
@@ -86,7 +88,7 @@ async def send(
             return Refusal(f"{rule.shown_url} gave no valid answer ({type(error).__name__})")
         if isinstance(outcome, Answer):
             return _refusal(rule, outcome)
-        return Refusal(f"{rule.shown_url} failed: {outcome}") if outcome else None
+        return Refusal(f"{rule.shown_url} failed: {outcome}", may_be_about_message=True) if outcome else None
     return Refusal(f"{rule.shown_url} does not answer (timed out)")
 
 
@@ -115,7 +117,8 @@ async def _post(
 def _refusal(rule: Rule, answer: Answer) -> Refusal:
     hint = "; redirects are not followed, so give the final URL" if 300 <= answer.status < 400 else ""
     reason = f"{rule.shown_url} answered {answer.words}{hint}"
-    return Refusal(reason, answer.pause_s, answer.status in _ABOUT_MESSAGE)
+    may_be_about_message = answer.status >= 400 and answer.status not in _ABOUT_SERVICE
+    return Refusal(reason, answer.pause_s, answer.status in _ABOUT_MESSAGE, may_be_about_message)
 
 
 def _scheme(url: str) -> str:

@@ -53,7 +53,7 @@ class Receiver:
         def arrive():
             self.tries[rule].append(world.now_s)
             is_banned = job.message.text in self.banned
-            refusal = Refusal("it answered 403 Forbidden") if is_banned else self.refusals.get(rule)
+            refusal = Refusal("403", may_be_about_message=True) if is_banned else self.refusals.get(rule)
             if refusal is None:
                 world.note(f"{rule} gets {job.message.text!r} from {host}")
                 self.got[rule].append(Delivery(world.now_s, host, job.message, [i.record for i in job.items]))
