@@ -262,10 +262,14 @@ class FileSender:
         it.
         """
         self.metadata.place(self.transfer)
+        had_chosen = self._has_chosen
         try:
             self._choose_version()
             is_there = self._is_there()
         except NodeRefused as refused:
+            if refused.code == "id-conflict" and had_chosen:  # the id was taken since the last attempt
+                self._has_chosen = False
+                return self.attempt()
             if refused.code != "forbidden":
                 raise
             return self._put_or_renew()

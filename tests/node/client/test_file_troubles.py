@@ -39,7 +39,8 @@ def forbidden(_):
     raise upload.NodeRefused(403, "forbidden", "this token may not read")
 
 
-def test_a_file_that_loses_its_id_during_the_wait_is_reported_as_its_version():
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_a_file_that_loses_its_id_during_the_wait_is_reported_as_its_version(is_interrupted):
     with cluster() as c:
         peers = [f"127.0.0.1:{free_port()}" for _ in "ab"]
         a, b = (c.add("--peer", peer, multicast=False).wait_ready() for peer in peers)
@@ -50,6 +51,8 @@ def test_a_file_that_loses_its_id_during_the_wait_is_reported_as_its_version():
                 wait_until(lambda: b.ask("GET", "/v1/files/plan").body == b"later", "it is stored")
                 c.add("--join", peers[0], "--join", peers[1], multicast=False)
                 wait_until(lambda: b.ask("GET", "/v1/files/plan?exact=1").body == b"earlier", "they have met")
+                if is_interrupted:
+                    raise NodeUnreachable("the answer is lost")
 
         file = send(Client(b.url), "plan", b"later", on_progress=meet)
         assert (file.size, file.id) == (5, b.get("/v1/series/plan")["id"])
