@@ -16,7 +16,6 @@ from quart import Blueprint, Response
 
 from api.access.grant import Need, needs
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
-from api.notify.views import rule_views
 from api.openapi.declare import PLAIN, TEXT, ResponseDoc, operation
 from api.statistics import ServerStatistics, UpstreamStatistics
 from node.checks.checks import State
@@ -182,10 +181,11 @@ def _plans(node: Node) -> Iterator[Metric]:
 
 
 def _rules(node: Node) -> Iterator[Metric]:
-    views = sorted(rule_views(node), key=lambda view: view.state == "failing")  # the worse namesake counts
-    failing = {view.name: view.state == "failing" for view in views}
-    nodes = {view.name: len(view.nodes) for view in views}
-    waiting = {view.name: view.waiting for view in views}
+    views = [(line.rule.name, line.view(node.now())) for line in node.forwarder.lines.values()]
+    views.sort(key=lambda each: (each[1].state == "failing", each[0]))  # the worse namesake counts
+    failing = {name: view.state == "failing" for name, view in views}
+    nodes = {name: len(view.nodes) for name, view in views}
+    waiting = {name: view.waiting for name, view in views}
     yield metric("dayfly_notify_failing", "1 while a notification rule fails.", failing, "rule")
     yield metric("dayfly_notify_nodes", "Nodes in line for a rule.", nodes, "rule")
     yield metric("dayfly_notify_waiting", "Records that a rule has not sent yet.", waiting, "rule")

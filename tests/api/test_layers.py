@@ -8,7 +8,8 @@ API = Path(__file__).resolve().parents[2] / "api"
 # Lowest first. Each may import only those before it.
 LAYERS = (
     *("statistics", "errors", "access", "openapi", "http", "publish", "feeds", "dashboard", "routes"),
-    *("login", "series", "files", "websockets", "media", "redis", "ntfy", "legacy", "app", "__init__"),
+    *("login", "series", "notify", "files", "websockets", "media", "redis", "ntfy", "legacy"),
+    *("app", "__init__"),
 )
 
 # The server refuses some requests before routing, and must do so in the format of the path.
