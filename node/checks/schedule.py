@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from datetime import UTC, datetime, tzinfo
 from typing import Final
-from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
@@ -107,6 +106,8 @@ def span_error(what: str, span_ms: int) -> str:
 
 
 def _zone(name: str) -> tzinfo:
+    from zoneinfo import ZoneInfo  # it loads `sysconfig`, which only a node with a calendar needs
+
     try:
         return ZoneInfo(name) if name else UTC
     except (KeyError, ValueError, OSError):
