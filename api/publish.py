@@ -27,9 +27,9 @@ from node.checks.entries import Check
 from node.checks.schedule import Schedule
 from node.new_id import new_id
 from node.node import Node
+from node.plans.plan import Plan
 from node.reach import Reach
-from node.series.plan import Plan
-from node.series.planner import Scheduled
+from node.scheduling.planner import Scheduled
 from node.waiting import TooManyWaiters, Waiter
 from validator import ID_BYTES_MAX, Record
 from validator.manifest import FILE_TYPE

@@ -42,9 +42,9 @@ from node.notify.driver import run_forwarder, url_error
 from node.notify.forwarder import Forwarder
 from node.notify.line import Parts
 from node.replica import StoreReplica
-from node.series.driver import run_scheduler
-from node.series.planner import Planner
-from node.series.scheduler import Scheduler
+from node.scheduling.driver import run_scheduler
+from node.scheduling.planner import Planner
+from node.scheduling.scheduler import Scheduler
 from node.series.values import Values
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature

@@ -25,7 +25,7 @@ Ending = Literal["clear", "delete"]
 
 WHOLE: Final = "//"
 
-# The ids of plans (node/series/plan.py), with the version of their format.
+# The ids of plans (node/plans/plan.py), with the version of their format.
 PLAN_PREFIX: Final = ".later/plan-v1/"
 # The ids of the notes of forwarding (node/notify/notes.py).
 NOTIFY_PREFIX: Final = ".later/notify-v1/"

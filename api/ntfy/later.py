@@ -14,7 +14,7 @@ from node.checks.schedule import Schedule
 from node.files.uploads import PostedFile
 from node.inputs.times import future_ms
 from node.node import Node
-from node.series.plan import DELAY_MS_MIN, Plan
+from node.plans.plan import DELAY_MS_MIN, Plan
 from validator import Record
 from validator.series import name_in
 

@@ -15,7 +15,7 @@ from api.http.reply import json_response
 from api.openapi.declare import JSON, ResponseDoc, operation
 from api.routes.selection import PIECE_RECORDS, covering_names
 from eventbus import Event, RecordExpired, RecordRetracted, RecordStored, RecordSuperseded
-from node.series.rows import TopicRows
+from node.topic_rows import TopicRows
 
 TOPICS_MAX: Final = 200
 KEYS_MAX: Final = 100  # mirrored in api/dashboard/static/topics.js

@@ -25,8 +25,8 @@ from node.checks.schedule import Schedule
 from node.inputs.json_text import DELAY_NAMES
 from node.inputs.times import EXAMPLES, future_ms
 from node.node import Node
+from node.plans.plan import Plan
 from node.reach import Reach
-from node.series.plan import Plan
 
 _TIME: Final = {**TEXT, "minLength": 1}
 

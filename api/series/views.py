@@ -6,8 +6,8 @@ import msgspec
 
 from api.feeds.encodings import RecordView
 from node.checks.checks import State, Status
+from node.plans.plan import Plan
 from node.reach import Reach
-from node.series.plan import Plan
 
 
 class PlanView(msgspec.Struct, frozen=True):

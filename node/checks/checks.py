@@ -14,13 +14,13 @@ from cluster.protocol.table_messages import VALUE_BYTES_MAX, RegistryEntry
 from cluster.registry.table import REPORT, RegistryTable, read_value
 from node.admission import Admission, PostResult
 from node.checks import messages
+from node.checks.alert_schedule import Ringing
 from node.checks.entries import CHECK, ENTRIES_MAX, PAUSE, RESULTS_MAX, RUNG, Check, Report, Rung
 from node.checks.pauses import Pauses
-from node.checks.ringing import Ringing
 from node.checks.schedule import Schedule
-from node.series import order
-from node.series.plan import Draft, Plan, message_of
-from node.series.plan_index import PlanIndex, Timers, names_under
+from node.plans import order
+from node.plans.index import PlanIndex, Timers, names_under
+from node.plans.plan import Draft, Plan, message_of
 from storage import Store
 from validator import FUTURE_MS_MAX, Record
 from validator.series import ENDED_TAG, FAILED_TAG, MISSING_TAG, ending_of, is_notice, member, tags_in
@@ -49,7 +49,7 @@ class Status(NamedTuple):
     state: State
     check: Check
     report: Report
-    rung: Rung | None
+    last_alert: Rung | None
     paused_until: int
     fault: str
 
@@ -168,7 +168,7 @@ class Checks:
         pauses = self.pauses.over(status.name, wall_ms).values()
         paused_ms = min((pause.since for pause in pauses), default=inf)
         failures = takewhile(lambda result: result[1] == "failed", reversed(status.report.results))
-        return status.rung is not None or any(time_ms < paused_ms for time_ms, _ in failures)
+        return status.last_alert is not None or any(time_ms < paused_ms for time_ms, _ in failures)
 
     def _report(self, name: str, check: Check) -> Report:
         """A definition counts as a report if the one that was written with it has not arrived."""
@@ -334,7 +334,7 @@ class Checks:
             self.due.set(name, wall_ms + RETRY_MS)
             rung = self._avoid_taken_id(status.report, ringing.rung_at(horizon_ms), wall_ms)
             results.append(result := self._admission.store_own(*self._draft(status, rung), wall_ms).result)
-            if result not in (PostResult.FULL, PostResult.REFUSED) and rung != status.rung:
+            if result not in (PostResult.FULL, PostResult.REFUSED) and rung != status.last_alert:
                 entries.append(self._table.edit(f"{RUNG}/{name}", rung, rung.until))
             elif result is not PostResult.FULL:
                 self._set_timer(name, wall_ms, not_before_ms=wall_ms + RETRY_MS)
@@ -343,7 +343,7 @@ class Checks:
         return results
 
     def _ringing(self, status: Status) -> Ringing:
-        return Ringing(status.check, status.report, status.rung, self._ttl_ms)
+        return Ringing(status.check, status.report, status.last_alert, self._ttl_ms)
 
     def _set_timer(self, name: str, wall_ms: int, not_before_ms: int = 0) -> None:
         if (status := self.status(name, wall_ms)) is None or (
@@ -355,7 +355,7 @@ class Checks:
 
     def _next_ms(self, status: Status, wall_ms: int) -> int | None:
         """Entries overtake records, so the last record may have died with the node that wrote the entry."""
-        ringing, rung = self._ringing(status), status.rung
+        ringing, rung = self._ringing(status), status.last_alert
         if not rung or rung.planned != status.report.planned or wall_ms >= rung.time_stamp + ringing.life_ms:
             return ringing.next_ms
         is_held = self._admission.holds(self._draft(status, rung).id, wall_ms)

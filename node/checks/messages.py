@@ -5,7 +5,7 @@ from hashlib import sha256
 
 from node.checks.entries import Check, Report
 from node.inputs.duration import rough_duration_text
-from node.series.plan import Draft, Plan
+from node.plans.plan import Draft, Plan
 from validator.label import join_label
 from validator.series import (
     ENDED_TAG,

@@ -35,8 +35,8 @@ from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
 from node.checks.pauses import Pauses
 from node.members.notices import Absence, back_notice, down_notice, series_name
-from node.series import firing
-from node.series.plan import Draft
+from node.plans import firing
+from node.plans.plan import Draft
 from validator import FUTURE_MS_MAX
 
 # An absence is written this long before it is due, so that concurrent ones have merged by then.

@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 from cluster.registry.machines import Name, TimeMs
 from node.inputs.duration import rough_duration_text
 from node.new_id import make_id
-from node.series.plan import Draft
+from node.plans.plan import Draft
 from validator import write_label
 from validator.series import DOWN_TAG, RECOVERED_TAG, member
 

@@ -227,7 +227,7 @@ class Backlog:
         if item.is_correction:
             # A client may have retracted a true alarm, or the whole check.
             status = self._checks.status(item.name, wall_ms)
-            waits = status is not None and status.rung is None and status.report.planned >= item.rank[0]
+            waits = status is not None and status.last_alert is None and status.report.planned >= item.rank[0]
         else:
             waits = self._store.has(item.record.digest)
         if waits and not has_ended and not self._is_outdated(item):

@@ -12,7 +12,7 @@ from cluster.registry.machines import Machines
 from cluster.registry.table import RegistryTable, read_value
 from node.notify.line import Job, Line, Parts, Surroundings
 from node.notify.rule import DEFAULT_PREFIX, RULE, Rule
-from node.series import firing
+from node.plans import firing
 from validator import Record
 from validator.series import NOTIFY_PREFIX
 

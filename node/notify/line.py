@@ -18,8 +18,8 @@ from node.notify.backlog import Backlog, Item
 from node.notify.message import Message, Refusal, own_message, summary
 from node.notify.notes import Ask, Note, Receipt, Ticket
 from node.notify.rule import Rule
-from node.series import firing
-from node.series.plan import Draft
+from node.plans import firing
+from node.plans.plan import Draft
 from storage import Store, candidates_of
 
 # After the line has changed, the new sender waits so long for receipts and tickets that are on their way.

@@ -7,7 +7,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.registry.machines import TimeMs
-from node.series.plan import Draft
+from node.plans.plan import Draft
 from validator import Record
 from validator.series import NOTIFY_PREFIX
 

@@ -12,8 +12,8 @@ from itertools import islice, takewhile
 
 from eventbus import Event, EventBus, RecordExpired, RecordStored, RecordSuperseded
 from node.admission import Admission, is_hidden
+from node.plans.index import names_under
 from node.series.number import number_in
-from node.series.plan_index import names_under
 from storage import Store, candidates_of
 from validator import Record
 from validator.series import Rank, ending_of, is_member, is_notice, is_planned, name_of, rank_of

@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
+from node.checks.alert_schedule import Ringing
 from node.checks.checks import Checks
-from node.checks.ringing import Ringing
-from node.series.planner import Planner
+from node.scheduling.planner import Planner
 from tests.planted.bug import Bug
 from tests.planted.of_plans import instead, story
 from tests.sim.lasting import test_stories as stories

@@ -4,9 +4,10 @@ from msgspec.structs import replace
 
 from cluster.engine import contacts
 from node.admission.series_order import SeriesOrder
-from node.series import firing, order, scheduler
-from node.series.plan import Lifetimes, message_of
-from node.series.scheduler import Scheduler
+from node.plans import firing, order
+from node.plans.plan import Lifetimes, message_of
+from node.scheduling import scheduler
+from node.scheduling.scheduler import Scheduler
 from tests.planted.bug import Bug, Catcher, case
 from tests.sim.later import test_stories as stories
 
@@ -74,7 +75,7 @@ BUGS = (
     Bug(
         "a plan shorter than the skew",
         "with a short TTL, a renewal has expired when it reaches a node whose clock is ahead",
-        lambda patch: patch.setattr("node.series.plan.LIFE_MS_MIN", 10_000),
+        lambda patch: patch.setattr("node.plans.plan.LIFE_MS_MIN", 10_000),
         story(stories.test_with_a_short_ttl_a_renewal_still_reaches_a_clock_that_is_far_ahead),
         "false alarm",
     ),

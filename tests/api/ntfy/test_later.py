@@ -5,7 +5,7 @@ import json
 import pytest
 
 from api.ntfy.later import waiting
-from node.series.plan import message_of
+from node.plans.plan import message_of
 from tests.api.live import live
 from tests.api.ntfy.test_phone import copy, replayed, say
 from tests.api.ntfy.test_routes import ask, events, follow

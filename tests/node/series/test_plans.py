@@ -9,9 +9,9 @@ from cluster.engine.contacts import WAKING_S, Contact, Contacts
 from cluster.protocol.engine_io import Now
 from eventbus import RecordStored
 from node.admission import PostedRecord, PostResult, Submission, is_hidden
-from node.series.plan import TEXT_BYTES_MAX, Lifetimes, Plan, draft_of, read_plan
-from node.series.planner import Planner, Scheduled
-from node.series.scheduler import Scheduler
+from node.plans.plan import TEXT_BYTES_MAX, Lifetimes, Plan, draft_of, read_plan
+from node.scheduling.planner import Planner, Scheduled
+from node.scheduling.scheduler import Scheduler
 from node.series.values import Values
 from storage import StoreLimits
 from tests.node.admissions import MINUTE_MS, T0, TTL_MS, Replica

@@ -48,8 +48,8 @@ async def until(condition):
 
 @pytest.fixture
 def no_minimum(monkeypatch):
-    monkeypatch.setattr("node.series.planner.DELAY_MS_MIN", 0)
-    monkeypatch.setattr("node.series.firing.ALONE_GRACE_S", 0)
+    monkeypatch.setattr("node.scheduling.planner.DELAY_MS_MIN", 0)
+    monkeypatch.setattr("node.plans.firing.ALONE_GRACE_S", 0)
 
 
 async def test_linked_nodes_show_one_message(tmp_path, no_minimum):

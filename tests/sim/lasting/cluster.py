@@ -4,7 +4,7 @@ from functools import partial
 
 from node.admission import PostedRecord
 from node.checks.schedule import Schedule
-from node.series.planner import Scheduled
+from node.scheduling.planner import Scheduled
 from tests.sim.lasting.host import CheckHost
 from tests.sim.lasting.promises import CheckPromises, Report
 from tests.sim.later.cluster import Cluster

@@ -5,7 +5,7 @@ from functools import partial
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import REGISTRY_FEATURE
 from cluster.tables.service import FLUSH_S
-from node.series.scheduler import Scheduler
+from node.scheduling.scheduler import Scheduler
 from tests.sim.driven import RegistryHost
 from tests.sim.later.host import PlanHost
 

@@ -1,14 +1,14 @@
 """A simulated node with the real index of values, scheduler and planner. It stands in for
-node/series/driver.py and for the journal."""
+node/scheduling/driver.py and for the journal."""
 
 from functools import partial
 
 from cluster.protocol import engine_io as io
 from eventbus import RecordExpired, RecordRetracted, RecordStored
 from node.admission import is_hidden
-from node.series.plan import read_plan
-from node.series.planner import Planner
-from node.series.scheduler import Scheduler
+from node.plans.plan import read_plan
+from node.scheduling.planner import Planner
+from node.scheduling.scheduler import Scheduler
 from node.series.values import Values
 from tests.sim import host
 from tests.sim.driven import DrivenHost

@@ -8,7 +8,7 @@ import trio
 from cluster.protocol.engine_io import Now
 from cluster.service import ClusterService
 from eventbus import Wakeup
-from node.series.scheduler import Scheduler
+from node.scheduling.scheduler import Scheduler
 
 _log = structlog.get_logger("dayfly.node")
 

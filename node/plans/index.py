@@ -6,7 +6,7 @@ from heapq import heappop, heappush
 
 from msgspec.structs import replace
 
-from node.series.plan import Plan
+from node.plans.plan import Plan
 
 
 def size_of(plan: Plan) -> int:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from struct import Struct
 from typing import Final, NamedTuple
 
-from node.series.plan import Plan
+from node.plans.plan import Plan
 from validator import Record
 from validator.series import PLAN_PREFIX
 

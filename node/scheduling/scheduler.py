@@ -14,10 +14,10 @@ from cluster.registry.table import RegistryTable
 from eventbus import Event, EventBus, RecordStored
 from node.admission import Admission, PostResult, Submission
 from node.checks.checks import RETRY_MS, Checks
-from node.series import firing, order
-from node.series.plan import LIFE_MS_MIN, Lifetimes, Plan, draft_of, message_of, read_plan
-from node.series.plan_index import PlanIndex, size_of
-from node.series.plan_records import PlanRecord, PlanRecords
+from node.plans import firing, order
+from node.plans.index import PlanIndex, size_of
+from node.plans.plan import LIFE_MS_MIN, Lifetimes, Plan, draft_of, message_of, read_plan
+from node.plans.records import PlanRecord, PlanRecords
 from node.series.values import Values
 from storage import Store, candidates_of
 from validator import ExtendedRecord, Record

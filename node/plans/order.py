@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from node.series.plan import Plan
+from node.plans.plan import Plan
 from validator import Record
 from validator.series import ending_of, is_member, is_planned
 

@@ -14,9 +14,9 @@ from node.checks.entries import Check
 from node.checks.messages import own_attributes, tagged, token_of
 from node.checks.schedule import Schedule
 from node.inputs.duration import duration_text
-from node.series import order
-from node.series.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, LIFE_MS_MIN, TEXT_BYTES_MAX, Plan
-from node.series.scheduler import Scheduler
+from node.plans import order
+from node.plans.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, LIFE_MS_MIN, TEXT_BYTES_MAX, Plan
+from node.scheduling.scheduler import Scheduler
 from node.series.values import Values
 from storage import Store
 from validator import ID_BYTES_MAX, Outcome, Record, Verdict
@@ -67,7 +67,7 @@ class Planner:
         if (plan := self._index.get(name)) is not None and plan.raw and not plan.expects:
             return plan
         status = self._checks.status(name, self._wall_ms())
-        return self._checks.plan_of(status) if status is not None and status.rung is None else None
+        return self._checks.plan_of(status) if status is not None and status.last_alert is None else None
 
     def with_message(self, id: str) -> Plan | None:
         """Like `get`, by the id of the future message."""
@@ -80,7 +80,7 @@ class Planner:
     def late_since(self, name: str) -> int | None:
         """Return when the expected report was due, if its alarm was sent and nothing has come since."""
         status = self._checks.status(name, self._wall_ms())
-        return status.report.due_at if status is not None and status.rung is not None else None
+        return status.report.due_at if status is not None and status.last_alert is not None else None
 
     def names(self, prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
         """Return the names that have a check or a message for later, sorted."""
