@@ -191,6 +191,7 @@ async def test_a_connection_with_another_protocol_is_closed_at_once(junk: bytes)
 
 
 async def test_a_silent_connection_is_closed_after_the_handshake_timeout() -> None:
+    """Strangers who connect and say nothing must not use up the places for handshakes."""
     async with running(config()) as node:
         start = trio.current_time()
         peer = await ScriptedPeer.connect(node)

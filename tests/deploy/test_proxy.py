@@ -238,6 +238,7 @@ def test_ntfy_and_tus_clients(site, monkeypatch) -> None:
 
 
 def test_a_stranger_cannot_retract_but_the_server_can(site) -> None:
+    """If posting is open, only the node's own machine may retract. A proxy's clients are not local."""
     site.node.post("secret", "a//b")
     for headers in ({}, {"x_forwarded_for": "127.0.0.1"}):
         assert site.ask(5, "DELETE", "/v1/records/a%2F%2Fb", **headers)[0] == 403

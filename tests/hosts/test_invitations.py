@@ -61,6 +61,7 @@ def test_the_cluster_is_closed_and_a_stranger_learns_why(machines):
 
 
 def test_a_removed_machine_can_neither_link_nor_read(machines):
+    """The new key never travels over links, and the tokens that the machine knew are revoked."""
     first, second, third, stranger, _ = machines
     kept, held = first.token("kept"), third.token("held")
     assert third.ask(second, "/v1/records", held)[0] == 200

@@ -90,6 +90,7 @@ def test_a_video_that_kills_its_encoder_is_dead_after_three_nodes_have_tried_and
 
 
 def test_a_video_that_crashes_its_node_is_not_passed_on_for_ever() -> None:
+    """A try counts from its beginning, so a crash uses one up too."""
     world, nodes = started(4)
     nodes[0].upload("bomb", 1)
     until(world, "dead", 120)
@@ -187,6 +188,7 @@ def test_a_node_that_is_short_of_room_goes_last_and_tries_only_once() -> None:
 
 @pytest.mark.heavy
 def test_a_flood_of_videos_without_bytes_is_bounded_and_delays_no_real_one() -> None:
+    """A node remembers a limited number of untried jobs, and looks at only a few at a time."""
     world, (node,) = started(1)
     node.lost = node.lacks = {f"forged {number}" for number in range(UNTRIED_JOBS_MAX + 100)}
     for id in sorted(node.lost):

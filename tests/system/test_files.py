@@ -200,6 +200,7 @@ runpy.run_module("node", run_name="__main__")
 
 @pytest.mark.heavy
 def test_neither_a_lying_nor_a_frozen_peer_stops_a_file(tmp_path: Path) -> None:
+    """Each chunk is checked before it is written."""
     data = noise(MIB)
     with cluster() as c:
         liar, frozen, honest = (holder(c, tmp_path / name) for name in "abc")

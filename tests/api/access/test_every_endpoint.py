@@ -219,6 +219,7 @@ async def fill(endpoints, poster):
 
 
 async def test_each_route_has_a_row_and_declares_its_right():
+    """A new route cannot forget its check, because it fails here until it declares a right."""
     app = create_app(Feeds(make_node()), HttpLimits(), ServerStatistics())
     routes, covered = app.url_map.bind("node"), set()
     for row in ROWS:

@@ -231,6 +231,7 @@ async def test_lists_have_only_readable_records():
 
 
 async def test_feeds_at_one_place_do_not_share_what_one_may_not_read():
+    """Feeds share encoded bytes, but readers with other prefixes must not get them."""
     async with site() as it:
         tokens = (ADMIN, it.token("reader", read=("a/",)))
         everything, limited = [await it.stream("?since=0", bearer(token)) for token in tokens]
@@ -247,6 +248,7 @@ async def test_feeds_at_one_place_do_not_share_what_one_may_not_read():
 
 
 async def test_a_post_cannot_reach_another_prefix():
+    """Both the id and the name of a series are checked against the token's prefixes."""
     async with site() as it:
         token, broad = (
             it.token("up", post=("up",), read=("up",)),
@@ -356,6 +358,7 @@ async def test_replacing_a_secret_ends_its_feed():
 
 
 async def test_named_tokens_pass_the_limit_on_guesses():
+    """Wrong passwords from a shared address must not lock out the clients with a valid token."""
     async with site() as it:
         good, old = it.token("good", read=ALL), it.token("old", read=ALL)
         it.revoke("old")

@@ -84,6 +84,7 @@ def test_clients_that_share_a_connection_have_their_own_limits(node, path, n) ->
 
 
 def test_an_untrusted_sender_cannot_change_its_address(node) -> None:
+    """A forged `X-Forwarded-For` escapes no limit: it is read only from `--trusted-proxy`."""
     with connect(node, "127.0.0.9") as one:
         statuses = [ask(one, "POST", "/v1/records", f"192.0.4.{n}", "x", "old") for n in range(11)]
     assert statuses == [401] * 10 + [429]

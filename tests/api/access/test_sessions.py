@@ -128,6 +128,7 @@ async def test_the_pages_are_public_and_get_no_basic_challenge():
 
 
 async def test_other_sites_and_ports_cannot_use_the_cookie():
+    """Browsers send a cookie to every port of a host, so the node also checks `Origin`."""
     async with closed() as node:
         answer = await log_in(node, "sesame")
         assert answer.headers["set-cookie"].endswith("; Path=/; HttpOnly; SameSite=Strict")
@@ -166,6 +167,7 @@ async def test_a_session_ends_when_idle_or_old(skip):
 
 @pytest.mark.heavy
 async def test_a_session_outlives_the_node_but_not_its_secret(tmp_path, monkeypatch):
+    """Logging out does not end a stolen copy of a session. Ending its secret does."""
     monkeypatch.setattr("node.data.saved_secret.state_folder", lambda: tmp_path)
     for settings in ({"key": KEY}, {"name": "keyless"}):
         async with closed(**settings) as node:

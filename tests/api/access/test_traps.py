@@ -44,6 +44,7 @@ def ids(endpoints):
 
 
 async def test_a_copied_manifest_gives_no_bytes(endpoints):
+    """A manifest yields any file with its hash, so a limited token cannot post one."""
     await endpoints.json("PUT /v1/files/secret/plan", ADMIN, b"the plan")
     copy = {"id": "in/copy", "raw": endpoints.node.get("secret/plan").raw, "attributes": {"type": FILE_TYPE}}
     token = await endpoints.token(read=IN, post=IN)
@@ -232,6 +233,7 @@ async def test_the_token_of_an_account_works(endpoints):
 
 @pytest.mark.parametrize("end", ["revocation", "expiry"])
 async def test_the_end_of_a_token_cuts_what_is_running(endpoints, end, monkeypatch):
+    """Nobody stays connected after a revocation or an expiry."""
     size, hour_ms, wall_ms = 8 * 2**20, 3_600_000, endpoints.node.wall_ms
     await endpoints.json("PUT /v1/files/in/large", ADMIN, bytes(size))
     reader, poster = [

@@ -43,6 +43,7 @@ def test_what_counts_as_unencrypted(address, is_tls, headers, unencrypted):
 
 @pytest.mark.parametrize("fast", [False, True])
 async def test_a_valid_secret_is_named_until_it_ends_and_can_be_refused(fast, tmp_path):
+    """Only HTTPS keeps a token from the network, so a node names those that came without it."""
     access = Access(credentials=Credentials(write_token=key_of("flag"), private=True))
     async with live(access=access, fast=fast) as node, trio.open_nursery() as nursery:
         nursery.start_soon(keep_unencrypted, tmp_path, access.unencrypted.keys, access.unencrypted.changed)

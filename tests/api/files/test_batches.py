@@ -142,6 +142,7 @@ async def test_held_bytes_need_no_room_and_outlive_their_first_name(running, mon
 
 
 async def test_a_hash_tells_a_token_nothing_about_files_that_it_may_not_read(running):
+    """A hash gets neither the bytes of such a file, nor word that somebody has stored it."""
     secret, unknown = noise(1500), noise(1500, 1)
     async with running("2KiB") as client:
 
@@ -161,6 +162,7 @@ async def test_a_hash_tells_a_token_nothing_about_files_that_it_may_not_read(run
 
 
 async def test_a_damaged_copy_is_not_held_and_an_upload_repairs_it(running, tmp_path):
+    """The node checks its copy against the hash before it gives it a new name."""
     async with running() as client:
         await client.batch(entry("a", b"good"))
         (folders(tmp_path)[0] / "bytes").write_bytes(b"evil")

@@ -180,6 +180,7 @@ def test_a_name_never_becomes_a_path(node: NodeProcess, data_dir: Path, name: st
 
 @pytest.mark.parametrize("type", ["text/html", "image/svg+xml", "video/x+xml", "text/javascript"])
 def test_a_browser_can_only_save_what_could_run(node: NodeProcess, type: str) -> None:
+    """HTML and SVG would otherwise run in the origin of the dashboard."""
     assert put(node, type, b"<script></script>", content_type=type)["type"] == type
     headers = node.ask("GET", f"/v1/files/{type}").headers
     assert (headers["content-type"], headers["x-content-type-options"]) == (
@@ -190,6 +191,7 @@ def test_a_browser_can_only_save_what_could_run(node: NodeProcess, type: str) ->
 
 
 def test_a_forged_manifest_takes_no_room_and_blocks_no_real_file(node: NodeProcess) -> None:
+    """A manifest can promise any size, or claim the hash of another file."""
     data, before = noise(MIB + 5), node.get("/v1/node")["files"]["bytes"]
     sha256 = hashlib.sha256(data).hexdigest()
     post_manifest(node, "moon", size=480 * 2**40, sha256=sha256, pages=["0" * 64] * 15_360)

@@ -67,6 +67,8 @@ def test_a_foreign_player_finds_every_picture_through_hls(node: NodeProcess) -> 
 
 
 def test_another_site_can_read_a_quality_only_with_the_tag_from_the_manifest(node: NodeProcess) -> None:
+    """A foreign web page cannot guess the tag, so it cannot read the videos."""
+
     def allowed(path: str, origin: str = "https://evil.example") -> str | None:
         return node.ask("GET", path, origin=origin).headers.get("access-control-allow-origin")
 

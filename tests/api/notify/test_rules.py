@@ -75,6 +75,7 @@ async def test_a_rule_that_waits_for_an_absent_machine_neither_fails_nor_is_fine
 
 
 async def test_a_node_without_a_key_follows_no_rule_of_the_registry():
+    """Without a key, any stranger could add a destination and have all records copied to it."""
     async with site() as it:
         registry = it.node.cluster.registry
         entry = registry.table.edit("rule/a", Rule("planted", RULE["url"], 0), it.node.wall_ms())

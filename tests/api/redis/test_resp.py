@@ -53,6 +53,7 @@ def test_commands_may_arrive_byte_by_byte() -> None:
     ids=lambda data: repr(data[:20]),
 )
 def test_nonsense_is_refused_before_more_arrives(data: bytes) -> None:
+    """Each length is checked before its bytes are read."""
     assert [type(each) for each in read(data)] == [str]
 
 

@@ -140,6 +140,7 @@ async def test_a_token_learns_only_of_the_pauses_and_results_that_it_may_read(pa
 
 
 async def test_whatever_ends_a_check_warns_and_posts_one_notice(pass_time):
+    """The right to post is enough to end a check, so that must never happen silently."""
     value = json.dumps({"id": "jobs/%d", "raw": "x", "attributes": {"series": "a"}})
     ways = [
         ("PUT", JOB, "x"),

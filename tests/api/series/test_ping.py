@@ -90,6 +90,7 @@ async def test_start_log_and_bad_requests_neither_postpone_nor_end_an_alarm():
 
 
 async def test_only_a_name_that_never_had_a_check_is_created():
+    """`?create=1` must not bring back a check that was retracted."""
     async with private_node() as it:
         assert [await ping(it, f"a{suffix}") for suffix in ("", "/start", "/fail")] == [404] * 3
         assert [await ping(it, f"{nameless}?create=1") for nameless in ("/", "/fail", "/1")] == [400] * 3
@@ -125,6 +126,7 @@ async def test_an_alarm_without_a_definition_is_known_but_only_a_ready_node_says
 
 
 async def test_a_ping_needs_the_right_to_post_and_tells_nothing_of_other_names():
+    """The URL of a ping is no secret. A forbidden name gets 403, whether it exists or not."""
     async with private_node(FLAGS) as it:
         await define(it, "jobs", "jobs/a", "other")
         token = await it.token(post=("jobs/", "none/"))
@@ -146,6 +148,7 @@ async def test_a_ping_needs_the_right_to_post_and_tells_nothing_of_other_names()
 
 
 async def test_a_failure_has_the_end_of_any_body_without_the_secret(monkeypatch):
+    """The node keeps only the end of a huge body, and masks the request's own token in it."""
     held, reserve = [], ServerState.reserve_body
 
     def watched(state, *arguments):
@@ -177,6 +180,7 @@ async def test_runitor_starts_fails_retries_and_succeeds():
 
 
 async def test_refusals_are_logged_rarely_and_without_a_token(monkeypatch):
+    """A client cannot fill the log, and whoever reads the log learns no token."""
     monkeypatch.setattr("api.access.rules.PING_LINES_MAX", 3)
     async with private_node() as it:
         token = await it.token(post=("",))

@@ -100,6 +100,7 @@ async def outcome(invitation):
 
 
 async def test_of_guests_at_the_same_time_only_one_is_welcome():
+    """Whoever uses the real line first gets the key, and nobody after them."""
     outcomes = []
 
     async def guest():
@@ -117,6 +118,7 @@ async def test_of_guests_at_the_same_time_only_one_is_welcome():
 
 @pytest.mark.parametrize("own", [KEY, ClusterKey(bytes(32))], ids=["member", "stranger"])
 async def test_the_public_name_of_an_invitation_is_not_enough(own, monkeypatch):
+    """The server name is visible on the network, so both sides must prove the secret by mutual TLS."""
     certificate = Authority(own, "dayfly").issue(system_clock().wall_ms, bytes(64))
     make_context = module.make_context
 
@@ -132,6 +134,7 @@ async def test_the_public_name_of_an_invitation_is_not_enough(own, monkeypatch):
 
 
 async def test_an_invitation_is_no_membership(monkeypatch):
+    """An invitation has a TLS context of its own, without session tickets, and never becomes a link."""
     channel = module.TlsChannel
     monkeypatch.setattr(module, "TlsChannel", lambda context, dialled, **_: channel(context, dialled=dialled))
     async with inviter() as invite:

@@ -21,6 +21,7 @@ def merged(entries):
 
 
 def test_the_greater_version_wins_and_then_the_greater_value_in_any_order():
+    """Entries are not signed, so any member can rewrite one with a greater version."""
     losers = Entry("a/x", 1, b"9"), Entry("a/x", 2, b""), Entry("a/y", 1, b"1")
     winners = Entry("a/x", 2, b"1"), Entry("a/y", 2, b"")
     for order in permutations(losers + winners):
@@ -64,6 +65,7 @@ def test_a_junk_value_reads_as_missing_and_can_be_overwritten(value):
 
 
 def test_beyond_the_limit_all_nodes_drop_the_same_oldest_tombstones(monkeypatch):
+    """Tombstones do not expire. Only past this limit can an old disk bring an entry back."""
     monkeypatch.setattr(table, "TOMBSTONES_MAX", 2)
     tombstones, live = [Entry(f"a/{n}", n, b"") for n in range(1, 5)], Entry("a/live", 0, b"1")
     for order in permutations([*tombstones, live]):
@@ -73,6 +75,7 @@ def test_beyond_the_limit_all_nodes_drop_the_same_oldest_tombstones(monkeypatch)
 
 
 def test_a_full_table_still_takes_changes_and_deletions_from_peers(monkeypatch):
+    """After a flood, a node ignores new entries, also honest ones, but can still be cleaned up."""
     monkeypatch.setattr(table, "MERGED_MAX", 2)
     held = merged(Entry(f"a/{n}", 1, b"1") for n in range(3))
     assert set(held.of_kind("a")) == {"0", "1"}

@@ -79,6 +79,7 @@ async def test_a_change_is_confirmed_by_name_and_cuts_on_every_node(start):
 
 
 async def test_a_node_that_was_off_is_named_and_learns_before_it_is_ready(start):
+    """A revoked token does not work on a node that was off, if that node finds a peer."""
     async with start("a") as a:
         async with start("b", a, disk=True):
             await a.tokens.add(ONCALL)

@@ -111,6 +111,7 @@ def rules(node):
 
 
 async def test_each_node_drops_the_rules_that_are_not_kept(start, monkeypatch, capsys):
+    """The removed machine knows each destination's URL and secret, and may have added one."""
     async with start("a") as a, start("b", a) as b, start("gone", a) as gone:
         await until(lambda: len(a.cluster.links) == len(b.cluster.links) == 2, "a full mesh")
         await a.tokens.add(KEPT)

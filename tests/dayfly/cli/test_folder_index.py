@@ -202,6 +202,7 @@ def test_a_retracted_folder_leaves_no_index_with_its_names(sender, node, tmp_pat
 
 
 def test_links_in_the_target_lead_nowhere(sender, tmp_path):
+    """`get` follows no symbolic link inside the folder, and changes no mode or time through one."""
     outside, root = tmp_path / "outside", tmp_path / "root"
     for folder in (outside, root):
         folder.mkdir(0o700)
@@ -217,6 +218,7 @@ def test_links_in_the_target_lead_nowhere(sender, tmp_path):
 
 
 def test_the_node_and_the_command_refuse_a_hostile_index(node):
+    """`get` checks the node's answer by the node's own rules, so a lying member gains nothing."""
     for fields in HOSTILE:
         body = msgspec.json.encode({"version": 1, "origin": "o"} | fields)
         assert node.ask("PUT", "/v1/folders/bad/", body).status == 400, body[:200]
@@ -244,6 +246,7 @@ async def test_a_token_reaches_only_its_own_part_of_an_index():
 
 
 async def test_a_token_that_only_posts_can_hide_a_file_until_another_origin_lists_it():
+    """This is a known limit: origins are not tied to tokens. The file stays readable by its name."""
     file = ENTRY | {"id": "in/a", "sha256": sha256(b"x").hexdigest()}
     async with private_node() as endpoints:
         await endpoints.json("PUT /v1/files/in/a", ADMIN, b"x")

@@ -66,6 +66,7 @@ def test_commands_reach_the_closed_node_and_flags_win(tmp_path, monkeypatch):
 
 
 def test_another_program_on_the_port_gets_no_token(tmp_path):
+    """The administrator's token goes only to a program that proves that it knows it."""
     with (
         impostor(lambda _: b'{"proof": "x"}') as (url, seen),
         registered(LocalNode(1, "a", "a", 1, url, "the-secret", private=True)),
@@ -140,6 +141,7 @@ def test_a_token_that_may_only_post_logs_in(tmp_path, monkeypatch):
 
 
 def test_login_checks_remembers_and_pins(tmp_path, monkeypatch):
+    """The pinned certificate keeps another server from posing as the node."""
     flags = ("--private", "--write-token", "right", "--http-cert", certificate(tmp_path))
     with lone_node(*flags, tls=True) as node, lone_node() as open_node:
         monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "laptop"))

@@ -127,6 +127,7 @@ def test_after_a_refused_text_ntfy_gets_the_name_and_a_webhook_waits_for_the_rec
 
 
 def test_a_refused_rule_is_not_stored(notify, key, receiver):
+    """That includes a destination whose test comes back, because it would feed its own cluster."""
     good = receiver.url("good")
     with lone_node() as node:
         assert "no cluster key" in notify("add", "x", good).err

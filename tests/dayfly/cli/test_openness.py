@@ -99,6 +99,7 @@ def test_the_greeting_says_who_may(flags, who, warnings):
 
 @pytest.mark.heavy
 def test_a_closed_node_names_the_peer_that_got_only_the_key(tmp_path):
+    """Nothing stops a member from serving records without a token, so the others name it."""
     (key := tmp_path / "key").write_text(KEY)
     key.chmod(0o600)
     with cluster("--key-file", str(key)) as c:

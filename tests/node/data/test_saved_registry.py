@@ -40,6 +40,7 @@ def test_a_rotation_over_restarts_keeps_all(folder):
 
 @pytest.mark.parametrize("wrong", [["two"], [""], ["two", ""], ["", "two"], ["two", "three", "two"]], ids=str)
 def test_starts_with_wrong_keys_or_none_show_nothing_and_lose_nothing(folder, wrong):
+    """A data directory must not carry its entries into another cluster."""
     for keys in wrong:
         assert start(folder, keys) == []
     for _ in range(2):
@@ -48,6 +49,10 @@ def test_starts_with_wrong_keys_or_none_show_nothing_and_lose_nothing(folder, wr
 
 @pytest.mark.parametrize(("saved_under", "stays"), [("", False), ("one", True)])
 def test_rules_are_private_and_outlast_a_rotation_but_not_the_first_key(tmp_path, saved_under, stays):
+    """The file is not encrypted, hence its mode.
+
+    Before the first key, any stranger could add a destination.
+    """
     rule = RegistryEntry("rule/ab", 1, b'{"name":"phone","url":"https://a.example/secret","created":1}')
     (file := tmp_path / "registry.jsonl").touch(0o644)
     SavedRegistry(tmp_path, saved_under.split).write([*REGISTRY, rule])

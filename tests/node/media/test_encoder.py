@@ -66,11 +66,13 @@ def test_only_undamaged_video_is_copied_and_all_qualities_have_the_same_segments
 
 @pytest.mark.parametrize("name", ["playlist.mp4", "concat.mp4"])
 def test_a_playlist_opens_no_other_file(tmp_path: Path, name: str) -> None:
+    """A playlist can be named like a video, so ffmpeg accepts only a few formats."""
     (tmp_path / "private.mp4").write_bytes(clip("plain.mp4"))
     assert failure(encoder(tmp_path, no_film(name, str(tmp_path / "private.mp4")))).code == "not-media"
 
 
 def test_a_playlist_opens_no_connection(tmp_path: Path) -> None:
+    """ffmpeg may open only local files, so an upload cannot reach other hosts."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setblocking(False)
         original = no_film("playlist.mp4", f"http://127.0.0.1:{listener.getsockname()[1]}/x.ts")

@@ -117,6 +117,7 @@ async def test_a_refusal_has_the_cause_and_no_secret(receiver, answer, words, pa
 
 
 def test_a_rule_shows_no_part_of_its_url_that_may_be_secret():
+    """Only scheme, host and port are shown. For Apprise it is only the scheme, as the host may be a token."""
     for url, shown in (
         ("ntfy+https://me:hidden@a.test:81/hidden?hidden", "ntfy+https://a.test:81"),
         ("https://me:hid/den@a.test/", "https://…"),
@@ -188,6 +189,7 @@ async def test_apprise_judges_a_url_without_sending_or_quoting_it(receiver):
 
 @pytest.mark.heavy
 async def test_apprise_follows_no_redirect(receiver):
+    """A service must not be able to send the request, with its secrets, to another host."""
     receiver.answer = (307, {"location": "/elsewhere"}, b"")
     assert "307" in (await send(f"json://{receiver.host}/hook")).reason
     assert len(receiver.requests) == 1

@@ -29,6 +29,7 @@ TEXTS = (
 
 
 def test_ntfy_shows_each_text_as_it_was_written():
+    """A title or a text cannot add a header."""
     need("ntfy")
     with ntfy_server() as server:
 
@@ -67,6 +68,7 @@ class Mailbox:
 
 
 def test_a_mail_server_gets_a_readable_mail():
+    """A title or a text cannot add a header or a recipient."""
     mailbox, port = Mailbox(), free_port()
     url = f"mailto://127.0.0.1:{port}?from=dayfly@home.test&to=me@home.test"
     server = Controller(mailbox, "127.0.0.1", port, ready_timeout=60, server_hostname="home.test")
