@@ -8,7 +8,7 @@ from tests.processes import ROOT
 
 PATIENT_DOCTOR = (
     "-c",
-    "from dayfly.cli.checks import findings; findings.LAG_WARN_MS = findings.LAG_BAD_MS = 300_000; "
+    "from dayfly.cli.doctor import findings; findings.LAG_WARN_MS = findings.LAG_BAD_MS = 300_000; "
     "from dayfly.__main__ import main; main()",
     "doctor",
 )

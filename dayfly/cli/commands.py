@@ -84,9 +84,9 @@ def _operating(name: str) -> click.Command:
         case "forget":
             from dayfly.cli.peers import forget as command
         case "doctor":
-            from dayfly.cli.checks.command import doctor as command
+            from dayfly.cli.doctor.command import doctor as command
         case "health":
-            from dayfly.cli.checks.command import health as command
+            from dayfly.cli.doctor.command import health as command
         case _:
             raise LookupError(name)
     return command

@@ -7,7 +7,7 @@ import pytest
 
 from api.routes.status import NodeView, PeersView
 from cluster.keys.cluster_key import ClusterKey
-from dayfly.cli.checks.node_state import NodeState
+from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peers
 from tests.dayfly.commands import dayfly
 from tests.processes import cluster, wait_until

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from cluster.status import PeerView
-from dayfly.cli.checks import findings
-from dayfly.cli.checks.node_state import NodeState
+from dayfly.cli.doctor import findings
+from dayfly.cli.doctor.node_state import NodeState
 from node.admission import PostedRecord
 from node.checks.schedule import Schedule
 from node.client.notify_messages import RuleView, SenderView

@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from cluster.keys.cluster_key import ClusterKey
-from dayfly.cli.checks.finding import Finding
-from dayfly.cli.checks.findings import (
+from dayfly.cli.doctor.finding import Finding
+from dayfly.cli.doctor.findings import (
     CLOCK_WARN_MS,
     LAG_BAD_MS,
     LAG_WARN_MS,
@@ -22,7 +22,7 @@ from dayfly.cli.checks.findings import (
     exit_code,
     findings,
 )
-from dayfly.cli.checks.node_state import NodeState
+from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peer
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dayfly.cli.checks import doctor
+from dayfly.cli.doctor import doctor
 from tests.dayfly.cli.test_init import home, run  # noqa: F401 - a fixture
 
 

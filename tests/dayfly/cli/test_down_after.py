@@ -100,6 +100,6 @@ def test_ed25519_after_a_set_up_is_a_warning():
 
 
 def test_doctor_takes_the_file_of_a_node_that_gets_its_data_directory_elsewhere(tmp_path, monkeypatch):
-    monkeypatch.setattr("dayfly.cli.checks.doctor.run_checks", lambda *_, **__: 0)
+    monkeypatch.setattr("dayfly.cli.doctor.doctor.run_checks", lambda *_, **__: 0)
     (tmp_path / "dayfly.toml").write_text('down_after = "30s"')
     assert (run("doctor")[0], run("up", "--print-config")[0]) == (0, 2)

@@ -92,5 +92,5 @@ def test_a_node_without_a_key_loads_no_cryptography_and_no_tables() -> None:
     assert not packages & {f"node.media.{name}" for name in ("plan", "encoder", "manifests")}
     assert not packages & {"api.openapi.document", "node.notify.destinations", "prometheus_client"}
     assert not packages & {"bdb", "greenlet._greenlet", "hpack", "hypercorn.asyncio.run", "multiprocessing"}
-    commands = {"access", "checks", "files", "folders", "post", "records", "series", "watch"}
+    commands = {"access", "doctor", "files", "folders", "post", "records", "series", "watch"}
     assert not packages & {"dayfly.demo", *(f"dayfly.cli.{name}" for name in commands)}

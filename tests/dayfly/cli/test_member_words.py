@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from dayfly.cli import peers as commands
-from dayfly.cli.checks.findings import Facts, Probe, Responses, exit_code, findings
-from dayfly.cli.checks.node_state import NodeState
+from dayfly.cli.doctor.findings import Facts, Probe, Responses, exit_code, findings
+from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.main import cli
 from dayfly.cli.peer_words import Peer
 from tests.api.nodes import lone_node

@@ -9,8 +9,8 @@ import pytest
 from cluster.keys.cluster_key import ClusterKey
 from cluster.tokens.access import anonymous_prefixes
 from cluster.tokens.entry import Entry
-from dayfly.cli.checks.access import access_findings
-from dayfly.cli.checks.node_state import Access
+from dayfly.cli.doctor.access import access_findings
+from dayfly.cli.doctor.node_state import Access
 from dayfly.cli.peer_words import Peer
 from dayfly.cli.running.greeting import greeting, start_warnings
 from tests.cluster.peer import config

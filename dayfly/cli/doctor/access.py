@@ -5,8 +5,8 @@ from urllib.parse import urlsplit
 
 from cluster.address import is_loopback
 from cluster.tokens.access import NodeAccess
-from dayfly.cli.checks.finding import Finding
-from dayfly.cli.checks.node_state import NodeState
+from dayfly.cli.doctor.finding import Finding
+from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peer, anonymous_rights, open_peers, unknown_peers
 
 _CLOSE = "start the node with --private, or set it up with `dayfly init`"

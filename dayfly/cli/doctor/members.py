@@ -3,8 +3,8 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from dayfly.cli.checks.finding import Finding
-from dayfly.cli.checks.node_state import NodeState
+from dayfly.cli.doctor.finding import Finding
+from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peer
 from dayfly.cli.reach_words import listed
 from node.system import shell_line

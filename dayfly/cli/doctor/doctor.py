@@ -17,11 +17,11 @@ from cluster.address import format_address, is_loopback, parse_address
 from cluster.discovery.beacon import Beacon, BeaconCodec
 from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery, own_addresses
 from cluster.links.transport import LinkError, dial, listening_socket, resolve
-from dayfly.cli.checks.alarms import alarm_findings
-from dayfly.cli.checks.finding import Finding
-from dayfly.cli.checks.findings import Facts, Probe, Responses, exit_code, findings
-from dayfly.cli.checks.node_state import NodeState
 from dayfly.cli.connect.known import KnownAddress, any_certificate
+from dayfly.cli.doctor.alarms import alarm_findings
+from dayfly.cli.doctor.finding import Finding
+from dayfly.cli.doctor.findings import Facts, Probe, Responses, exit_code, findings
+from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.health import WILDCARDS
 from dayfly.cli.peer_words import Peers
 from dayfly.cli.table import wrapped

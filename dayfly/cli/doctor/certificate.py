@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 from cryptography import x509
 
-from dayfly.cli.checks.finding import Finding
+from dayfly.cli.doctor.finding import Finding
 from node.settings.certificates import EXPIRY_WARNING_DAYS
 from node.settings.self_signed import is_ours, valid_hosts
 

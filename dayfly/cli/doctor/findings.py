@@ -5,11 +5,11 @@ from dataclasses import dataclass, field
 from math import inf
 
 from cluster.address import is_loopback
-from dayfly.cli.checks.access import access_findings
-from dayfly.cli.checks.certificate import certificate_findings
-from dayfly.cli.checks.finding import Finding, Level
-from dayfly.cli.checks.members import member_findings
-from dayfly.cli.checks.node_state import NodeState, Upstream
+from dayfly.cli.doctor.access import access_findings
+from dayfly.cli.doctor.certificate import certificate_findings
+from dayfly.cli.doctor.finding import Finding, Level
+from dayfly.cli.doctor.members import member_findings
+from dayfly.cli.doctor.node_state import NodeState, Upstream
 from dayfly.cli.peer_words import Peer, undialable
 from dayfly.cli.reach_words import ISOLATED, listed
 from dayfly.cli.table import byte_size

@@ -47,7 +47,7 @@ def doctor(
     if config.validator != "ed25519":
         config = replace(config, down_after_s=read_setting(gathered, "down_after"))
     given = {key for key, texts in gathered.items() if texts and texts[-1].source != "default"}
-    from dayfly.cli.checks.doctor import run_checks
+    from dayfly.cli.doctor.doctor import run_checks
 
     sys.exit(run_checks(config, given, client, url, quiet=quiet, as_json=as_json))
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from dayfly.cli.checks.finding import Finding
 from dayfly.cli.clock import now_ms
+from dayfly.cli.doctor.finding import Finding
 from dayfly.cli.reach_words import listed
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.notify_messages import WarningsView
