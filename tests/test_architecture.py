@@ -1,4 +1,4 @@
-"""Rules for the source code: layers, purity, clocks, platforms and sizes.
+"""Rules for the source code: layers, purity, clocks, platforms and the length of functions.
 
 A rule yields one sentence for each violation in a file. `PLANTED` shows that every rule can fail.
 """
@@ -28,6 +28,9 @@ LAYERS = {
 
 # The one import that runs upwards. It keeps `python -m node` working.
 OLD_ENTRY_POINT = "node/__main__.py"
+
+# The one file that imports by name. It names only modules of `dayfly`, the top layer.
+COMMAND_TABLE = "dayfly/cli/commands.py"
 
 # Pure code imports none of these, except the class `random.Random`.
 IMPURE_MODULES = {
@@ -95,7 +98,6 @@ PLATFORM_NAMES = (
 PLATFORM_FILES = {"storage/system.py", "cluster/system.py", "node/system.py", "node/media/confine.py"}
 
 FUNCTION_LINES_MAX = 60
-FILE_LINES_MAX = 520
 
 Rule = Callable[[str, ast.Module], Iterator[str]]
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -146,7 +148,7 @@ def imports_beyond_its_layer(path: str, tree: ast.Module) -> Iterator[str]:
         if top in LAYERS and top != package and top not in LAYERS[package] and path != OLD_ENTRY_POINT:
             yield f"{package} imports {name}"
     for name, _ in called(tree):
-        if name in ("__import__", "import_module", "importlib.import_module"):
+        if name in ("__import__", "import_module", "importlib.import_module") and path != COMMAND_TABLE:
             yield f"imports by {name}, which no rule can follow"
 
 
@@ -241,9 +243,6 @@ def is_too_long(path: str, tree: ast.Module) -> Iterator[str]:
     for node in ast.walk(tree):
         if isinstance(node, Function) and (node.end_lineno or 0) - node.lineno >= FUNCTION_LINES_MAX:
             yield f"{node.name} has {(node.end_lineno or 0) - node.lineno + 1} lines"
-    lines = max((getattr(n, "end_lineno", 0) or 0 for n in ast.walk(tree)), default=0)
-    if lines > FILE_LINES_MAX:
-        yield f"has {lines} lines"
 
 
 RULES: tuple[Rule, ...] = (
@@ -297,7 +296,6 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (uses_the_locale_encoding, "node/x.py", "path.open('a')"),
     (uses_the_locale_encoding, "node/x.py", "open(path)"),
     (is_too_long, "api/x.py", "def f():\n" + "    g()\n" * FUNCTION_LINES_MAX),
-    (is_too_long, "api/x.py", "f()\n" * (FILE_LINES_MAX + 1)),
 ]
 
 

@@ -17,7 +17,7 @@ def loaded(*arguments: str, code: int = 0) -> set[str]:
     """Run a command that ends with `code`. Returns the modules that it imports."""
     python, *module = COMMAND
     done = subprocess.run(
-        [python, "-X", "importtime", *module, *arguments],
+        [python, "-v", *module, *arguments],
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
@@ -27,7 +27,7 @@ def loaded(*arguments: str, code: int = 0) -> set[str]:
         check=False,
     )
     assert done.returncode == code, done.stderr
-    return set(re.findall(r"^import time: .*\| +([a-z][\w.]*)$", done.stderr, re.MULTILINE))
+    return set(re.findall(r"^import '([a-z][\w.]*)' #", done.stderr, re.MULTILINE))
 
 
 @pytest.mark.parametrize(
