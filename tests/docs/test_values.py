@@ -1,7 +1,4 @@
-"""The examples of `docs/values.md` work as printed, twice. Only addresses are replaced.
-
-`test_checks.py` runs the threshold.
-"""
+"""The examples of `docs/values.md` work as printed, twice. Only addresses are replaced."""
 
 import re
 
@@ -9,6 +6,7 @@ import pytest
 
 from node.client import Client
 from tests.api.nodes import lone_node
+from tests.docs.pages import closed_cluster
 from tests.processes import ROOT, wait_until
 from tests.programs import running
 
@@ -69,3 +67,23 @@ def test_one_of_two_watchers_acts(installed, tmp_path):
             (tmp_path / "over").touch()
             second.wait_for("ok")
     assert (tmp_path / "paged").read_text() == "0\n"
+
+
+def test_a_threshold_rings_once_until_it_was_below(tmp_path):
+    (script,) = [block for block in blocks("sh") if "df --output" in block]
+    with closed_cluster(tmp_path, "nas") as (nas,):
+        client = nas.client()
+        nas.add_program("df", 'echo "Use%"; echo " $USED%"')
+        (nas.home / "disk.sh").write_text(script.replace("12m", "10s"))
+
+        def told():
+            return [record.raw for record in client.list(prefix="alerts/")]
+
+        nas.type("USED=91 sh disk.sh first")
+        wait_until(told, "it rings")
+        (nas.home / "disk.sh").write_text(script)
+        nas.type("USED=100 sh disk.sh")
+        assert client.newest("nas/disk").raw == "100%"
+        assert len(told()) == 1
+        nas.type("USED=90 sh disk.sh")
+        assert told()[1:] == ["alerts/disk reports again"]
