@@ -38,3 +38,22 @@ def test_source_files_that_are_named_exist(page):
         r"`((?:api|cluster|eventbus|node|scripts|storage|tests|validator)/[\w/.]+)", page.read_text()
     )
     assert [path for path in named if not (ROOT / path).exists()] == []
+
+
+def shipped_files():
+    """Yield the product's own source, scripts, deploy files and examples."""
+    folders = "api cluster dayfly eventbus node storage validator scripts docs/examples".split()
+    for folder in folders:
+        for path in (ROOT / folder).rglob("*"):
+            if path.is_file() and not {"vendor", "__pycache__"} & set(path.parts):
+                yield path
+
+
+def test_pages_and_anchors_that_the_product_names_exist():
+    named = set()
+    for path in shipped_files():
+        text = path.read_text(errors="replace")
+        links = re.findall(r"(?<![\w/.-])(?:docs/[\w/-]+|[A-Z]{4,})\.md(?:#[\w-]+)?", text)
+        named.update((str(path.relative_to(ROOT)), link) for link in links)
+    assert ("scripts/deploy/dayfly.service", "docs/deploy/systemd.md") in named
+    assert [(path, link) for path, link in sorted(named) if not resolves(ROOT / "README.md", link)] == []
