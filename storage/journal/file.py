@@ -6,6 +6,17 @@ row carries its own checksum.
 A file stays at schema version 1, which older releases can read, until the first extended record adds the
 `label` column. The table `place_v1` (see `places.py`) is added when it is first needed. Older releases ignore
 it, so it may lack rows, or have some whose records are gone.
+
+Durability rests on these settings of SQLite (https://www.sqlite.org/pragma.html):
+
+- `journal_mode=WAL`: a transaction is either completely in the log or not at all.
+- `synchronous=FULL`: the log is synced after each commit, so the commit survives a power cut.
+- `locking_mode=EXCLUSIVE`, set before WAL: no other program can open the file, and SQLite maps no shared
+  memory, which could end the process on a full disk.
+- `secure_delete=ON`: deleted content is overwritten with zeros.
+
+They do not help against a disk that confirms too early, or a file that is separated from its log
+(https://www.sqlite.org/howtocorrupt.html).
 """
 
 import contextlib

@@ -1,6 +1,7 @@
 """Test the WebSocket protocol (RFC 6455) frame by frame, with an application that sends messages back.
 
-It runs on the same server as a node. kosoku runs the cases of the Autobahn suite against it.
+It runs on the same server as a node. kosoku runs the cases of the Autobahn suite against it: all 301 that are
+not about compression, of which 10 pass as "non-strict" and 3 as "informational".
 """
 
 import os
