@@ -1,6 +1,6 @@
 """The wire format of Negentropy V1: a version byte, then ranges, each from the previous bound to its own.
 
-The constants come from the specification: hoytech/negentropy, docs/negentropy-protocol-v1.md. Readers raise
+The constants come from the specification: hoytech/negentropy/docs/negentropy-protocol-v1.md. Readers raise
 NegentropyError for malformed input.
 """
 
