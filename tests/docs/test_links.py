@@ -42,8 +42,8 @@ def test_source_files_that_are_named_exist(page):
 
 def shipped_files():
     """Yield the product's own source, scripts, deploy files and examples."""
-    folders = "api cluster dayfly eventbus node storage validator scripts docs/examples".split()
-    for folder in folders:
+    packages = ["api", "cluster", "dayfly", "eventbus", "node", "storage", "validator"]
+    for folder in [*packages, "scripts", "docs/examples"]:
         for path in (ROOT / folder).rglob("*"):
             if path.is_file() and not {"vendor", "__pycache__"} & set(path.parts):
                 yield path
