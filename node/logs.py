@@ -17,21 +17,11 @@ from select import select
 from threading import Thread
 from typing import Any, TextIO, cast
 
+import structlog
+
 from cluster.pacing import LogLimit
 from node.inputs.names import UNSAFE
 from node.system import takes_colours
-
-# structlog imports these if they are installed, for features that a node does not use. Hiding them saves
-# 50 ms at the start and 4 MB.
-_HIDDEN = ("rich", "greenlet")
-_modules = cast("dict[str, Any]", sys.modules)
-_loaded = {name: _modules[name] for name in _HIDDEN if name in _modules}
-_modules.update(dict.fromkeys(_HIDDEN))
-import structlog  # noqa: E402 - see above
-
-for _name in _HIDDEN:
-    del _modules[_name]
-_modules.update(_loaded)
 
 # About 1 MiB, usually several hours of log. Further lines are dropped.
 LINES_WAITING_MAX = 5_000

@@ -21,7 +21,6 @@ from werkzeug.wrappers import Response as WerkzeugResponse
 
 from api.errors import Problem
 from api.http.exchange import CUT, Exchange
-from api.http.fast_path import answer_whole, skips_quart
 from api.http.heads import is_ping, is_upload, may_be_attachment
 from api.http.reply import Reply
 from node.files.files import FileError
@@ -64,6 +63,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
     _body_bytes = 0
 
     async def __call__(self, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
+        answer: Reply | Response | WerkzeugResponse | None
         live = None
         try:
             answer = await self._answer(receive, send)
@@ -82,7 +82,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
 
     async def _answer(
         self, receive: ASGIReceiveCallable, send: ASGISendCallable
-    ) -> Reply | Response | WerkzeugResponse | None:
+    ) -> Response | WerkzeugResponse | None:
         """Return None if the client disconnected before the end of the body."""
         is_streamed = is_upload(self.scope["method"].encode(), self.scope["raw_path"])
         body = b"" if is_streamed else await self._read_body(receive)
@@ -90,8 +90,6 @@ class LeanHTTP(TrioASGIHTTPConnection):
             return None
         state, path, address = Exchange.of(self.scope).state, self.scope["path"], client_address(self.scope)
         content_type = next((value for name, value in self.scope["headers"] if name == b"content-type"), b"")
-        if skips_quart(state, self.scope):
-            return await answer_whole(state, path, content_type, body, address, trio.current_time())
         if state.access.policies.of(self.scope["method"], path).writes:
             state.access.charge_post(address, path, content_type, body, trio.current_time())
         request = self._create_request_from_scope(send)

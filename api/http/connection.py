@@ -194,7 +194,7 @@ class ClientConnection:
             del data  # while we wait for more, do not keep a text that may be retracted
 
     def _receive_bytes(self) -> int:
-        if self._http.large_upload:
+        if self._http.is_in_large_upload:
             return UPLOAD_RECEIVE_BYTES_MAX
         is_crowd = self._state.statistics.connections_subscribed > (self._limits.requests_max or 0)
         return CROWD_RECEIVE_BYTES_MAX if self._slot.subscriber and is_crowd else RECEIVE_BYTES_MAX

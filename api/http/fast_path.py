@@ -1,7 +1,7 @@
 """Answer small, ordinary posts and ntfy's publishes and polls without hypercorn and Quart.
 
 The task that reads the connection parses them with llhttp (httptools). Anything large, unusual or malformed
-goes unchanged to hypercorn (docs/decisions/0018). There, a plain post can still bypass Quart (`skips_quart`).
+goes unchanged to hypercorn (docs/decisions/0018).
 """
 
 import re
@@ -156,7 +156,7 @@ async def answer_small(
                 )
                 reply = await _answer_topic(state, post.method, sent, address, now_s)
             else:
-                reply = await answer_whole(state, post.path, post.content_type, body, address, now_s)
+                reply = await _answer_post(state, post.path, post.content_type, body, address, now_s)
         finally:
             state.release_body(len(body))
     if sender.is_trusted:
@@ -204,18 +204,7 @@ def _first_lines(status: int, config: Config, second: int) -> bytes:
     return b"HTTP/1.1 %d %b\r\n%b" % (status, HTTPStatus(status).phrase.encode(), date)
 
 
-def skips_quart(state: ServerState, scope: HTTPScope) -> bool:
-    return (
-        scope["method"] == "POST"
-        and scope["raw_path"] in state.fast_routes
-        and not scope["query_string"]
-        and not any(
-            name.startswith(ATTRIBUTE_HEADER) or name in _FIELD_HEADERS for name, _ in scope["headers"]
-        )
-    )
-
-
-async def answer_whole(
+async def _answer_post(
     state: ServerState, path: str, content_type: bytes, body: bytes, address: str, now_s: float
 ) -> Reply:
     try:

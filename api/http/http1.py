@@ -15,7 +15,6 @@ from urllib.parse import quote, unquote
 
 import h11
 import trio
-from h11._readers import ContentLengthReader
 from hypercorn.config import Config
 from hypercorn.events import Closed, Event, RawData, Updated
 from hypercorn.protocol.events import Body, EndBody, Request, Response, StreamClosed
@@ -124,23 +123,13 @@ class GuardedH11(H11Protocol):
         return isinstance(self.stream, GuardedHTTPStream)
 
     @property
-    def large_upload(self) -> ContentLengthReader | None:
-        """h11's count of a large upload with a Content-Length, if the next bytes belong to its body."""
+    def is_in_large_upload(self) -> bool:
+        """Whether the next bytes belong to the body of a large upload that has a Content-Length."""
         if not (self._is_upload and self._pieces_bytes >= LARGE_UPLOAD_BYTES and self.answering):
-            return None
-        connection = cast("h11.Connection", self.connection)
-        if connection.their_state is not h11.SEND_BODY or connection._receive_buffer:
-            return None
-        return connection._reader if isinstance(connection._reader, ContentLengthReader) else None
-
-    # h11 would copy each byte of a body three times. It still gets the last piece, which ends the request.
-    async def handle(self, event: Event) -> None:
-        reader = self.large_upload
-        if reader and isinstance(event, RawData) and 0 < len(event.data) < reader._remaining:
-            reader._remaining -= len(event.data)
-            await self._forward_body(h11.Data(data=event.data))
-        else:
-            await super().handle(event)
+            return False
+        if self._request is None or self.connection.their_state is not h11.SEND_BODY:
+            return False
+        return all(name != b"transfer-encoding" for name, _ in self._request.headers)
 
     async def send_continue(self) -> None:
         if self.connection.they_are_waiting_for_100_continue:

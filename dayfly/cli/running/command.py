@@ -8,7 +8,6 @@ from pathlib import Path
 import click
 
 from cluster.address import format_address
-from dayfly.cli.running.libraries import import_framework
 from dayfly.cli.setting_options import setting_options
 from node.settings.config import Config, load
 from node.settings.folders import for_writing
@@ -19,7 +18,7 @@ from node.terminal import EXIT_REFUSED, end, escaped, tell
 # Stands for a secret in `--print-config`.
 HIDDEN = '"***"'
 
-# Imports make many objects and little garbage. Collecting it rarely is quick, and still saves 0.7 MB.
+# Imports make many objects and little garbage, so collecting it rarely makes the start quicker.
 IMPORT_GC_THRESHOLD = 5_000
 
 
@@ -67,8 +66,6 @@ def up(
     from node.logs import logging_to_stderr
 
     with logging_to_stderr(config.log_format, config.log_level):
-        # After node.logs, which keeps structlog from importing rich (50 ms).
-        import_framework()
         from dayfly.cli.running.serve import run_node
 
         reason = run_node(config, parent_pipe)

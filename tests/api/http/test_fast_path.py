@@ -142,22 +142,15 @@ async def test_only_bodies_that_arrive_at_once_take_the_fast_path(virtual_clock:
         assert (len(fast.bodies), app.calls) == (3, 3)
 
 
-async def test_a_large_post_skips_quart_when_its_body_is_complete() -> None:
-    """Large and chunked bodies skip Quart too, once they have arrived completely.
-
-    Requests with a query do not.
-    """
+async def test_large_and_chunked_posts_go_through_quart() -> None:
     app, fast = QuartApp(), Fast()
-    routes = {b"/records": fast.echo, b"/slow": fast.boom}
-    async with running(app.asgi, fast_routes=routes) as server:
+    async with running(app.asgi, fast_routes={b"/records": fast.echo}) as server:
         client = await server.client()
         large = bytes(FAST_BYTES_MAX + 1)
-        assert (await client.ask(post(large, "/records"))).body == large
-        assert (await client.ask(CHUNKED.replace(b"/echo", b"/records"))).body == b"hello"
-        assert (await client.ask(CHUNKED.replace(b"/echo", b"/slow"))).status == 500
-        assert (fast.bodies, app.stored) == ([large, b"hello"], [])
-        assert (await client.ask(post(large, "/records?a=b"))).status == 200
-        assert (len(fast.bodies), app.stored) == (2, [large])
+        assert (await client.ask(post(large, "/records"))).status == 200
+        assert (await client.ask(CHUNKED.replace(b"/echo", b"/records"))).status == 200
+        assert app.stored == [large, b"hello"]
+        assert fast.bodies == []
         assert server.statistics.body_bytes == 0
 
 

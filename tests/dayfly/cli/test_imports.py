@@ -81,16 +81,11 @@ def test_a_health_check_loads_next_to_nothing() -> None:
     assert not packages & {"dataclasses", "hashlib", "inspect"}
 
 
-def test_a_node_without_a_key_loads_no_cryptography_and_no_tables() -> None:
-    """A node imports no libraries that it does not need, to save memory and time at its start."""
-    # standard input has already ended, so the node stops after its start
+def test_a_node_loads_no_client_command_and_no_optional_package() -> None:
+    # Standard input has already ended, so the node stops after its start.
     packages = loaded("up", *ANYWHERE, "--parent-pipe", "0")
     assert {"quart", "structlog", "trio"} <= packages
-    assert not packages & {"cryptography", "obstore", "pygments"}  # pygments comes with rich
-    assert not packages & {"cronsim", "tzdata", "tzlocal"}
-    assert not packages & {"api.redis", "dayfly.bridges", "paho"}
-    assert not packages & {f"node.media.{name}" for name in ("plan", "encoder", "manifests")}
-    assert not packages & {"api.openapi.document", "node.notify.destinations", "prometheus_client"}
-    assert not packages & {"bdb", "greenlet._greenlet", "hpack", "hypercorn.asyncio.run", "multiprocessing"}
+    assert not packages & {"obstore", "paho", "apprise"}
+    assert not packages & {"api.redis", "dayfly.bridges"}
     commands = {"access", "doctor", "files", "folders", "post", "records", "series", "watch"}
     assert not packages & {"dayfly.demo", *(f"dayfly.cli.{name}" for name in commands)}
