@@ -3,13 +3,13 @@
 Each subcommand but `reconcile` starts its own nodes. The result is a table with one column for each case, or
 with --json NDJSON: one line for each round, then one with the medians of each case.
 
-With --rounds the cases are interleaved, and the table shows median, minimum and maximum. A figure that has a
-target shows it too. Distrust a round whose `machine_others_percent` is more than a few.
+With --rounds the cases are interleaved, and the table shows median, minimum and maximum. Distrust a round
+whose `machine_others_percent` is more than a few.
 
 \b
 Exit codes:
   0  the measurement is complete
-  1  a figure is over its promised limit (only with --strict)
+  1  the measurement failed, as the error says
   2  wrong usage, or not Linux (the measurements read /proc)
   3  this machine does not allow the measurement
 
@@ -36,50 +36,29 @@ import click
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 
-from scripts.benches.catchup import CATCHUP_REQUIRED, measure_catchup
-from scripts.benches.command import COMMAND_REQUIRED, measure_commands
+from scripts.benches.catchup import measure_catchup
+from scripts.benches.command import measure_commands
 from scripts.benches.empty_node import empty_node_cases
-from scripts.benches.fanout import FANOUT_REQUIRED, measure_fanout
-from scripts.benches.files import FILES_REQUIRED, measure_race, runners
-from scripts.benches.idle import START_REQUIRED, idle_required, measure_idle, measure_start
-from scripts.benches.large_file import (
-    BROADCAST_REQUIRED,
-    LARGE_FILE_REQUIRED,
-    measure_broadcast,
-    measure_large_file,
-)
+from scripts.benches.fanout import measure_fanout
+from scripts.benches.files import measure_race, runners
+from scripts.benches.idle import measure_idle, measure_start
+from scripts.benches.large_file import measure_broadcast, measure_large_file
 from scripts.benches.latency import (
     LATENCY_COMPARED,
-    LATENCY_REQUIRED,
     Rig,
     measure_latency,
     start_dayfly,
     start_mesh,
     start_nats,
 )
-from scripts.benches.memory import MEMORY_REQUIRED, measure_memory
+from scripts.benches.memory import measure_memory
 from scripts.benches.namespace import NotPermitted, enter, inside, restart_inside
 from scripts.benches.options import in_seconds, journaled, keyed, reported, several
-from scripts.benches.posts import (
-    LONE_POSTS_REQUIRED,
-    POSTS_COMPARED,
-    POSTS_REQUIRED,
-    SAVED_POSTS_REQUIRED,
-    TOKEN_REQUIRED,
-    measure_bare,
-    measure_node,
-    measure_token,
-)
-from scripts.benches.receipts import RECEIPTS_REQUIRED, measure_receipts
-from scripts.benches.reconcile import RECONCILE_REQUIRED, measure_reconcile
+from scripts.benches.posts import POSTS_COMPARED, measure_bare, measure_node, measure_token
+from scripts.benches.receipts import measure_receipts
+from scripts.benches.reconcile import RECONCILE_CASES, measure_reconcile
 from scripts.benches.report import Case, run_cases
-from scripts.benches.throughput import (
-    BATCH_RECORDS,
-    THROUGHPUT_COMPARED,
-    THROUGHPUT_KEY_REQUIRED,
-    THROUGHPUT_REQUIRED,
-    measure_throughput,
-)
+from scripts.benches.throughput import BATCH_RECORDS, THROUGHPUT_COMPARED, measure_throughput
 from tests.hosts import namespaces
 
 EXIT_NOT_PERMITTED = 3
@@ -131,9 +110,9 @@ def latency(
         if nats or key or origins > 1:
             raise click.UsageError("--receipts does not work with --nats, --key or --origins")
         measure = partial(measure_receipts, count, posts, interval)
-        run_cases("receipts", [Case(f"{count} nodes", measure, RECEIPTS_REQUIRED.get(count))], **report)
+        run_cases("receipts", [Case(f"{count} nodes", measure)], **report)
         return
-    for program in ["ss"] + ["nats-server"] * nats:
+    for program in ["ss", "nats-server"] if nats else ["ss"]:
         if shutil.which(program) is None:
             raise click.UsageError(f"{program} is not installed")
     systems: dict[str, Callable[..., Rig]] = {"bare mesh": start_mesh, "dayfly": start_dayfly}
@@ -146,9 +125,6 @@ def latency(
     cases = [
         Case(n, partial(measure_latency, s, count, posts, interval, origins)) for n, s in systems.items()
     ]
-    cases[1].required = required = LATENCY_REQUIRED.get(count, {}) if origins == 1 else {}
-    if key:  # encryption may cost 30 % more
-        cases[2].required = {figure: 1.3 * limit for figure, limit in required.items()}
     run_cases(f"latency, {count} nodes", cases, compared=LATENCY_COMPARED, **report)
 
 
@@ -175,13 +151,12 @@ def throughput(
     cases: list[Case] = []
     for count in counts:
         measure = partial(measure_throughput, count, records, batch)
-        required = THROUGHPUT_REQUIRED.get(count) if batch == BATCH_RECORDS else None
-        cases.append(Case(f"{count} nodes", measure, required))
+        cases.append(Case(f"{count} nodes", measure))
         if durable:
             cases.append(Case(f"{count} nodes, --data-dir", partial(measure, durable=True)))
         if key:
             keyed_measure = partial(measure, encrypted=True)
-            cases.append(Case(f"{count} nodes, encrypted", keyed_measure, THROUGHPUT_KEY_REQUIRED))
+            cases.append(Case(f"{count} nodes, encrypted", keyed_measure))
     run_cases("throughput", cases, compared=THROUGHPUT_COMPARED if key else (), **report)
 
 
@@ -193,10 +168,7 @@ def catchup(sizes: tuple[int, ...], **report: Any) -> None:
 
     It gets them from another node. This also measures how much that delays the other node's clients.
     """
-    cases = [
-        Case(f"{size:,} records", partial(measure_catchup, size), CATCHUP_REQUIRED.get(size))
-        for size in sizes
-    ]
+    cases = [Case(f"{size:,} records", partial(measure_catchup, size)) for size in sizes]
     run_cases("catchup", cases, **report)
 
 
@@ -218,10 +190,7 @@ def idle(nodes: int, sizes: tuple[int, ...], seconds: float, **report: Any) -> N
             click.echo(f"bench: {error}", err=True)
             sys.exit(EXIT_NOT_PERMITTED)
     enter()
-    cases = [
-        Case(f"{size:,} records", partial(measure_idle, nodes, size, seconds), idle_required(nodes, size))
-        for size in sizes
-    ]
+    cases = [Case(f"{size:,} records", partial(measure_idle, nodes, size, seconds)) for size in sizes]
     run_cases("idle", cases, **report)
 
 
@@ -238,12 +207,12 @@ def http(connections: int, posts: int, durable: bool, **report: Any) -> None:
     """
     cases = [
         Case("bare trio", partial(measure_bare, connections, posts)),
-        Case("node, alone", partial(measure_node, 1, connections, posts), LONE_POSTS_REQUIRED),
-        Case("node, 2 peers", partial(measure_node, 3, connections, posts), POSTS_REQUIRED),
+        Case("node, alone", partial(measure_node, 1, connections, posts)),
+        Case("node, 2 peers", partial(measure_node, 3, connections, posts)),
     ]
     if durable:
         measure = partial(measure_node, 3, connections, posts, data_dir=True)
-        cases.append(Case("node, 2 peers, --data-dir", measure, SAVED_POSTS_REQUIRED))
+        cases.append(Case("node, 2 peers, --data-dir", measure))
     run_cases("http", cases, compared=POSTS_COMPARED, **report)
 
 
@@ -252,14 +221,25 @@ def http(connections: int, posts: int, durable: bool, **report: Any) -> None:
 @reported
 def token(posts: int, **report: Any) -> None:
     """Measure the CPU time of a post with a named token, relative to one on an open node."""
-    run_cases("token", [Case("dayfly", partial(measure_token, posts), TOKEN_REQUIRED)], **report)
+    run_cases("token", [Case("dayfly", partial(measure_token, posts))], **report)
 
 
 @bench.command()
 @reported
 def start(**report: Any) -> None:
     """Measure the time from `dayfly up` until the node listens and answers."""
-    run_cases("start", [Case("dayfly", measure_start, START_REQUIRED)], **report)
+    run_cases("start", [Case("dayfly", measure_start)], **report)
+
+
+@bench.command()
+@several("--records", "sizes", (100_000, 1_000_000), click.IntRange(1, 1_000_000))
+@reported
+def restart(sizes: tuple[int, ...], **report: Any) -> None:
+    """Measure the start of a node whose journal holds this many records of 150 bytes."""
+    from scripts.benches.restart import measure_restart  # needs the packages for tests
+
+    cases = [Case(f"{size:,} records", partial(measure_restart, size)) for size in sizes]
+    run_cases("restart", cases, compared=("answers_s", "cpu_s"), **report)
 
 
 @bench.command()
@@ -270,7 +250,7 @@ def commands(against: Path | None, turns: int, **report: Any) -> None:
     """Measure the CPU time of the commands that cron runs."""
     if against and not (against / "node" / "__main__.py").exists():
         raise click.UsageError(f"{against} is not a checkout of Dayfly")
-    case = Case("dayfly", partial(measure_commands, against, turns), COMMAND_REQUIRED if against else None)
+    case = Case("dayfly", partial(measure_commands, against, turns))
     run_cases("commands", [case], **report)
 
 
@@ -283,7 +263,7 @@ def memory(sizes: tuple[int, ...], **report: Any) -> None:
     One node gets this number of records of 150 bytes. This also measures for how long the node's event loop
     was blocked while they arrived.
     """
-    cases = [Case(f"{size:,} records", partial(measure_memory, size), MEMORY_REQUIRED) for size in sizes]
+    cases = [Case(f"{size:,} records", partial(measure_memory, size)) for size in sizes]
     run_cases("memory", cases, **report)
 
 
@@ -318,8 +298,7 @@ def files(hosts: int, uplink: int, mib: int, only: tuple[str, ...], **report: An
     cases: list[Case] = []
     for name in only or runners():
         if runner := runners()[name]:
-            required = FILES_REQUIRED.get((hosts, uplink)) if name == "dayfly" and mib >= 256 else None
-            cases.append(Case(name, partial(measure_race, runner, hosts, uplink, mib), required))
+            cases.append(Case(name, partial(measure_race, runner, hosts, uplink, mib)))
         elif only:
             raise click.UsageError(f"{name} is not installed")
         else:
@@ -337,7 +316,7 @@ def large_file(mib: int, rate: str, durable: bool, **report: Any) -> None:
 
     The figures are their memory, and how much longer a post takes. The disk must hold the file six times.
     """
-    case = Case(f"{mib} MiB", partial(measure_large_file, mib, rate, durable), LARGE_FILE_REQUIRED)
+    case = Case(f"{mib} MiB", partial(measure_large_file, mib, rate, durable))
     run_cases("large-file", [case], **report)
 
 
@@ -350,7 +329,7 @@ def large_file(mib: int, rate: str, durable: bool, **report: Any) -> None:
 def broadcast(uplink: int, mib: int, **report: Any) -> None:
     """Measure /broadcast to two readers, against the upload alone. This needs root."""
     cases = [
-        Case(name, partial(measure_broadcast, uplink, mib, keeps), BROADCAST_REQUIRED)
+        Case(name, partial(measure_broadcast, uplink, mib, keeps))
         for name, keeps in (("kept", True), ("not kept", False))
     ]
     run_on_hosts("broadcast", cases, **report)
@@ -366,18 +345,14 @@ def folder(counts: tuple[int, ...], mib: int, **report: Any) -> None:
     The cases are a folder of files of 4 KB, and one with a large file; 0 leaves a case out. The ratios are
     Dayfly's time, divided by the other program's. The disk must hold the folder four times.
     """
-    from scripts.benches.folders import ONE_FILE_REQUIRED, SMALL_FILES_REQUIRED, measure_folder
+    from scripts.benches.folders import measure_folder
 
     for program in ("syncthing", "rsync"):
         if shutil.which(program) is None:
             raise click.UsageError(f"{program} is not installed; try `apt install {program}`")
-    cases = [
-        Case(f"{n:,} files", partial(measure_folder, n, 0), SMALL_FILES_REQUIRED if n >= 2_000 else None)
-        for n in filter(None, counts)
-    ]
+    cases = [Case(f"{n:,} files", partial(measure_folder, n, 0)) for n in filter(None, counts)]
     if mib:
-        required = ONE_FILE_REQUIRED if mib >= 512 else None
-        cases.append(Case(f"{mib} MiB", partial(measure_folder, 0, mib), required))
+        cases.append(Case(f"{mib} MiB", partial(measure_folder, 0, mib)))
     if not cases:
         raise click.UsageError("--files 0 and --mib 0 leave nothing to measure")
     run_cases("folder", cases, **report)
@@ -392,10 +367,7 @@ def reconcile(records: int, **report: Any) -> None:
     One of two nodes lacks some records. The figures are the traffic and the CPU time until both know which.
     No node is started: both run in this process.
     """
-    cases = [
-        Case(what, partial(measure_reconcile, records, what), required)
-        for what, required in RECONCILE_REQUIRED.items()
-    ]
+    cases = [Case(what, partial(measure_reconcile, records, what)) for what in RECONCILE_CASES]
     run_cases("reconcile", cases, **report)
 
 
@@ -407,11 +379,10 @@ def renewals(names: int, minutes: int, **report: Any) -> None:
     """Measure the memory of names that report each minute, as bare plans and as checks."""
     from scripts.benches import series  # imports the whole node
 
-    kinds = (("plans", False, series.RENEWALS_REQUIRED), ("checks", True, series.CHECKS_REQUIRED))
     measure = partial(series.measure_renewals, names, minutes)
     cases = [
-        Case(f"{names:,} {kind}", partial(measure, are_checks), required if names <= 1_000 else None)
-        for kind, are_checks, required in kinds
+        Case(f"{names:,} plans", partial(measure, False)),
+        Case(f"{names:,} checks", partial(measure, True)),
     ]
     run_cases("renewals", cases, compared=["above_idle_mb"], **report)
 
@@ -421,9 +392,9 @@ def renewals(names: int, minutes: int, **report: Any) -> None:
 @reported
 def reports(checks: int, **report: Any) -> None:
     """Measure the CPU time of a report and of a first definition, with 10 checks and with many."""
-    from scripts.benches.series import REPORTS_REQUIRED, measure_reports  # imports the whole node
+    from scripts.benches.series import measure_reports  # imports the whole node
 
-    case = Case(f"{checks:,} checks", partial(measure_reports, checks), REPORTS_REQUIRED)
+    case = Case(f"{checks:,} checks", partial(measure_reports, checks))
     run_cases("reports", [case], **report)
 
 
@@ -440,11 +411,11 @@ def reports(checks: int, **report: Any) -> None:
 @reported
 def disk_writes(against: Path | None, round_s: float, warm_up: float, **report: Any) -> None:
     """Measure what a node writes to its disk for each of 1,000 reports a minute that a peer takes."""
-    from scripts.benches.disk_writes import DISK_WRITES_REQUIRED, started_rig  # imports the whole node
+    from scripts.benches.disk_writes import started_rig  # imports the whole node
 
     with started_rig(against) as rig:
         rig.post_for(warm_up)
-        case = Case("dayfly", partial(rig.measure, round_s), DISK_WRITES_REQUIRED if against else None)
+        case = Case("dayfly", partial(rig.measure, round_s))
         run_cases("disk-writes", [case], **report)
 
 
@@ -452,9 +423,9 @@ def disk_writes(against: Path | None, round_s: float, warm_up: float, **report: 
 @reported
 def values(**report: Any) -> None:
     """Measure `get` of a value with 10 and with 10,000 older ones."""
-    from scripts.benches.series import GET_REQUIRED, measure_get  # imports the whole node
+    from scripts.benches.series import measure_get  # imports the whole node
 
-    run_cases("values", [Case("dayfly", measure_get, GET_REQUIRED)], **report)
+    run_cases("values", [Case("dayfly", measure_get)], **report)
 
 
 @bench.command()
@@ -476,10 +447,9 @@ def fanout(counts: tuple[int, ...], records: int, single_records: int, **report:
     """
     cases: list[Case] = []
     for count in counts:
-        required = FANOUT_REQUIRED.get(count)
         measure = partial(measure_fanout, count, records)
         cases += [
-            Case(f"500 per message, {count}", partial(measure, 500, BATCH_RECORDS), required),
+            Case(f"500 per message, {count}", partial(measure, 500, BATCH_RECORDS)),
             Case(f"1 per message, {count}", partial(measure, 1, BATCH_RECORDS)),
             Case(f"/websocket, {count}", partial(measure, 0, BATCH_RECORDS)),
             Case(f"posted one by one, {count}", partial(measure_fanout, count, single_records, 1, 1)),
@@ -496,9 +466,9 @@ def hub(homes: int, posts: int, **report: Any) -> None:
 
     The homes reach only a server. The ratios compare with the median from home to server in the same round.
     """
-    from scripts.benches.hub import HUB_REQUIRED, measure_hub  # needs the packages for tests
+    from scripts.benches.hub import measure_hub  # needs the packages for tests
 
-    run_on_hosts("hub", [Case(f"{homes} homes", partial(measure_hub, homes, posts), HUB_REQUIRED)], **report)
+    run_on_hosts("hub", [Case(f"{homes} homes", partial(measure_hub, homes, posts))], **report)
 
 
 @bench.command()
@@ -514,14 +484,14 @@ def notify(only: str | None, alerts: int, watch: float, records: int, **report: 
 
     \b
     delivery  time and copies, with and without faults; needs Alertmanager
-    cost      a post with a rule; an alert in a large store
+    cost      a post with a destination; an alert in a large store
     """
     from scripts.benches import notify as forwarding  # needs the packages for tests
 
     if only != "cost" and shutil.which(forwarding.ALERTMANAGER) is None:
         raise click.UsageError(f"{forwarding.ALERTMANAGER} is not installed; run .ci/install")
     if only != "delivery":
-        case = Case("dayfly", partial(forwarding.measure_cost, alerts, records), forwarding.COST_REQUIRED)
+        case = Case("dayfly", partial(forwarding.measure_cost, alerts, records))
         run_on_hosts("notify, cost", [case], **report)
     if only != "cost":
         cases = forwarding.delivery_cases(alerts, watch)
@@ -575,18 +545,13 @@ def ntfy(
     rows = only or NTFY_ROWS
     if not all(row.endswith("growth") for row in rows) and shutil.which("ntfy", path=PATH) is None:
         raise click.UsageError("ntfy is not installed; run .ci/install")
-    sockets = subscribers or (10_000 if "subscriber-growth" in rows else 3_000 * ("subscribers" in rows))
+    sockets = subscribers or max({"subscriber-growth": 10_000, "subscribers": 3_000}.get(r, 0) for r in rows)
     if not allow_open_files(sockets + 100):
         click.echo(f"bench: `ulimit -Hn` is too low for {sockets:,} subscribers; use --subscribers", err=True)
         sys.exit(EXIT_NOT_PERMITTED)
-    exit_code = None
     for row in rows:
         cases, compared = ntfy_row(row, requests, subscribers, records)
-        try:
-            run_cases(f"ntfy, {row}", cases, compared=compared, **report)
-        except SystemExit as missed:  # with --strict, still measure the other rows
-            exit_code = missed.code
-    sys.exit(exit_code)
+        run_cases(f"ntfy, {row}", cases, compared=compared, **report)
 
 
 if __name__ == "__main__":

@@ -28,11 +28,6 @@ SETTLE_S = 2.0
 POLL_S = 0.02
 TIMEOUT_S = 300.0
 
-CATCHUP_REQUIRED = {
-    100_000: {"equal_s": 2.0, "post_p99_ratio": 2.0},
-    1_000_000: {"equal_s": 30.0, "post_p99_ratio": 2.0},
-}
-
 
 @dataclass
 class Poster(threading.Thread):

@@ -15,9 +15,6 @@ from scripts.benches.nodes import TIMEOUT_S, bench_cluster
 from scripts.benches.report import Figures, Step
 from tests.processes import ROOT, wait_until
 
-# Relative to release 3d291161.
-COMMAND_REQUIRED = {"post_ratio": 0.7}
-
 # `get` reads what `set` has written.
 COMMANDS = {
     "post": ("hi",),

@@ -20,9 +20,6 @@ from scripts.benches.report import Figures, Step
 from scripts.benches.series import data_dir_with_checks
 from tests.processes import ROOT, Cluster, NodeProcess, cluster
 
-# Against release 3d291161.
-DISK_WRITES_REQUIRED = {"report_ratio": 0.25, "expiring_ratio": 0.25}
-
 POSTS_PER_MINUTE = CHECKS = 1_000
 TTL, EVERY_S = "1h", 3600
 REGISTRY_SAVED_EVERY_MINUTES = 10

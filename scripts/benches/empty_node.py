@@ -18,7 +18,6 @@ from scripts.benches.machine import rss_mb
 from scripts.benches.report import Case, Figures, Step
 from tests.processes import ROOT, free_port
 
-EMPTY_REQUIRED = {"rss_mb": 60.0}
 SETTLE_S = 1.0
 
 
@@ -27,7 +26,7 @@ def empty_node_cases(against: Path | None) -> Generator[list[Case]]:
     """Yield a case for the checkout `against`, if any, and then one for this checkout."""
     with tempfile.TemporaryDirectory() as cache:
         cases = [Case(str(against), partial(_measure, against, cache))] if against else []
-        cases.append(Case("dayfly", partial(_measure, ROOT, cache), EMPTY_REQUIRED))
+        cases.append(Case("dayfly", partial(_measure, ROOT, cache)))
         for case in cases:
             case.measure(lambda _what, _part: None)
         yield cases

@@ -37,8 +37,6 @@ CPU_TICK_S = 0.01
 
 TIMEOUT_S = 120.0
 
-# Target for batched posts, by number of subscribers.
-FANOUT_REQUIRED = {100: {"wall_us_per_delivery": 1e6 / 150_000}}
 
 _HANDSHAKE = (
     "GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"

@@ -25,9 +25,6 @@ from tests.hosts.network import Host, Network
 from tests.hosts.nodes import host_cluster
 from tests.processes import wait_until
 
-# Targets for 256 MiB, by number of hosts and their uplink in MB/s.
-FILES_REQUIRED = {(5, 25): {"last_fu": 1.15}, (10, 10): {"last_fu": 1.30}}
-
 ORIGIN_LIVES_FU = 1.25
 """After this time Dayfly's origin is killed. The other nodes must still get the whole file."""
 

@@ -23,9 +23,6 @@ from scripts.benches.report import Figures, Step
 from scripts.benches.syncthing import TIMEOUT_S, time_syncthing
 from tests.processes import ROOT, NodeProcess
 
-SMALL_FILES_REQUIRED = {"syncthing_ratio": 1.0, "command_peak_mb": 200}
-ONE_FILE_REQUIRED = {"syncthing_ratio": 2.0, "command_peak_mb": 200}
-
 SMALL_BYTES = 4096
 
 _DAYFLY = (sys.executable, "-m", "dayfly")

@@ -14,8 +14,6 @@ from tests.hosts.internet import internet
 WARM_UP_POSTS = 5
 INTERVAL_S = 0.2
 
-HUB_REQUIRED = {"homes_p50_ratio": 2.5, "homes_max_ratio": 10.0}
-
 
 def measure_hub(homes: int, posts: int, step: Step) -> Figures:
     """Raises AssertionError if a post does not arrive, or if `?wait=all` does not count every node."""

@@ -25,20 +25,6 @@ LOAD_TIMEOUT_S = 120.0
 IP_UDP_HEADER_BYTES = 28
 ETHERNET_HEADER_BYTES = 14
 
-# Targets, however many records the nodes hold.
-IDLE_REQUIRED = {"link_bytes_per_s": 150.0, "cpu_percent_max": 0.3}
-
-START_REQUIRED = {"listens_s": 0.35}
-
-RSS_EMPTY_MB_MAX = 45.0
-# The memory target applies up to this many records, which take less than 1 MB.
-RSS_EMPTY_RECORDS = 1_000
-
-
-def idle_required(count: int, records: int) -> dict[str, float]:
-    required = IDLE_REQUIRED | ({"node_bytes_per_s": 300.0} if count <= 10 else {})
-    return required | ({"rss_mb_max": RSS_EMPTY_MB_MAX} if records <= RSS_EMPTY_RECORDS else {})
-
 
 def measure_idle(count: int, records: int, seconds: float, step: Step) -> Figures:
     with cluster() as made:

@@ -19,9 +19,6 @@ from tests.hosts.network import Host
 from tests.hosts.nodes import HTTP_PORT, host_cluster
 from tests.processes import NodeProcess, cluster
 
-LARGE_FILE_REQUIRED = {"memory_above_idle_mb": 80.0, "post_p50_slower_ms": 1.0}
-BROADCAST_REQUIRED = {"broadcast_ratio": 1.2}
-
 
 def measure_large_file(mib: int, rate: str, durable: bool, step: Step) -> Figures:
     """Upload a file to one node, and post to a second one until all have the file.

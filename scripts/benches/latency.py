@@ -23,11 +23,6 @@ from scripts.benches.report import Figures, Step, percentile
 from tests.processes import free_port
 
 LATENCY_COMPARED = ("last_p50_ms", "cpu_us")
-# Targets by number of nodes. CPU time and bytes are for one record and one node.
-LATENCY_REQUIRED = {
-    3: {"last_p50_ms_ratio": 1.3},
-    10: {"last_p50_ms_ratio": 1.2, "cpu_us": 700.0, "bytes_above_idle": 270.0},
-}
 
 WARM_UP_POSTS = 20
 

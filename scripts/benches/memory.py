@@ -12,11 +12,6 @@ from scripts.benches.report import Figures, Step, percentile
 from tests.processes import NodeProcess, cluster
 
 BATCH_RECORDS = 5_000
-RSS_MB_MAX = 700.0
-LOOP_MS_MAX = 50.0
-
-# Targets for up to 10^6 records of 150 bytes.
-MEMORY_REQUIRED = {"rss_mb": RSS_MB_MAX, "loop_cpu_max_ms": LOOP_MS_MAX}
 
 
 def measure_memory(records: int, step: Step) -> Figures:

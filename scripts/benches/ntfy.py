@@ -28,7 +28,6 @@ POLLED_TOPICS = 10
 SUBSCRIBERS_PER_ADDRESS = 40
 # A slow or busy server gets fewer requests, so that the bench still ends.
 PHASE_S_MAX = 5.0
-GROWTH_MAX = 1.3
 
 
 class Client:
@@ -90,28 +89,23 @@ def ntfy_row(
     row: str, requests: int, subscribers: int | None, records: int | None
 ) -> tuple[list[Case], Sequence[str]]:
     """Return the cases of a row, and the figures to compare with its first case."""
-    both = {"publish_cpu_us": GROWTH_MAX, "poll_cpu_us": GROWTH_MAX}
+    compared: Sequence[str] = ("publish_cpu_us", "poll_cpu_us")
     measure = partial(measure_ntfy, requests=requests)
     if row == "subscriber-growth":
-        most, bars = subscribers or 10_000, both
+        most = subscribers or 10_000
         runs = {f"{n:,} subscribers": partial(measure, DAYFLY, subscribers=n) for n in (most // 10, most)}
     elif row == "record-growth":
-        most, bars = records or 200_000, both
+        most = records or 200_000
         runs = {f"{n:,} records": partial(measure, DAYFLY, records=n) for n in (most // 10, most)}
     else:
-        size, bars = {
-            "publish": ({}, {"publish_cpu_us": 1.0}),
-            "subscribers": (
-                {"subscribers": subscribers or 3_000},
-                {"publish_cpu_us": 2.0, "kb_per_subscriber": 1.0},
-            ),
-            "poll": ({"records": records or 20_000}, {"poll_cpu_us": 1.5}),
+        size, compared = {
+            "publish": ({}, ["publish_cpu_us"]),
+            "subscribers": ({"subscribers": subscribers or 3_000}, ["publish_cpu_us", "kb_per_subscriber"]),
+            "poll": ({"records": records or 20_000}, ["poll_cpu_us"]),
         }[row]
         label = "".join(f", {n:,} {what}" for what, n in size.items())
         runs = {n + label: partial(measure, s, **size) for n, s in (("ntfy", NTFY), ("dayfly", DAYFLY))}
-    cases = [Case(name, run) for name, run in runs.items()]
-    cases[1].required = {f"{figure}_ratio": bar for figure, bar in bars.items()}
-    return cases, list(bars)
+    return [Case(name, run) for name, run in runs.items()], compared
 
 
 def allow_open_files(count: int) -> bool:

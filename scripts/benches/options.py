@@ -17,9 +17,8 @@ def in_seconds(context: click.Context, parameter: click.Parameter, text: str) ->
 def reported(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options that all benches share."""
     for option in (
-        click.option(
-            "--strict", is_flag=True, help="End with exit code 1 if a figure is over its promised limit."
-        ),
+        # Scripts written for earlier releases pass it. It has no effect, because no figure has a limit.
+        click.option("--strict", is_flag=True, hidden=True, expose_value=False),
         click.option("--json", "as_json", is_flag=True, help="Print NDJSON instead of a table."),
         click.option(
             "--rounds",

@@ -29,11 +29,6 @@ WARM_UP_POSTS = 1_000
 LOAD_TIMEOUT_S = 300.0
 
 POSTS_COMPARED = ("cpu_us_per_request", "hot_cpu_us", "cold_cpu_us")
-POSTS_REQUIRED = {"cpu_us_per_request_ratio": 3.8, "p99_to_p50": 3.0, "first_answer_ms": 60.0}
-SAVED_POSTS_REQUIRED = {"cpu_us_per_request_ratio": 1.25 * 3.8, "p99_to_p50": 3.0}
-# Ratios are CPU time relative to the bare server.
-LONE_POSTS_REQUIRED = POSTS_REQUIRED | {"hot_cpu_us_ratio": 2.0, "cold_cpu_us_ratio": 1.6}
-TOKEN_REQUIRED = {"token_to_plain": 1.15}
 TOKEN_CONNECTIONS, TOKEN_TURN_POSTS = 50, 500
 
 

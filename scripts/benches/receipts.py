@@ -14,9 +14,6 @@ from tests.processes import cluster
 
 WARM_UP_POSTS = 20
 
-# Targets by number of nodes, on a quiet machine.
-RECEIPTS_REQUIRED = {5: {"above_post_p50_ms": 5.0}}
-
 
 def measure_receipts(count: int, posts: int, interval_s: float, step: Step) -> Figures:
     """`interval_s` is the mean pause between posts, with 30 % of jitter."""

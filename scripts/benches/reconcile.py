@@ -27,19 +27,11 @@ from validator import Record, key_bound, sign
 
 TTL_MS = 24 * 3600 * 1000
 T0 = 1_800_000_000_000
-SLICE_MS_MAX = 20.0
-ROUND_CPU_MS_MAX = 100.0
 
 _COUNTED = (Reconcile, Reconciled, Fetch, Want, IHave)
-_COSTS = {"longest_slice_ms": SLICE_MS_MAX, "round_cpu_max_ms": ROUND_CPU_MS_MAX}
 
-# Targets for 10^6 records, by what one side lacks. CPU time is the sum of both sides.
-RECONCILE_REQUIRED = {
-    "equal": {"sync_bytes": 64.0, "cpu_ms": 1.0, **_COSTS},
-    "1 newest": {"sync_bytes": 2_000.0, **_COSTS},
-    "1,000 newest": {"beyond_records_bytes": 25_000.0, **_COSTS},
-    "1,000 anywhere": {"sync_bytes": 900_000.0, **_COSTS},
-}
+# What one side lacks. The CPU time of a case is the sum of both sides.
+RECONCILE_CASES = ("equal", "1 newest", "1,000 newest", "1,000 anywhere")
 
 
 @lru_cache(maxsize=1)

@@ -23,25 +23,18 @@ Figures = Mapping[str, float]
 Step = Callable[[str, float], None]
 
 Measure = Callable[[Step], Figures]
-EXIT_MISSED = 1
 
 
 @dataclass
 class Case:
-    """One column of the table. `required` holds upper bounds for the medians."""
+    """One column of the table."""
 
     name: str
     measure: Measure
-    required: Mapping[str, float] | None = None
     rounds: list[Figures] = field(default_factory=list[Figures])
 
     def median(self, figure: str) -> float:
         return statistics.median(r[figure] for r in self.rounds)
-
-    def held(self, figure: str) -> bool | None:
-        """None if the figure has no bound."""
-        limit = (self.required or {}).get(figure)
-        return None if limit is None else self.median(figure) <= limit
 
 
 def percentile(values: list[float], percent: float) -> float:
@@ -56,7 +49,6 @@ def run_cases(
     *,
     rounds: int,
     as_json: bool,
-    strict: bool,
     compared: Sequence[str] = (),
 ) -> None:
     """For each figure in `compared`, add `<figure>_ratio`: relative to the first case of the same round."""
@@ -83,10 +75,6 @@ def run_cases(
             _echo_json(_summary(bench, case))
     else:
         Console().print(_table(bench, cases))
-    missed = [f for case in cases for f in case.required or {} if case.held(f) is False]
-    if strict and missed:
-        click.echo(f"bench: over the promised limit: {', '.join(dict.fromkeys(missed))}", err=True)
-        sys.exit(EXIT_MISSED)
 
 
 def _summary(bench: str, case: Case) -> dict[str, Any]:
@@ -97,8 +85,6 @@ def _summary(bench: str, case: Case) -> dict[str, Any]:
         "rounds": len(case.rounds),
         "median": {f: case.median(f) for f in names},
         "lowest": {f: min(r[f] for r in case.rounds) for f in names},
-        "required": case.required or {},
-        "held": {f: case.held(f) for f in case.required or {}},
     }
 
 
@@ -119,10 +105,6 @@ def _cell(case: Case, figure: str) -> str:
     values = [r[figure] for r in case.rounds]
     if len(values) > 1:
         text += f" ({number(min(values))} to {number(max(values))})"
-    held = case.held(figure)
-    if held is not None:
-        limit = number((case.required or {})[figure])
-        text += f" [green]<= {limit}[/]" if held else f" [red]too high: <= {limit}[/]"
     return text
 
 

@@ -36,12 +36,6 @@ from scripts.benches.report import Figures, Step
 from tests.processes import NodeProcess
 from validator.series import member
 
-# For up to 1,000 names. Level: the store does not grow, and RSS by no more than the allocator's slack.
-RENEWALS_REQUIRED = {"above_idle_mb": 80.0, "records_growth_percent": 1.0, "rss_growth_percent": 5.0}
-CHECKS_REQUIRED = RENEWALS_REQUIRED | {"above_idle_mb_ratio": 1.15}
-REPORTS_REQUIRED = {"report_ratio": 1.2}
-GET_REQUIRED = {"get_ratio": 1.2}
-
 OLDER_VALUES = (10, 10_000)
 GETS, GET_TURNS = 200, 50
 FEW_CHECKS, REPORTS, REPORT_TURNS, DEFINITIONS = 10, 200, 10, 20

@@ -21,16 +21,8 @@ CONNECTIONS = 2
 WARM_UP_BATCHES = 3
 TIMEOUT_S = 120.0
 
-# Targets on two cores, by number of nodes: 100,000, 55,000 and 10,000 records a second.
-THROUGHPUT_REQUIRED = {
-    1: {"wall_us_per_record": 10.0},
-    3: {"wall_us_per_record": 1e6 / 55_000, "cpu_us_per_record_all": 30.0, "payloads_per_node": 1.0},
-    10: {"wall_us_per_record": 100.0, "payloads_per_node": 1.0},
-}
 
 THROUGHPUT_COMPARED = ("cpu_us_per_record_all", "wall_us_per_record")
-# Encryption may cost 30 % of the rate.
-THROUGHPUT_KEY_REQUIRED = {f"{figure}_ratio": 1 / 0.7 for figure in THROUGHPUT_COMPARED}
 
 
 def measure_throughput(

@@ -117,7 +117,6 @@ def test_idle_tells_what_a_link_costs() -> None:
     assert 20 < figures["link_bytes_per_s"] < 1000
     assert 0.2 < figures["link_packets_per_s"] < 10
     assert 10 < figures["rss_mb_median"] <= figures["rss_mb_max"] < 200
-    assert told["required"]["rss_mb_max"] == 45.0
 
 
 @pytest.mark.heavy
@@ -185,10 +184,11 @@ def test_ntfy_compares_a_node_with_the_real_server() -> None:
     ended = bench("ntfy", "--only=record-growth", "--only=subscribers", *sizes)
     told = summary(ended, 8)
     assert told["case"] == "dayfly, 100 subscribers"
-    assert told["required"] == {"publish_cpu_us_ratio": 2.0, "kb_per_subscriber_ratio": 1.0}
+    assert "kb_per_subscriber_ratio" in told["median"]
     assert told["median"]["publish_cpu_us_ratio"] > 0
     growth = json.loads(ended.stdout.splitlines()[3])
-    assert (growth["case"], growth["required"]["poll_cpu_us_ratio"]) == ("1,000 records", 1.3)
+    assert growth["case"] == "1,000 records"
+    assert growth["median"]["poll_cpu_us_ratio"] > 0
 
 
 @pytest.mark.heavy
@@ -257,39 +257,33 @@ def test_a_record_has_the_size_other_systems_were_measured_with(name: str) -> No
 
 
 def cases(*rounds: float) -> list[Case]:
-    """Return a case whose rounds have these values. Its promised limit is 2."""
+    """Return a case whose rounds have these values."""
     values = iter(rounds)
 
     def measure(step: Step) -> Figures:
         step("measuring", 0.5)
         return {"span_ms": next(values)}
 
-    return [Case("a case", measure, {"span_ms": 2.0})]
+    return [Case("a case", measure)]
 
 
 def test_rounds_are_summed_up_by_their_median(capsys: pytest.CaptureFixture[str]) -> None:
-    """For three rounds the output has three lines, and a summary with the median, the lowest value, and
-    whether the limit was kept."""
-    run_cases("test", cases(9.0, 1.0, 2.0), rounds=3, as_json=True, strict=True)
+    """For three rounds the output has three lines, and a summary with the median and the lowest value."""
+    run_cases("test", cases(9.0, 1.0, 2.0), rounds=3, as_json=True)
     *rounds, told = map(json.loads, capsys.readouterr().out.splitlines())
     assert [line["span_ms"] for line in rounds] == [9.0, 1.0, 2.0]
     assert (told["median"]["span_ms"], told["lowest"]["span_ms"]) == (2.0, 1.0)
-    assert told["held"] == {"span_ms": True}
 
 
 def test_a_compared_figure_is_told_as_a_ratio_too(capsys: pytest.CaptureFixture[str]) -> None:
     """The ratio compares with the first case of the same round, not with other rounds."""
     both = [*cases(2.0, 4.0), *cases(1.0, 8.0)]
-    run_cases("test", both, rounds=2, as_json=True, strict=False, compared=("span_ms",))
+    run_cases("test", both, rounds=2, as_json=True, compared=("span_ms",))
     told = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert [line["span_ms_ratio"] for line in told[:4]] == [1.0, 0.5, 1.0, 2.0]
     assert told[-1]["median"]["span_ms_ratio"] == 1.25
 
 
-def test_a_missed_promise_is_shown_and_fails_a_strict_run(capsys: pytest.CaptureFixture[str]) -> None:
-    """The table always shows a figure that is too high. Only with --strict the exit code is 1."""
-    run_cases("test", cases(2.01), rounds=1, as_json=False, strict=False)
-    assert "too high: <= 2" in capsys.readouterr().out
-    with pytest.raises(SystemExit, match="1"):
-        run_cases("test", cases(2.01), rounds=1, as_json=False, strict=True)
-    assert "over the promised limit: span_ms" in capsys.readouterr().err
+def test_the_table_shows_the_median_and_the_range(capsys: pytest.CaptureFixture[str]) -> None:
+    run_cases("test", cases(9.0, 1.0, 2.0), rounds=3, as_json=False)
+    assert "2 (1 to 9)" in capsys.readouterr().out

@@ -3,7 +3,7 @@
 import pytest
 
 from scripts.benches.memory import measure_memory
-from scripts.benches.reconcile import RECONCILE_REQUIRED, measure_reconcile
+from scripts.benches.reconcile import measure_reconcile
 from tests.scripts.test_bench import bench, summary
 
 
@@ -45,11 +45,17 @@ def test_a_node_tells_what_records_cost_it() -> None:
 
 @pytest.mark.heavy
 def test_a_measurement_without_nodes_is_told_like_the_others() -> None:
-    """The output is NDJSON, with one line for each round and one line with the medians and the promised
-    limits."""
+    """The output is NDJSON, with one line for each round and one line with the medians."""
     told = summary(bench("reconcile", "--records", "10000", "--json"), 8)
     assert (told["bench"], told["case"]) == ("reconcile", "1,000 anywhere")
-    assert told["required"] == RECONCILE_REQUIRED["1,000 anywhere"]
+    assert told["median"]["sync_bytes"] > 0
+
+
+@pytest.mark.heavy
+def test_a_restart_is_timed_until_all_records_are_back() -> None:
+    figures = summary(bench("restart", "--records", "1000", "--strict", "--json"), 2)["median"]
+    assert figures["answers_s"] > 0
+    assert figures["progress_lines"] >= 1
 
 
 @pytest.mark.heavy

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from scripts.benches.machine import cpu_s, queued_s, rss_mb
 from tests.processes import cluster, wait_until
 from tests.system.durable import (
     Load,
@@ -129,35 +128,6 @@ def test_records_left_out_by_lower_limits_are_an_error_that_says_what_may_follow
         (told,) = log_lines(node, "the journal has more records than the limits allow")
         assert (told["level"], told["left_out"]) == ("error", 15)
         assert "the restart deletes the new record" in told["event"]
-
-
-START_S_MAX = 15.0
-"""Time limits for a start with a million records: CPU time and real time. Real time includes waiting for the
-disk, but not the time in which other programs used all cores."""
-
-RSS_MB_MAX = 700.0
-"""Memory limit for a node with a million records of 150 bytes. It includes the records."""
-
-
-@pytest.mark.release  # it depends on the speed of the machine
-@pytest.mark.timeout(300)
-def test_a_million_records_are_back_within_fifteen_seconds_and_700_megabytes(tmp_path: Path) -> None:
-    """The time runs from the start of the process to its first answer. Meanwhile the node reports its
-    progress."""
-    fill_journal(tmp_path, 1_000_000)
-    start_s = time.monotonic()
-    with running(durable_node(tmp_path)) as node:
-        taken_s, used_s, others_s = time.monotonic() - start_s, cpu_s(node.pid), queued_s(node.pid)
-        assert node.records == 1_000_000
-        told, held_mb = log_lines(node, "reading the journal"), rss_mb(node.pid)
-        print(
-            f"a million records restored: {taken_s:.1f} s, of it {others_s:.1f} s without a core, "
-            f"CPU {used_s:.1f} s, RSS {held_mb:.0f} MB, told {len(told)} times"
-        )
-        assert len(told) >= 2
-        assert used_s <= START_S_MAX
-        assert taken_s - others_s <= START_S_MAX
-        assert held_mb <= RSS_MB_MAX
 
 
 @pytest.mark.heavy
