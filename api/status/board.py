@@ -13,6 +13,7 @@ from api.notify.views import is_starting, rule_views, shown_to, warnings
 from cluster.registry.machines import ABSENCE, NOTICE
 from cluster.registry.table import read_value
 from cluster.status import PeerView
+from node.capacity import is_store_full
 from node.checks import checks
 from node.client.notify_messages import RuleView, WarningView
 from node.client.status import CheckStatus, DestinationStatus, MachineStatus, Status
@@ -20,7 +21,7 @@ from node.json_lines import encode_line
 from node.members.notices import Absence, series_name
 from node.node import Node
 from node.status.rows import bad_first, check_row, machine_row
-from node.status.summary import Condition, is_store_full, summarize
+from node.status.summary import Condition, summarize
 from validator.series import FAILED_TAG, tags_in
 
 # A report from a fast clock stops being a fault at no due time.

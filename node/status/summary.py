@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from node.client.status import CheckStatus, DestinationStatus, MachineStatus
-from validator import RAW_BYTES_MAX
 
 # Longer lists of names are counted instead.
 _NAMES_CHARS_MAX: Final = 24
@@ -22,11 +21,6 @@ class Condition(NamedTuple):
     is_ready: bool = True
     refuses_posts: bool = False
     is_cut_off: bool = False
-
-
-def is_store_full(records: int, records_max: int, size: int, size_max: int) -> bool:
-    """Whether a large record would be refused. `records` includes tombstones, and sizes are in bytes."""
-    return records >= records_max or size + min(RAW_BYTES_MAX, size_max // 100) > size_max
 
 
 def summarize(

@@ -13,10 +13,10 @@ from dayfly.cli.doctor.node_state import NodeState, Upstream
 from dayfly.cli.peer_words import Peer, undialable
 from dayfly.cli.reach_words import ISOLATED, listed
 from dayfly.cli.table import byte_size
+from node.capacity import is_store_full
 from node.files.views import FilesView, TargetView
 from node.media.views import MediaView
 from node.members.monitor import STOPPED_FACTOR
-from node.status.summary import is_store_full
 from node.system import shell_line
 from node.terminal import EXIT_UNREACHABLE
 
