@@ -1,0 +1,33 @@
+"""The examples of docs/security.md work from the top, in their order."""
+
+import json
+
+import pytest
+
+from tests.docs.pages import Machine, closed_cluster, following
+from tests.foreign import need
+
+pytestmark = pytest.mark.heavy
+
+
+def test_a_token_is_made_used_and_revoked(tmp_path):
+    need("openssl")
+    with closed_cluster(tmp_path, "desk") as (desk,):
+        desk.add_program("scp", 'cp "$HOME/${1#*:}" "$2"')
+        desk.environment["DAYFLY_MULTICAST"] = "off"
+        places = {"login desk.local": f"login localhost:{desk.port}", "desk.local": "localhost"}
+        with following("docs/security.md", desk, places) as page:
+            stored, refused = page.run("token add backup").splitlines()
+            assert json.loads(stored)["message"] == "done"
+            assert json.loads(refused)["http"] == 403
+            assert json.loads(page.run("--cacert"))["message"] == "done"
+
+            laptop = Machine(tmp_path / "laptop")
+            token = desk.type('echo "$token"').strip()
+            shown = laptop.type(f"echo {token} | {page.take('dayfly login').strip()} 2>&1")
+            assert page.run("openssl x509").partition("=")[2].strip() in shown
+            laptop.type("dayfly post --prefix backups/ hello")
+
+            assert "backup" in page.run("token revoke")
+            laptop.type("dayfly post --prefix backups/ hello", code=1)
+            assert "need a token to read and to post" in page.run("dayfly doctor")
