@@ -1,8 +1,7 @@
 """Settings for all tests: how processes share them, which examples property tests use, and no skips in CI.
 
 With `pytest -n 4`, four processes run different files at the same time. All tests of one file run in one
-process, in order. Folders that share something expensive to start stay in one process too. The longest
-folders start first, so that no process is left with a long file at the end.
+process, in order. The longest files start first, so that no process is left with a long file at the end.
 """
 
 import contextlib
@@ -24,28 +23,43 @@ from xdist.scheduler import LoadScopeScheduling
 from dayfly.cli.running.serve import GC_THRESHOLDS
 from tests.foreign import TOOLS
 from tests.installed import Installed, install
-from tests.priority import RaiseEncoders
-from tests.processes import use_temporary_home, use_temporary_state_folder
+from tests.processes import shared_folder, use_temporary_home, use_temporary_state_folder
+
+pytest_plugins = ["tests.durations"]
 
 LONGEST_FIRST = (
-    "sim",
-    "hosts",
-    "deploy",
-    "system",
-    "releases",
-    "dayfly",
-    "node",
-    "dashboard",
-    "scripts",
-    "api",
-    "cluster",
-    "hostile",
-    "planted",
+    "dashboard/",
+    "hosts/test_forwarding.py",
+    "node/media/",
+    "hosts/test_members.py",
+    "hosts/test_ten_hosts.py",
+    "hosts/test_hub.py",
+    "hosts/",
+    "sim/test_seeds.py",
+    "system/",
+    "sim/test_scale.py",
+    "hostile/",
+    "platforms/",
+    "releases/",
+    "deploy/",
+    "sim/test_tiers.py",
+    "dayfly/",
+    "docs/",
+    "sim/",
+    "scripts/",
+    "node/",
+    "api/",
+    "cluster/",
 )
-"""The order in which folders start. All others follow."""
+"""The order in which files start, by the beginning of their paths. All others follow."""
 
-TOGETHER = frozenset({"hosts", "dashboard"})
-"""Folders whose tests share a network of ten hosts or a browser, so they stay in one process."""
+TOGETHER = {
+    "dashboard/": "browser",
+    "api/media/": "videos",
+    "node/media/": "videos",
+    "system/test_videos.py": "videos",
+}
+"""Files that run one after another in one process, because they share a browser or keep a core busy."""
 
 IN_CI = os.environ.get("CI", "") not in ("", "0", "false")
 
@@ -60,6 +74,7 @@ HEAVY_IMPORTS = {
 os.environ["PATH"] = os.pathsep.join([str(TOOLS / "bin"), os.environ["PATH"], "/usr/sbin", "/sbin"])
 use_temporary_state_folder()
 use_temporary_home()
+shared_folder()  # before xdist starts its processes, which inherit the folder
 
 # Property tests use the same examples in every run, and no time limit can fail them on a busy machine.
 # `scripts/test --random` selects the other profile, which uses new examples.
@@ -82,11 +97,23 @@ signal.signal(signal.SIGHUP, signal.SIG_DFL)
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def _part(path: str) -> str:
-    """Return the file or folder to which a test belongs, from its path or its test id."""
-    _, _, inside = path.partition("::")[0].partition("/")
-    folder = inside.split("/")[0]
-    return folder if folder in TOGETHER else inside
+def _path(test_id: str) -> str:
+    """Return the path of a test's file inside this folder."""
+    return test_id.partition("::")[0].removeprefix("tests/")
+
+
+def _part(test_id: str) -> str:
+    """Return a name that all tests share which must run in the same process."""
+    path = _path(test_id)
+    if path.startswith("planted/"):
+        return test_id  # one long file, whose tests share nothing
+    return next((part for start, part in TOGETHER.items() if path.startswith(start)), path)
+
+
+def _place(item: pytest.Item) -> int:
+    path = _path(item.nodeid)
+    places = (place for place, start in enumerate(LONGEST_FIRST) if path.startswith(start))
+    return next(places, len(LONGEST_FIRST))
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -130,11 +157,8 @@ def _one_process_at_a_time(collector: pytest.Collector) -> Generator[None]:
         yield
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Sort the tests so that the longest folders start first."""
-    places = {folder: place for place, folder in enumerate(LONGEST_FIRST)}
-    root = Path(__file__).parent
-    items.sort(key=lambda item: places.get(item.path.relative_to(root).parts[0], len(LONGEST_FIRST)))
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    items.sort(key=_place)
 
 
 def pytest_collection_finish() -> None:
@@ -154,15 +178,6 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> Parts:
     """Tell pytest-xdist which tests stay together."""
     config.option.loadscopereorder = False  # otherwise it starts with the file that has the most tests
     return Parts(config, log)
-
-
-@pytest.hookimpl(optionalhook=True)
-def pytest_xdist_setupnodes(config: pytest.Config) -> None:
-    """Only xdist's controller calls this, and all workers descend from it."""
-    if sys.platform == "linux":
-        stack = contextlib.ExitStack()
-        config.add_cleanup(stack.close)
-        stack.enter_context(RaiseEncoders())
 
 
 @pytest.fixture(scope="session")

@@ -19,6 +19,7 @@ import tempfile
 import termios
 import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, chdir, suppress
 from functools import cache
@@ -27,6 +28,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from dayfly.__main__ import main
+from node.media.worker import Worker
 
 ROOT = Path(__file__).resolve().parent.parent
 COMMAND = [sys.executable, "-m", "dayfly"]
@@ -52,6 +54,7 @@ class Forked:
 
     `take_terminal` makes `stdin` its controlling terminal.
     `alone_grace_s` replaces the time for which a starting node waits for peers.
+    `prepare` is pickled, and called in the new process before the command.
     """
 
     stdin: IO[bytes] | None = None
@@ -69,6 +72,7 @@ class Forked:
         process_group: int | None = None,
         take_terminal: bool = False,
         alone_grace_s: float | None = None,
+        prepare: Callable[[], None] | None = None,
     ) -> None:
         with _STATUS, Path(os.devnull).open("rb") as nothing, ExitStack() as copies:
             _start_server()
@@ -77,7 +81,7 @@ class Forked:
             streams = [copies.enter_context(Connection(os.dup(file.fileno()))) for file in files]
             job = ([os.fspath(a) for a in arguments], os.path.abspath(cwd), env, streams)
             self._process = _SERVER.Process(
-                target=_run, args=(*job, process_group, take_terminal, alone_grace_s), daemon=True
+                target=_run, args=(*job, process_group, take_terminal, alone_grace_s, prepare), daemon=True
             )
             self._process.start()
         assert self._process.pid is not None
@@ -146,6 +150,7 @@ def _run(
     process_group: int | None,
     take_terminal: bool,
     alone_grace_s: float | None,
+    prepare: Callable[[], None] | None,
 ) -> None:
     gc.freeze()  # a collection would write to every object of the server, and so copy all its memory
     for number, stream in enumerate(streams):
@@ -169,5 +174,9 @@ def _run(
         from cluster.engine import readiness
 
         readiness.ALONE_GRACE_S = alone_grace_s
+    # At the lowest priority, ffmpeg needs many seconds even to start while other tests run.
+    Worker.priority = "normal"
+    if prepare is not None:
+        prepare()
     sys.argv[1:] = arguments
     main()

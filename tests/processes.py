@@ -55,6 +55,14 @@ def use_temporary_state_folder() -> None:
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
 
 
+def shared_folder() -> Path:
+    """Return a folder for all processes of this run. The first one creates it, and deletes it at its end."""
+    if "TESTS_SHARED_FOLDER" not in os.environ:
+        os.environ["TESTS_SHARED_FOLDER"] = folder = tempfile.mkdtemp(prefix="dayfly-shared-")
+        atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    return Path(os.environ["TESTS_SHARED_FOLDER"])
+
+
 def use_temporary_home() -> None:
     """Hide the user's set-up, logins and service from tests. Other programs keep their caches and settings.
 
@@ -150,6 +158,8 @@ class NodeProcess:
 
     `alone` tells at each start whether the node has no peer to wait for. A copy is then ready at once. All
     other nodes wait as long as in production, because tests rely on a ready node having met its peers.
+
+    A copy calls `prepare` before it starts the node.
     """
 
     arguments: list[str]
@@ -160,6 +170,7 @@ class NodeProcess:
     log: Path = field(default_factory=_log_file)
     forked: bool = field(default_factory=lambda: "pytest" in sys.modules and "PYTEST_VERSION" in os.environ)
     alone: Callable[[], bool] = lambda: False
+    prepare: Callable[[], None] | None = None
 
     @property
     def url(self) -> str:
@@ -172,15 +183,25 @@ class NodeProcess:
         assert self.process is not None
         return self.process.pid
 
+    @property
+    def starts_as_copy(self) -> bool:
+        """Whether the fork server starts the node."""
+        return self.forked and not self.prefix and self.code == ROOT
+
     def start(self) -> Self:
         """Start the process, but do not wait until it is ready."""
         environment = {k: v for k, v in os.environ.items() if not k.startswith("DAYFLY_")}
         environment["PYTHONPATH"] = str(self.code)
-        if self.forked and not self.prefix and self.code == ROOT:
+        if self.starts_as_copy:
             grace_s = ALONE_GRACE_S if self.alone() else None
             with self.log.open("ab") as log:
                 self.process = Forked(
-                    ["up", *self.arguments], env=environment, stdout=log, stderr=log, alone_grace_s=grace_s
+                    ["up", *self.arguments],
+                    env=environment,
+                    stdout=log,
+                    stderr=log,
+                    alone_grace_s=grace_s,
+                    prepare=self.prepare,
                 )
             return self
         package = next(name for name in ("dayfly", "node") if (self.code / name / "__main__.py").exists())

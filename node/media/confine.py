@@ -1,6 +1,6 @@
 """Limit this process, then exec a program such as ffmpeg.
 
-    python confine.py PID_OF_THE_NODE FILE_BYTES_MAX PROGRAM [ARGUMENT]...
+    python confine.py PID_OF_THE_NODE FILE_BYTES_MAX low|normal PROGRAM [ARGUMENT]...
 
 A limit that the system does not support or allow is skipped. setpriv would fail in that case, for example
 under Dayfly's own systemd unit.
@@ -15,7 +15,7 @@ _PR_SET_PDEATHSIG, _PR_SET_NO_NEW_PRIVS = 1, 38  # see prctl(2)
 
 
 def confine(file_bytes_max: int) -> None:
-    """Take the lowest CPU priority and resource limits. On Linux, also die with the parent."""
+    """Take resource limits. On Linux, also die with the parent."""
     if sys.platform == "win32":
         sys.exit("cannot limit a program on Windows")
     else:
@@ -29,6 +29,18 @@ def confine(file_bytes_max: int) -> None:
                 resource.setrlimit(limit, (most, most))
         for number in (signal.SIGPIPE, signal.SIGXFSZ):  # the program would inherit that Python ignores them
             signal.signal(number, signal.SIG_DFL)
+
+
+def lower_priority() -> None:
+    """Take the lowest CPU priority. On Linux, also leave one core free."""
+    if sys.platform == "linux":
+        with suppress(OSError, AttributeError):
+            # With `nice` alone, the node must often wait some milliseconds until this process gives way.
+            os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+            # Even then, one post in a hundred waits 3 ms if all cores are busy (measured). So leave one free.
+            cores = sorted(os.sched_getaffinity(0))
+            os.sched_setaffinity(0, cores[1:] or cores)
+    if sys.platform != "win32":
         with suppress(OSError):
             os.nice(19)
 
@@ -43,18 +55,14 @@ if sys.platform == "linux":
                 CDLL(None).prctl(option, *map(c_ulong, (value, 0, 0, 0)))
         with suppress(OSError), open("/proc/self/oom_score_adj", "wb") as file:
             file.write(b"1000")  # if memory runs out, the kernel kills this process and not the node
-        with suppress(OSError, AttributeError):
-            # With `nice` alone, the node must often wait some milliseconds until this process gives way.
-            os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-            # Even then, one post in a hundred waits 3 ms if all cores are busy (measured). So leave one free.
-            cores = sorted(os.sched_getaffinity(0))
-            os.sched_setaffinity(0, cores[1:] or cores)
 
 
 if __name__ == "__main__":
     confine(int(sys.argv[2]))
+    if sys.argv[3] == "low":
+        lower_priority()
     try:
         if os.getppid() == int(sys.argv[1]):  # otherwise the node has died already
-            os.execvp(sys.argv[3], sys.argv[3:])  # noqa: S606 - no argument comes from a client
+            os.execvp(sys.argv[4], sys.argv[4:])  # noqa: S606 - no argument comes from a client
     except OSError as error:
         sys.exit(f"cannot start the program: {error.strerror}")

@@ -18,7 +18,7 @@ from node.media.mp4_index import INDEX_BYTES_MAX, Mp4Index, read_index
 from node.media.plan import PlannedFile
 from node.media.probe import Contents, EncodeError, Packets, ProbedFile, ProbedStream
 from node.media.process import Finished, run_limited
-from node.media.programs import Programs
+from node.media.programs import CpuPriority, Programs
 from node.system import FILE_SIZE_SIGNALS
 
 # Polls in a row without progress, after which ffmpeg or ffprobe is killed.
@@ -45,6 +45,7 @@ class Encoder:
         file_bytes_max: the largest file that ffmpeg may write.
         on_progress: is called about once a second with the share of the work that is done, from 0 to 1.
         poll_s: the watchdog's interval.
+        priority: of ffmpeg and ffprobe.
     """
 
     programs: Programs
@@ -54,6 +55,7 @@ class Encoder:
     file_bytes_max: int
     on_progress: Callable[[float], None] = lambda share: None
     poll_s: float = 1.0
+    priority: CpuPriority = "low"
     _done_s = 0.0
     _duration_s = 0.0
     _listed = 0
@@ -194,6 +196,7 @@ class Encoder:
                     self.folder,
                     self.file_bytes_max,
                     on_output or self._on_progress_output,
+                    self.priority,
                 )
             except OSError as error:
                 outcome = f"cannot be started: {error.strerror}"

@@ -9,6 +9,7 @@ from typing import IO, Final, NamedTuple
 
 import trio
 
+from node.media.programs import CpuPriority
 from node.system import OWN_PROCESS_GROUP, kill_group
 
 KEPT_OUTPUT_BYTES: Final = 1024 * 1024
@@ -34,6 +35,7 @@ async def run_limited(
     folder: Path,
     file_bytes_max: int,
     on_output: Callable[[bytearray], None] | None = None,
+    priority: CpuPriority = "low",
 ) -> Finished:
     """Run a program in `folder`. Cancellation kills its whole process group.
 
@@ -48,7 +50,7 @@ async def run_limited(
     # `trio.run_process` would start the program from a thread that ends after 10 s. The kernel would take
     # that for the death of the node, and kill the program.
     process = subprocess.Popen(  # noqa: ASYNC220, S603 - no argument comes from a client
-        [sys.executable, "-I", "-S", _CONFINE, str(os.getpid()), str(file_bytes_max), *command],
+        [sys.executable, "-I", "-S", _CONFINE, str(os.getpid()), str(file_bytes_max), priority, *command],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

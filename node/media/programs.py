@@ -4,9 +4,12 @@ import os
 import shutil
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 NO_ENCODING: Final = "a Windows node plays videos but encodes none; add a Linux or macOS node with ffmpeg"
+
+# With "low", a program gets only the CPU time that no other program wants.
+CpuPriority = Literal["low", "normal"]
 
 
 class Programs(NamedTuple):

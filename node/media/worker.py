@@ -15,7 +15,7 @@ from node.files.files import FileError
 from node.files.uploads import PostedFile, Uploads
 from node.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex
 from node.media.jobs import winner_of
-from node.media.programs import NO_ENCODING, Programs, find_programs
+from node.media.programs import NO_ENCODING, CpuPriority, Programs, find_programs
 from node.settings.config import Config
 from node.system import confines_programs
 from node.waiting import Histogram
@@ -45,12 +45,14 @@ class Worker:
 
     Attributes:
         nursery: for the encoder tasks. The caller sets it.
+        priority: of the encoders.
         misses_records: whether the journal has records that did not fit into the store.
         took: the seconds of each successful encoding.
         video_s_total: the total duration of the encoded videos.
     """
 
     nursery: trio.Nursery
+    priority: CpuPriority = "low"
 
     def __init__(
         self,
@@ -193,7 +195,8 @@ class Worker:
         try:
             with self._files.using(file):
                 limits = self._config.video_max_s, copies.blob_store.bytes_max
-                result = await Encoder(programs, source, folder, *limits, note_progress).run()
+                encoder = Encoder(programs, source, folder, *limits, note_progress, priority=self.priority)
+                result = await encoder.run()
             for name in result.names:
                 await self._store(job, claim, folder / name)
         except EncodeError as error:

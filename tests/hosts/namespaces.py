@@ -10,12 +10,14 @@ thread that starts it. So use `with namespace.entered():` to connect to a host, 
 import contextlib
 import ctypes
 import os
+import signal
 import socket
 import subprocess
 import sys
 from collections.abc import Generator
 
 _CLONE_NEWNET = 0x4000_0000
+_PR_SET_PDEATHSIG = 1
 _COMMAND_TIMEOUT_S = 20.0
 
 
@@ -82,6 +84,13 @@ class Namespace:
     def close(self) -> None:
         """Close the namespace. The kernel removes it when its last process has ended."""
         os.close(self._descriptor)
+
+
+def move_process_into(path: str) -> None:
+    """Move this process, which has one thread, into a namespace. Let it end with its parent."""
+    with open(path, "rb") as namespace:
+        _call("setns", namespace.fileno(), _CLONE_NEWNET)
+    _call("prctl", _PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
 def _here() -> int:

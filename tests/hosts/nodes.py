@@ -2,7 +2,7 @@
 
 The test talks to each node over the loopback interface of the node's own host. So this always works, even if
 the network between the hosts is broken. Every node ends together with the test process, even if that is
-killed (`setpriv --pdeathsig`).
+killed.
 """
 
 import contextlib
@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.hosts.ledger import Ledger
+from tests.hosts.namespaces import move_process_into
 from tests.hosts.network import Host
 from tests.processes import Answer, Cluster, NodeProcess, wait_until
 
@@ -38,18 +39,20 @@ class HostNode(NodeProcess):
     """
 
     def __init__(self, host: Host, arguments: list[str], port: int, names: Path | None) -> None:
-        prefix = ["setpriv", "--pdeathsig", "KILL"]
+        super().__init__(arguments, port, prepare=partial(move_process_into, host.space.path))
+        self.host = host
         if names is not None:
             bind = 'mount --bind "$0" /etc/hosts && exec "$@"'
-            prefix += ["unshare", "--mount", "sh", "-c", bind, str(names)]
-        super().__init__(arguments, port, tuple(prefix))
-        self.host = host
+            self.prefix = ("unshare", "--mount", "sh", "-c", bind, str(names))
 
     def start(self) -> "HostNode":
         """Start the process on its host, without waiting until it answers."""
+        if self.starts_as_copy:
+            return super().start()
+        if "setpriv" not in self.prefix:
+            self.prefix = ("setpriv", "--pdeathsig", "KILL", *self.prefix)
         with self.host.space.entered():
-            super().start()
-        return self
+            return super().start()
 
     def ask(self, method: str, path: str, body: bytes | str | None = None, **headers: str) -> Answer:
         """Send one HTTP request to the node, from its own host."""

@@ -15,7 +15,6 @@ from node.media.process import KEPT_ERROR_BYTES, run_limited
 from node.media.programs import Programs, find_programs
 from tests.clips import clip, is_running, needs_ffmpeg, no_film, script, sound_only_ffprobe
 from tests.mounts import mounted
-from tests.priority import KEEP_PRIORITY
 from tests.processes import wait_until
 
 pytestmark = needs_ffmpeg
@@ -29,7 +28,7 @@ def encoder(folder: Path, original: bytes = b"", ffmpeg: str = "") -> Encoder:
         sound_only_ffprobe(folder, 9)
     programs = find_programs(script(folder / "ffmpeg", ffmpeg) if ffmpeg else None)
     assert programs is not None
-    return Encoder(programs, folder / "source", folder / "work", 3600, 10_000_000)
+    return Encoder(programs, folder / "source", folder / "work", 3600, 10_000_000, priority="normal")
 
 
 def failure(made: Encoder) -> EncodeError:
@@ -144,7 +143,7 @@ def test_a_cancelled_program_leaves_no_process(tmp_path: Path) -> None:
             scope.cancel()
 
         with trio.CancelScope() as scope:
-            await run_limited(["sh", "-c", "sleep 300 & echo $$ $!; wait"], tmp_path, 1000, hear)
+            await run_limited(["sh", "-c", "sleep 300 & echo $$ $!; wait"], tmp_path, 1000, hear, "normal")
 
     trio.run(run)
     assert len(pids) == 2
@@ -157,10 +156,15 @@ async def test_a_program_has_low_priority_and_no_secrets_and_cannot_fill_the_mem
     monkeypatch.setenv("DAYFLY_KEY", "secret")
     commands = "chrt -p $$ | grep -o IDLE; cat /proc/self/oom_score_adj; echo $DAYFLY_KEY; "
     commands += "head -c 5000000 /dev/zero >&2"
-    (folder := tmp_path / KEEP_PRIORITY).mkdir()
-    finished = await run_limited(["sh", "-c", commands], folder, 1000)
+    finished = await run_limited(["sh", "-c", commands], tmp_path, 1000)
     assert finished.output.split() == [b"IDLE", b"1000"]
     assert len(finished.errors) == KEPT_ERROR_BYTES
+
+
+@pytest.mark.parametrize(("given", "policy"), [("low", b"SCHED_IDLE"), ("normal", b"SCHED_OTHER")])
+async def test_a_program_gets_the_priority_that_is_passed_in(tmp_path, given, policy):
+    finished = await run_limited(["sh", "-c", "chrt -p $$"], tmp_path, 1000, priority=given)
+    assert policy in finished.output
 
 
 def test_the_programs_of_the_extra_are_used_if_there_are_no_others(

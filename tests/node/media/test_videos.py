@@ -32,6 +32,7 @@ class Site:
             config, lambda: Now(trio.current_time(), system_clock().wall_ms + self.ahead_s * 1000)
         )
         self.videos = self.node.videos
+        self.videos.worker.priority = "normal"
 
     async def upload(self, original: bytes, ttl: str | None = None) -> Job:
         with await self.node.uploads.begin(PostedFile("film.mp4", "video/mp4", ttl=ttl), None) as upload:
