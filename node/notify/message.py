@@ -5,10 +5,11 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
+from node.inputs.output import CUT, shorten_failure
 from node.inputs.priority import priority_level
 from validator import Record
 from validator.manifest import manifest_of
-from validator.series import name_of, tags_in
+from validator.series import FAILED_TAG, name_of, tags_in
 
 TEXT_CHARS_MAX, TITLE_CHARS_MAX = 1_000, 200
 DEFAULT_PRIORITY: Final = 3
@@ -62,12 +63,13 @@ def message_of(record: Record) -> Message:
     text = record.raw
     if manifest is not None:
         text = f"{manifest.message}\n{name_of(record)} ({manifest.size:,} bytes)".lstrip("\n")
+    tags = tuple(tags_in(attributes))
     return Message(
         record.id,
         _cut(attributes.get("title", ""), TITLE_CHARS_MAX),
-        _cut(text, TEXT_CHARS_MAX),
+        _shorten(text, TEXT_CHARS_MAX, tags),
         priority_in(attributes),
-        tuple(tags_in(attributes)),
+        tags,
         attributes.get("click", ""),
         name_of(record),
         record,
@@ -85,7 +87,7 @@ def summary(id: str, messages: Sequence[Message], count: int) -> Message:
     lines, room = list[str](), TEXT_CHARS_MAX - 30
     for message in messages:
         text = f"{message.title}: {message.text}" if message.title else message.text
-        line = _cut(" ".join(text.split()), _LINE_CHARS_MAX)
+        line = _one_line(text, message.tags)
         if (room := room - len(line) - 1) < 0:
             break
         lines.append(line)
@@ -94,5 +96,18 @@ def summary(id: str, messages: Sequence[Message], count: int) -> Message:
     return Message(id, f"{count:,} messages", "\n".join(lines + more), priority, sequence=id)
 
 
+def _one_line(text: str, tags: Sequence[str]) -> str:
+    first_line, _, rest = text.strip().partition("\n")
+    compact = f"{' '.join(first_line.split())}\n{' '.join(rest.split())}".strip()
+    return _shorten(compact, _LINE_CHARS_MAX, tags).replace("\n", " ")
+
+
+def _shorten(text: str, chars_max: int, tags: Sequence[str]) -> str:
+    """Leave out the middle of a failure, and the end of any other text."""
+    if FAILED_TAG in tags:
+        return shorten_failure(text, chars_max)
+    return _cut(text, chars_max)
+
+
 def _cut(text: str, chars_max: int) -> str:
-    return text if len(text) <= chars_max else text[: chars_max - 1] + "…"
+    return text if len(text) <= chars_max else text[: chars_max - 1] + CUT

@@ -1,0 +1,73 @@
+"""Make the output of a job readable, and shorten it without losing its end, where the error is."""
+
+import re
+from typing import Final
+
+from node.inputs.names import plain
+from node.inputs.text import NotText, decode, sniff
+
+CUT: Final = "…"
+
+_CONTINUATION_BYTES: Final = bytes(range(0x80, 0xC0))
+_ESCAPE: Final = re.compile(
+    r"\x1b\[[0-?]*[ -/]*[@-~]"  # a colour, or a move of the cursor
+    r"|\x1b\][^\x07\x1b\n]*(?:\x07|\x1b\\)"  # a link, or the title of the window
+    r"|\x1b\(B"  # part of `tput sgr0`
+)
+
+
+def readable(data: bytes, charset: str = "") -> str:
+    """Return the output as plain text: decoded, without escape codes, and each line as it was last drawn.
+
+    `data` may be any bytes, and may begin or end inside a character.
+    """
+    lines = []
+    for line in _ESCAPE.sub("", _decoded(data, charset)).split("\n"):
+        # A progress bar redraws its line after a carriage return.
+        last_drawn = line.rstrip("\r").rpartition("\r")[2]
+        lines.append(plain(last_drawn.expandtabs()))
+    return "\n".join(lines).strip()
+
+
+def last_bytes(text: str, bytes_max: int) -> str:
+    """Return as much of the end as fits into `bytes_max` of UTF-8, with a mark if something is left out."""
+    data = text.encode()
+    if len(data) <= bytes_max:
+        return text
+    room = bytes_max - len(CUT.encode())
+    return CUT + data[len(data) - room :].decode(errors="ignore")
+
+
+def shorten_failure(text: str, chars_max: int) -> str:
+    """Return the first line, which names the job, and as much of the end as fits into `chars_max`.
+
+    The first line gets at most two thirds of the room.
+    """
+    if len(text) <= chars_max:
+        return text
+    first_line, newline, _ = text.partition("\n")
+    head = (first_line + newline)[: chars_max * 2 // 3] + CUT
+    room = chars_max - len(head)
+    return head + text[len(text) - room :]
+
+
+def _decoded(data: bytes, charset: str) -> str:
+    """Return the text in `data`, with U+FFFD for what cannot be decoded."""
+    encoding, mark_bytes = sniff(data, charset)
+    if encoding:
+        return data[mark_bytes:].decode(encoding, errors="replace")
+    # UTF-8 that begins inside a character must not be taken for Windows-1252.
+    if not charset and _is_utf8(data.lstrip(_CONTINUATION_BYTES)):
+        return data.decode(errors="replace")
+    try:
+        return decode(data, charset)
+    except NotText:
+        return data.decode(errors="replace")
+
+
+def _is_utf8(data: bytes) -> bool:
+    try:
+        data.decode()
+    except UnicodeDecodeError:
+        return False
+    return True
