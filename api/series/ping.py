@@ -1,7 +1,8 @@
 """`/v1/ping/NAME`: a report as a bare URL, as the clients of healthchecks send it.
 
 Those clients glue a suffix to their URL, and their exit code hides a refusal. So whatever could make a
-success of a failure is refused, and `Access.note_refusal` logs it.
+success of a failure is refused, and `Access.note_refusal` logs it. A suffix that healthchecks refuses is
+refused here too. If it plainly means a failure, as a signal's name does, the failure is posted first.
 """
 
 import re
@@ -25,6 +26,8 @@ from api.series.values import SWITCHES, check_name, is_on
 from node.checks.entries import Check
 from node.checks.messages import alarm_text, back_text
 from node.checks.schedule import DAY_MS, GRACE_MS_DEFAULT, Schedule
+from node.inputs.output import last_bytes, readable
+from node.inputs.text import charset_of
 from node.node import Node
 
 # A failure has this much of the body's end. runitor sends as much as `Ping-Body-Limit` says.
@@ -34,7 +37,15 @@ BODY_BYTES_KEPT: Final = 10_000
 CREATED_WITHIN_MS: Final = DAY_MS + GRACE_MS_DEFAULT
 
 _SUFFIX: Final = re.compile(r"start|log|fail|-?[0-9]+")
-_EXIT_CODE: Final = re.compile(r"0*([0-9]{1,3})")
+_ZERO: Final = re.compile(r"-?0+")
+_EXIT_CODE: Final = re.compile(r"0*([0-9]{1,2}|1[0-9]{2}|2[0-4][0-9]|25[0-5])")
+# The signals that end a process, as systemd names them in `$EXIT_STATUS`.
+_SIGNAL: Final = re.compile(
+    r"(SIG)?(HUP|INT|QUIT|ILL|TRAP|ABRT|BUS|FPE|KILL|USR1|SEGV|USR2|PIPE|ALRM|TERM|STKFLT|XCPU|XFSZ|VTALRM|PROF"
+    r"|IO|PWR|SYS|RTMIN\+[0-9]{1,2})"
+)
+# These are suffixes also in the ping that creates a check. Others, such as PWR, may be meant as its name.
+_COMMON_SIGNAL: Final = re.compile(r"(SIG)?(TERM|KILL|ABRT|SEGV)")
 _UUID: Final = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
 
 _HEADERS: Final = {"cache-control": "no-store", "ping-body-limit": str(BODY_BYTES_KEPT)}
@@ -83,15 +94,26 @@ def make_blueprint(node: Node) -> Blueprint:
         """Report to a check, as to healthchecks.
 
         The name alone, or with `/0`, is a success. `/fail` and `/1` to `/255` are failures, and post the end
-        of the body. `/start` and `/log` change nothing. A check that has the whole path as its name wins."""
+        of the body. So do other numbers and the names of signals, such as `/TERM`, but they get an error with
+        the subcode `failure-posted`. `/start` and `/log` change nothing. A check that has the whole path as
+        its name wins."""
         may_create, run = _parameters()
         body = await body_bytes()
         # No other task runs from here until the report is stored, so it cannot undo a retraction.
         target, known = await _find(node, _targets(name), may_create)
+        refusal = _suffix_refusal(target, known is not None, may_create)
         failure = _failure(target, body)
+        if refusal is not None and not failure:
+            raise refusal
         if known is None or target.suffix not in ("start", "log"):
             await report(node, target.name, known or _new_check(target.name), failure, run)
-        return Response("OK" if known else "Created", 200 if known else 201, _HEADERS, PLAIN)
+        if refusal is not None:
+            refusal.detail += f". The failure of {target.name!r} was recorded all the same"
+            refusal.subcode = "failure-posted"
+            raise refusal
+        if known is None:
+            return Response("Created", 201, _HEADERS, PLAIN)
+        return Response("OK", 200, _HEADERS, PLAIN)
 
     return routes
 
@@ -115,7 +137,7 @@ def _targets(path: str) -> list[Target]:
     bare = path.rstrip("/") or path
     head, _, last = bare.rpartition("/")
     targets = [Target(path), Target(bare)]
-    if head.strip("/") and _SUFFIX.fullmatch(last):
+    if head.strip("/") and (_SUFFIX.fullmatch(last) or _SIGNAL.fullmatch(last)):
         targets += [Target(head, last), Target(head.rstrip("/"), last)]
     check_name(targets[-1].name)
     return targets
@@ -138,44 +160,93 @@ async def _find(node: Node, targets: list[Target], may_create: bool) -> tuple[Ta
     if not registry.is_ready:
         detail = "this node is still copying the checks of its peers; ask another node, or again in a moment"
         raise Problem("catching-up", detail, {"retry-after": "1"})
-    _reason(targets[-1].suffix)  # a bad exit code gets 400 for any name
-    if ended := next((target.name for target in allowed if checks.was_ended(target.name)), None):
-        raise Problem("not-found", f"the check {ended!r} has ended; define it again with dayfly expect")
+    if _SIGNAL.fullmatch(targets[-1].suffix) and not _COMMON_SIGNAL.fullmatch(targets[-1].suffix):
+        targets = [target for target in targets if not target.suffix]
+    return _to_create(node, targets, may_create), None
+
+
+def _to_create(node: Node, targets: list[Target], may_create: bool) -> Target:
+    """Return the reading for a new check, when none of `targets` has one. Raises Problem."""
+    grant, checks = current_grant(), node.checks
+    allowed = [target for target in targets if grant.may_post(target.name)]
+    new = targets[-1]
+    if not may_create and (refusal := _suffix_refusal(new, False, may_create)):
+        raise refusal
+    for target in allowed:
+        if checks.was_ended(target.name):
+            detail = f"the check {target.name!r} has ended; define it again with dayfly expect"
+            raise Problem("not-found", detail)
+    bare = new.name.strip("/")
+    parent, _, last = bare.rpartition("/")
+    if grant.may_post(parent) and checks.definition(parent):  # a mistyped failure must not count as a success
+        raise Problem(
+            _no_suffix_code(may_create),
+            f"{last[:40]!r} is no suffix for the check {parent!r}, and there is no check {bare!r};"
+            " write fail, start, log or an exit code, or define the longer name with dayfly expect",
+        )
     if not may_create:
         fix = "define it with dayfly expect, or add ?create=1"
         raise Problem("not-found", f"there is no check {allowed[-1].name!r}; {fix}")
-    if not (bare := targets[-1].name.strip("/")) or _SUFFIX.fullmatch(bare):  # as from `/v1/ping/$UNSET/fail`
+    if not bare or _SUFFIX.fullmatch(bare):  # as from `/v1/ping/$UNSET/fail`
         raise Problem("bad-id", "the path has no name; write /v1/ping/NAME, and then the suffix")
-    parent, _, last = bare.rpartition("/")
-    if grant.may_post(parent) and checks.definition(parent):  # a mistyped failure must not count as a success
-        fix = "write fail, start, log or an exit code, or define the longer name with dayfly expect"
-        raise Problem("bad-request", f"{last[:40]!r} is no suffix for the check {parent!r}; {fix}")
-    grant.require_post(targets[-1].name)  # a check named `NAME/fail` would take failures for successes
-    return targets[-1], None
+    grant.require_post(new.name)  # a check named `NAME/fail` would take failures for successes
+    return new
+
+
+def _suffix_refusal(target: Target, is_known: bool, may_create: bool) -> Problem | None:
+    """Return the error for a suffix that healthchecks does not have. Its status is promised to programs."""
+    suffix = target.suffix
+    if _SIGNAL.fullmatch(suffix):
+        if not is_known:
+            return None
+        return Problem(_no_suffix_code(may_create), f"the signal {suffix} is no exit code; use /fail")
+    if suffix in ("", "start", "log", "fail") or _EXIT_CODE.fullmatch(suffix):
+        return None
+    return Problem("bad-request", f"the exit code {suffix[:20]} is not from 0 to 255; use /fail")
+
+
+def _no_suffix_code(may_create: bool) -> str:
+    return "bad-request" if may_create else "not-found"
 
 
 def _new_check(name: str) -> Check:
     return Check(Schedule(CREATED_WITHIN_MS), alarm_text(name, CREATED_WITHIN_MS), back_text(name), {})
 
 
-def _reason(suffix: str) -> str | None:
-    """Return what follows "NAME failed", or None if the suffix means no failure. Raises Problem."""
-    if suffix in ("", "start", "log", "fail"):
-        return "" if suffix == "fail" else None
-    if (match := _EXIT_CODE.fullmatch(suffix)) is None or int(match[1]) > 255:
-        raise Problem("bad-request", f"the exit code {suffix[:20]} is not from 0 to 255; use /fail")
-    return f": exit code {int(match[1])}" if int(match[1]) else None
-
-
 def _failure(target: Target, body: bytes) -> str:
-    """Return the text of the failure, or an empty one."""
-    if (reason := _reason(target.suffix)) is None:
+    """Return the text of the failure, or an empty one if the suffix means none."""
+    suffix = target.suffix
+    if suffix in ("", "start", "log") or _ZERO.fullmatch(suffix):
         return ""
-    # borgmatic logs its own URL. The mask is as long as the secret, so that the cut stays clear of one that
-    # the server has split when it dropped the beginning of the body.
-    for secret in _secrets():
+    if suffix == "fail":
+        reason = ""
+    elif _SIGNAL.fullmatch(suffix):
+        reason = f": signal {suffix.removeprefix('SIG')}"
+    else:
+        reason = f": exit code {suffix.lstrip('0')[:20]}"
+    return f"{target.name} failed{reason}\n{_log(body)}".strip()
+
+
+def _log(body: bytes) -> str:
+    """Return the end of the body as readable text, without the token, which borgmatic logs with its URL."""
+    secrets = _secrets()
+    for secret in secrets:
         body = body.replace(secret, b"*" * len(secret))
-    return f"{target.name} failed{reason}\n{body[-BODY_BYTES_KEPT:].decode(errors='replace')}".strip()
+    text = readable(body, charset_of(request.headers.get("content-type", "")))
+    # UTF-16 or an escape code may have hidden a secret so far.
+    for secret in secrets:
+        text = _masked(text, secret.decode(errors="replace"), may_be_cut=len(body) >= BODY_BYTES_KEPT)
+    return last_bytes(text, BODY_BYTES_KEPT)
+
+
+def _masked(text: str, secret: str, *, may_be_cut: bool) -> str:
+    """Mask the secret. The client or the server may have cut the text within it, and left its end."""
+    text = text.replace(secret, "*" * len(secret))
+    if may_be_cut:
+        for length in range(len(secret) - 1, 0, -1):
+            if text.startswith(secret[-length:]):
+                return "*" * length + text[length:]
+    return text
 
 
 def _secrets() -> list[bytes]:

@@ -1,5 +1,6 @@
 """When the next report of a check is due."""
 
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, tzinfo
 from typing import Final
@@ -18,6 +19,7 @@ GRACE_MS_DEFAULT: Final = 3_600_000
 EARLY_MS: Final = 60_000
 
 CRON_CHARS_MAX: Final = 200
+_EXAMPLE: Final = "write minute, hour, day, month and weekday, such as '30 2 * * 1-5', or @daily"
 _MACROS: Final = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
@@ -27,6 +29,8 @@ _MACROS: Final = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
 }
+# Three or more fields, of which the first is a minute, and no time of day.
+_LIKE_CRON: Final = re.compile(r"[0-9*,/-]+( [^ :]+){2,}")
 
 
 class Schedule(Struct, frozen=True):
@@ -86,18 +90,30 @@ class Schedule(Struct, frozen=True):
             zone = _zone(self.tz)
         except (ImportError, OSError) as error:  # no file descriptors, or an upgrade under the running node
             raise ValueError(f"cron: this node cannot load its calendar ({error}); restart it") from None
-        start, shown = datetime.fromtimestamp(after_ms // 1000, zone), repr(self.cron[:60])
-        example = "write minute, hour, day, month and weekday, such as '30 2 * * 1-5', or @daily"
+        start = datetime.fromtimestamp(after_ms // 1000, zone)
+        shown = repr(self.cron[:60])
         if len(self.cron) > CRON_CHARS_MAX or not (self.cron.isascii() and self.cron.isprintable()):
-            raise ValueError(f"cron: {shown} is not up to {CRON_CHARS_MAX} plain characters; {example}")
+            raise ValueError(f"cron: {shown} is not up to {CRON_CHARS_MAX} plain characters; {_EXAMPLE}")
         try:
             for match in CronSim(_MACROS.get(self.cron.lower(), self.cron), start):
                 # In the hour that a change of daylight saving time repeats, cronsim can return a past time.
                 if (match_ms := int(match.timestamp()) * 1000) > after_ms:
                     yield match_ms
         except CronSimError as error:
-            raise ValueError(f"cron: {shown} is not valid ({str(error).lower()}); {example}") from None
+            raise ValueError(f"cron: {shown} {_why_invalid(self.cron, str(error))}") from None
         raise ValueError(f"cron: {shown} never matches")
+
+
+def _why_invalid(cron: str, error: str) -> str:
+    """Return the cause and the fix for an expression that cronsim has refused with `error`."""
+    if cron.lower() == "@reboot":
+        return "has no next time; give the longest time between two starts instead, as in --within 30d"
+    if _LIKE_CRON.fullmatch(cron):
+        return f"is not valid ({error.lower()}); {_EXAMPLE}"
+    return (
+        "is no cron expression, and systemd's calendars and intervals are not read;"
+        f" give the longest time between two reports instead, as in --within 26h, or {_EXAMPLE}"
+    )
 
 
 def span_error(what: str, span_ms: int) -> str:

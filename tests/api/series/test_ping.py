@@ -1,5 +1,6 @@
 """`/v1/ping/NAME`, with the requests that the clients of healthchecks send."""
 
+import json
 from base64 import b64encode, urlsafe_b64encode
 from datetime import datetime
 
@@ -82,7 +83,7 @@ async def test_start_log_and_bad_requests_neither_postpone_nor_end_an_alarm():
         before = status(it, "a")
         assert [await ping(it, f"a/{suffix}", b"text") for suffix in ("start", "log")] == [200, 200]
         for rest in (
-            *("/256", "/-1?create=1", "/" + "9" * 5000, "?rid=1", f"?rid={RID.replace('-', '')}"),
+            *("/-0", "?rid=1", f"?rid={RID.replace('-', '')}"),
             *("?within=26h/fail", "?within=26h", "?create=1&create=1/fail", "?auth=eA==/fail", "%0A"),
         ):
             assert await ping(it, f"a{rest}") == 400, rest
@@ -162,8 +163,91 @@ async def test_a_failure_has_the_end_of_any_body_without_the_secret(monkeypatch)
         body = bytes(9 << 20) + b"p@ss word" + end  # the cut goes through the secret
         headers = (basic("p@ss word"), "Content-Type: multipart/form-data")
         assert await ping(it, "a/fail", body, *headers, token="") == 200
-        assert posted(it) == [f"a failed\n****{'-' * 9_980}\0\ufffd {'*' * 13}"]
+        assert posted(it) == [f"a failed\n…{'-' * 9_978}·\ufffd {'*' * 13}"]
         assert max(held) == PING_BYTES_MAX
+
+
+async def test_a_signal_or_any_number_but_0_is_a_failure():
+    cases = [
+        ("TERM", 404, "signal TERM"),  # systemd's $EXIT_STATUS after a timeout
+        ("KILL?create=1", 400, "signal KILL"),
+        ("/SIGSEGV/", 404, "signal SEGV"),
+        ("RTMIN+3", 404, "signal RTMIN+3"),
+        ("256", 400, "exit code 256"),
+        ("-1?create=1", 400, "exit code -1"),
+        ("3221225477", 400, "exit code 3221225477"),  # an access violation on Windows
+        ("9" * 5000, 400, f"exit code {'9' * 20}"),
+    ]
+    async with private_node() as it:
+        await define(it, "e/j")
+        for suffix, code, reason in cases:
+            answer = await it.ask(f"POST /v1/ping/e/j/{suffix}", ADMIN, b"the log")
+            assert posted(it)[-1:] == [f"e/j failed: {reason}\nthe log"]
+            assert answer.status == code
+            assert json.loads(answer.body)["subcode"] == "failure-posted"
+        assert results(it, "e/j") == ["failed"] * len(cases)
+        assert it.node.plans.names() == ["e/j"]
+
+
+async def test_a_first_run_that_is_killed_creates_a_failed_check():
+    async with private_node() as it:
+        assert await ping(it, "a/TERM") == 404
+        assert await ping(it, "a/TERM?create=1") == 201
+        assert await ping(it, "b/-1?create=1") == 400
+        assert posted(it) == ["a failed: signal TERM", "b failed: exit code -1"]
+        assert it.node.plans.names() == ["a", "b"]
+
+
+async def test_a_check_may_be_named_like_a_signal():
+    async with private_node() as it:
+        await define(it, "a", "a/TERM")
+        assert await ping(it, "a/TERM") == 200
+        assert await ping(it, "power/PWR?create=1") == 201
+        assert posted(it) == []
+        assert it.node.plans.names() == ["a", "a/TERM", "power/PWR"]
+
+
+async def test_an_unknown_suffix_is_named_and_changes_nothing():
+    async with private_node() as it:
+        await define(it, "e/j")
+        for rest, code in (("failure", 404), ("failure?create=1", 400)):
+            answer = await it.ask(f"POST /v1/ping/e/j/{rest}", ADMIN)
+            assert answer.status == code
+            assert "'failure' is no suffix for the check 'e/j'" in json.loads(answer.body)["detail"]
+            assert b"create=1" not in answer.body
+        assert results(it, "e/j") == []
+
+
+async def test_a_log_is_made_readable():
+    cases = [
+        (b"\x1b[31mERROR\x1b(B\x1b[m\n10%\r50%\r99%", "text/plain", "ERROR\n99%"),
+        (b"see \x1b]8;;file:///log\x07the log\x1b]8;;\x1b\\\r\n", "text/plain", "see the log"),
+        ("Gerät fehlt".encode("latin-1"), "text/plain; charset=iso-8859-1", "Gerät fehlt"),
+        ("Диск полон".encode("cp1251"), "text/plain; charset=windows-1251", "Диск полон"),
+        ("Fehler\r\nGerät fehlt".encode("utf-16"), "text/plain", "Fehler\nGerät fehlt"),
+        ("Fehler".encode("utf-16")[:-1], "text/plain", "Fehle\ufffd"),
+        (("1%\r" * 20_000 + "voll").encode("utf-16"), "text/plain", "voll"),
+    ]
+    async with private_node() as it:
+        await define(it, "a")
+        for body, content_type, text in cases:
+            assert await ping(it, "a/fail", body, f"Content-Type: {content_type}") == 200
+            assert posted(it)[-1] == f"a failed\n{text}"
+
+
+async def test_a_secret_is_masked_in_the_readable_log_too():
+    mask = "*" * len(ADMIN)
+    bar = b"\r1%".rjust(PING_BYTES_MAX - 6)  # the server keeps only five characters of the secret
+    cases = [
+        (f"url {ADMIN}".encode("utf-16"), f"url {mask}"),
+        (f"url {ADMIN[:3]}\x1b[0m{ADMIN[3:]}".encode(), f"url {mask}"),
+        (f"url {ADMIN}\n".encode() + bar, "*****\n1%"),
+    ]
+    async with private_node() as it:
+        await define(it, "a")
+        for body, text in cases:
+            assert await ping(it, "a/fail", body) == 200
+            assert posted(it)[-1] == f"a failed\n{text}"
 
 
 async def test_runitor_starts_fails_retries_and_succeeds():
@@ -209,3 +293,20 @@ async def test_refusals_are_logged_rarely_and_without_a_token(monkeypatch):
 def test_the_alarm_comes_an_hour_after_the_next_match(cron, success, alarm):
     success_ms, alarm_ms = (int(datetime.fromisoformat(time).timestamp()) * 1000 for time in (success, alarm))
     assert Schedule(cron=cron, grace_ms=3_600_000, tz="Europe/Berlin").due_ms(success_ms) == alarm_ms
+
+
+@pytest.mark.parametrize(
+    "cron",
+    ["daily", "*-*-* 02:15:00", "Mon..Fri 9:00", "*:0/15", "Sun *-*-1..7 4:00:00", "@every 5s", "15min"],
+)
+def test_a_schedule_of_another_kind_is_refused_as_such(cron):
+    error = Schedule(cron=cron, grace_ms=60_000).error(0)
+    assert "systemd's calendars and intervals are not read" in error
+    assert "--within" in error
+
+
+def test_a_reboot_has_no_next_time_and_a_short_expression_is_still_cron():
+    error = Schedule(cron="@reboot", grace_ms=60_000).error(0)
+    assert "has no next time" in error
+    assert "--within" in error
+    assert "wrong number of fields" in Schedule(cron="30 2 * *", grace_ms=60_000).error(0)
