@@ -90,6 +90,8 @@ class CheckRequests:
         if plan.check is None and ignored:
             reason = f"{_OLD.format(' and '.join(ignored))}. It has taken the report, and set a plain alarm"
             raise NodeRefused(400, OLD_NODE, reason, subcode=FAILURE_POSTED if failure else "")
+        if when.cron is not None and when.tz is None:
+            return _with_zone_warning(plan, str(query["tz"]))
         return plan
 
     @contextmanager
@@ -162,6 +164,13 @@ class CheckRequests:
             if is_from_old_node(refused):
                 raise NodeRefused(refused.status, OLD_NODE, _OLD.format(feature)) from None
             raise
+
+
+def _with_zone_warning(plan: Plan, zone: str) -> Plan:
+    from node.client.zone import zone_warning  # slow import
+
+    warnings = [warning for warning in (zone_warning(zone), plan.warning) if warning]
+    return msgspec.structs.replace(plan, warning="; ".join(warnings))
 
 
 def _has_left_out_failure(error: BadOption | NodeRefused) -> bool:

@@ -4,9 +4,13 @@ import os
 import time
 import warnings
 from contextlib import suppress
+from datetime import datetime
+from importlib.resources import files
 from zoneinfo import ZoneInfo
 
 from node.client.request import BadOption
+
+_HALF_YEAR_S = 182 * 86_400
 
 
 def local_zone() -> str:
@@ -20,6 +24,38 @@ def local_zone() -> str:
         return "UTC"
     whose = "this machine's time zone" if given is None else f"the time zone in TZ={given!r}"
     raise BadOption(f"{whose} has no known name; give one, as in --tz Europe/Berlin")
+
+
+def zone_warning(name: str) -> str:
+    """Return why the job may not be started by the zone that `local_zone` has named, or an empty text."""
+    cron_zone = os.environ.get("CRON_TZ")
+    if cron_zone and cron_zone != name:
+        return (
+            f"the schedule is read in {name}, but CRON_TZ is {cron_zone}, which only some crons obey;"
+            f" add --tz {cron_zone} if yours does, and --tz {name} if not"
+        )
+    zone = _packaged_zone(name)
+    now_s = time.time()
+    for time_s in (now_s, now_s + _HALF_YEAR_S):  # two zones may differ only in summer
+        own = datetime.fromtimestamp(time_s).astimezone()
+        if own.astimezone(zone).utcoffset() != own.utcoffset():
+            return (
+                f"the schedule is read in {name}, but this machine's clock goes by {own:%Z (%z)};"
+                " name its zone, as in --tz Europe/Berlin"
+            )
+    return ""
+
+
+def _packaged_zone(name: str) -> ZoneInfo:
+    """Return the zone from the package tzdata, if that has it.
+
+    The system's file may hold another zone: a mount on /etc/localtime replaces the file that it links to.
+    """
+    try:
+        with files("tzdata.zoneinfo").joinpath(name).open("rb") as file:
+            return ZoneInfo.from_file(file)
+    except (ImportError, OSError):
+        return ZoneInfo(name)
 
 
 def _system_zone() -> str | None:

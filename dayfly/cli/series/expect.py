@@ -35,6 +35,19 @@ def _deferred(callback: _Callback, ctx: click.Context, param: click.Parameter, v
         return value
 
 
+def _last_given(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> str | None:
+    """Click callback: return the last value of an option, and warn if that drops another."""
+    if not values:
+        return None
+    last = text_to_send(ctx, param, values[-1])
+    if len(set(values)) > 1:
+        _tell(f"warning: only the last --{param.name} counts, {last!r}; give each schedule a name of its own")
+    return last
+
+
+_schedule_option = partial(click.option, multiple=True, callback=_last_given)
+
+
 class _WithCommand(click.Command):
     """Click drops `--`, and then could not tell TEXT from COMMAND."""
 
@@ -63,33 +76,11 @@ class _WithCommand(click.Command):
 @click.command(cls=_WithCommand)
 @click.argument("name", callback=text_to_send)
 @click.argument("words", nargs=-1, metavar="[TEXT]")
-@click.option(
-    "--within", callback=text_to_send, metavar="TIME", help="When the next report is due, such as 26h."
-)
-@click.option(
-    "--cron",
-    callback=text_to_send,
-    metavar="EXPR",
-    help="When the job starts, such as '30 2 * * 1-5' or @daily.",
-)
-@click.option(
-    "--grace",
-    callback=text_to_send,
-    metavar="TIME",
-    help="With --cron: how long the job may take.  [default: 1h]",
-)
-@click.option(
-    "--tz",
-    callback=text_to_send,
-    metavar="ZONE",
-    help="With --cron: such as Europe/Berlin. Default: your zone.",
-)
-@click.option(
-    "--remind",
-    callback=text_to_send,
-    metavar="TIME|off",
-    help="Repeat the alarm while it is late.  [default: 1d]",
-)
+@_schedule_option("--within", metavar="TIME", help="When the next report is due, such as 26h.")
+@_schedule_option("--cron", metavar="EXPR", help="When the job starts, such as '30 2 * * 1-5' or @daily.")
+@_schedule_option("--grace", metavar="TIME", help="With --cron: how long the job may take.  [default: 1h]")
+@_schedule_option("--tz", metavar="ZONE", help="With --cron: such as Europe/Berlin. Default: your zone.")
+@_schedule_option("--remind", metavar="TIME|off", help="Repeat the alarm while it is late.  [default: 1d]")
 @click.option("--values", is_flag=True, help="Count each value of NAME as a report.")
 @attribute_options
 @click.option("--ttl", callback=text_to_send, metavar="TIME", help="How long the alarm lives, such as 10m.")
@@ -102,13 +93,17 @@ def expect(name: str, words: tuple[str, ...], client: Client, as_json: bool, **d
     dayfly expect backups/nightly --within 26h
     dayfly expect backups/nightly --within 26h --priority high "no backup"
     dayfly expect backups/nightly --cron '30 2 * * 1-5' -- ./backup.sh
+    dayfly expect site/build --within 2h -- sh -c 'cd /srv/site && make'
     dayfly expect home/temp --within 10m --values
 
     The nodes post TEXT if no report comes in time, and the next report says that NAME is back. Each call
     states the whole check, which lasts until: dayfly retract NAME.
 
-    COMMAND runs without a shell. If it fails, the end of its output is posted at once. The exit code is that
-    of COMMAND if it fails. Otherwise it is 0 only if a node has taken the report.
+    COMMAND runs without a shell. Put a line with cd, && or || into sh -c '...', and one with a pipe into
+    bash -o pipefail -c '...'. A crontab needs a backslash before each %, also within quotes.
+
+    If COMMAND fails, the end of its output is posted at once, and the exit code is that of COMMAND. Otherwise
+    it is 0 only if a node has taken the report.
     """
     context = click.get_current_context()
     command: list[str] | None = context.meta.get(_COMMAND)

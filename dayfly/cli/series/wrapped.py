@@ -14,13 +14,15 @@ from contextlib import contextmanager
 from typing import IO, NamedTuple
 
 from dayfly.bridges.scripts import as_script
-from node.inputs.names import plain
-from node.inputs.text import NotText, decode
+from node.inputs.output import CUT, last_bytes, readable
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS, in_foreground
 from node.terminal import EXIT_REFUSED
 
 # With its first line, the failure fits into one notification of 4 KiB.
 TAIL_BYTES_MAX = 2_048
+# More is kept of each stream, because colours and progress bars take room until they are removed. The number
+# is even, so that UTF-16 is cut between two units.
+_RAW_BYTES_MAX = 32_768
 
 # A background process of the command can hold the pipes open for ever. It gets this long, and this much
 # output, which is more than both pipes can hold.
@@ -32,8 +34,13 @@ _POLL_S = 0.05
 EXIT_CANNOT_RUN, EXIT_NOT_FOUND, EXIT_SIGNAL_BASE = 126, 127, 128
 
 _KEYBOARD_SIGNALS = (signal.SIGINT, *QUIT_SIGNALS)
-_CUT = "…"
-_ANSI = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+
+# An assignment, a line in quotes, or a word that a shell carries out itself.
+_SHELL_SYNTAX = re.compile(
+    r"\w+=.*|.*[\s;&|<>(){}$`~].*"
+    r"|[!.:]|\[\[|case|cd|command|eval|exec|export|for|if|set|source|time|trap|ulimit|umask|unset|until|while",
+    re.DOTALL,
+)
 
 
 class Outcome(NamedTuple):
@@ -54,8 +61,7 @@ def run(command: Sequence[str]) -> Outcome:
             except OSError as error:
                 child = _start(as_script(words, error))
         except OSError as error:
-            code = EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
-            return Outcome(code, f"cannot run {command[0]!r}: {error.strerror or error}", is_own=True)
+            return _not_started(command[0], error)
         children.append(child)
         for number in early:
             child.send_signal(number)
@@ -72,6 +78,15 @@ def run(command: Sequence[str]) -> Outcome:
         return Outcome(EXIT_SIGNAL_BASE - code, f"signal {-code} ({signal.strsignal(-code)})", tail.text())
     # Windows has unsigned exit codes, but `sys.exit` takes a signed one.
     return Outcome(code - (code >> 31 << 32), f"exit code {code}" if code else "", tail.text())
+
+
+def _not_started(program: str, error: OSError) -> Outcome:
+    reason = f"cannot run {program!r}: {error.strerror or error}"
+    # `.` is found, but is a folder.
+    if os.name == "posix" and _SHELL_SYNTAX.fullmatch(program) and not os.path.isfile(program):
+        reason += "; if this needs a shell, write -- sh -c 'THE WHOLE LINE'"
+    code = EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
+    return Outcome(code, reason, is_own=True)
 
 
 def _start(words: Sequence[str]) -> "subprocess.Popen[bytes]":
@@ -104,38 +119,34 @@ def _forwarding_signals() -> Generator[tuple[list["subprocess.Popen[bytes]"], li
 
 
 class _Tail:
-    """The streams are kept apart: their order is lost in two pipes, so output can overtake the last error."""
+    """The end of a command's output.
+
+    The streams are kept apart: their order is lost in two pipes, so output could overtake the last error.
+    """
 
     def __init__(self) -> None:
-        self._ends = {False: b"", True: b""}
+        self._out = b""
+        self._error = b""
 
     def add(self, data: bytes, is_error: bool) -> None:
-        self._ends[is_error] = (self._ends[is_error] + data)[-TAIL_BYTES_MAX - 1 :]
+        if is_error:
+            self._error = (self._error + data)[-_RAW_BYTES_MAX:]
+        else:
+            self._out = (self._out + data)[-_RAW_BYTES_MAX:]
 
     def text(self) -> str:
-        """Standard output, then standard error. Each gets half of the room, and what the other leaves."""
-        out, error = map(_readable, self._ends.values())
+        """Return standard output, then standard error. Each gets at least half of the room."""
+        out = _text_of(self._out)
         room = TAIL_BYTES_MAX - 1
-        error = _last(error, max(room // 2, room - len(out.encode())))
-        return f"{_last(out, room - len(error.encode()))}\n{error}".strip()
+        error = last_bytes(_text_of(self._error), max(room // 2, room - len(out.encode())))
+        out = last_bytes(out, room - len(error.encode()))
+        return f"{out}\n{error}".strip()
 
 
-def _readable(data: bytes) -> str:
-    if is_cut := len(data) > TAIL_BYTES_MAX:
-        data = data[1:].lstrip(bytes(range(0x80, 0xC0)))  # the rest of a UTF-8 sequence
-    try:
-        text = decode(data)
-    except NotText:
-        text = data.decode(errors="replace")
-    # A progress bar redraws its line after a carriage return.
-    lines = [line.rstrip("\r").rpartition("\r")[2] for line in _ANSI.sub("", text).split("\n")]
-    return _CUT * is_cut + "\n".join(plain(line.expandtabs()) for line in lines).strip()
-
-
-def _last(text: str, bytes_max: int) -> str:
-    if len(data := text.encode()) <= bytes_max:
-        return text
-    return _CUT + data[len(_CUT.encode()) - bytes_max :].decode(errors="ignore")
+def _text_of(end: bytes) -> str:
+    if len(end) < _RAW_BYTES_MAX:
+        return readable(end)
+    return CUT + readable(end)
 
 
 class _Pump(threading.Thread):
