@@ -4,6 +4,7 @@ Only addresses and paths are replaced. `sudo` and `ssh` are small scripts.
 """
 
 import re
+import shutil
 import subprocess
 
 import pytest
@@ -15,7 +16,7 @@ from tests.processes import ROOT, free_port
 pytestmark = pytest.mark.heavy
 
 PAGE = (ROOT / "docs" / "checks.md").read_text()
-SERVICE, TIMER = re.findall(r"^```ini\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+SERVICE, TIMER, STOP_POST = re.findall(r"^```ini\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
 
 
 def service_as_a_command(machine, first_port):
@@ -40,6 +41,8 @@ def test_the_page(tmp_path):
         pi.add_program("sudo", '"$@"')
         pi.add_program("ssh", 'shift; "$@"')
         pi.add_program("backup", "true")
+        (pi.home / "site").mkdir()
+        (pi.home / "site" / "build").symlink_to(shutil.which("true"))
         client = pi.client()
 
         def check(name):
@@ -48,6 +51,7 @@ def test_the_page(tmp_path):
         assert "no backup" in page.run("'no backup'")
         page.run("-- backup")
         assert check("backups/nightly").cron == "30 2 * * *"
+        assert check("site/build").state == "up"
         page.run("reports/weekdays")
         assert check("reports/weekdays").tz == "Europe/Berlin"
         assert check("db/weekly").remind_ms == 4 * 3_600_000
@@ -81,7 +85,8 @@ def test_the_page(tmp_path):
 
 def test_systemd_accepts_the_units(tmp_path):
     need("systemd-analyze")
-    (tmp_path / "backup.service").write_text(SERVICE.replace("/usr/local/bin/dayfly", "/bin/true"))
+    service = SERVICE.replace("/usr/local/bin/dayfly", "/bin/true") + STOP_POST
+    (tmp_path / "backup.service").write_text(service)
     (tmp_path / "backup.timer").write_text(TIMER)
     checked = subprocess.run(
         ["systemd-analyze", "verify", *tmp_path.glob("backup.*")], capture_output=True, text=True
