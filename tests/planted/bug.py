@@ -1,5 +1,8 @@
 """Mutation testing by hand: a bug patches the product during one test, and its catcher, an existing test or a
 few seeds of the simulator, must then fail.
+
+A bug goes in by a seam: a public method, function or constant. A private name would tie it to the inside of
+the code. A rule that has no seam needs no bug if a table of cases covers it.
 """
 
 from collections.abc import Awaitable, Callable

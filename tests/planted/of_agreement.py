@@ -6,7 +6,8 @@ from functools import reduce
 
 import pytest
 
-from cluster.protocol.engine_io import Effect, Now
+from cluster.engine.engine import Engine
+from cluster.protocol.engine_io import LinkUp
 from cluster.protocol.items import Items
 from cluster.sync import negentropy, reconciliation
 from cluster.sync.catch_up import CatchUp
@@ -61,26 +62,23 @@ def window_without_margin(patch: pytest.MonkeyPatch) -> None:
 
 
 def no_repair(patch: pytest.MonkeyPatch) -> None:
-    """Never start a reconciliation, even if pings show a difference."""
-
-    def start(self: Reconciliation, peer: bytes, now: Now, *, joining: bool) -> list[Effect]:
-        return []
-
-    patch.setattr(Reconciliation, "_start", start)
+    """Start no reconciliation when pings show a difference."""
+    patch.setattr(Reconciliation, "differs", lambda self, peer, now, *, ours: [])
 
 
 def only_the_smaller_side_catches_up(patch):
     """Let a starting node wait only for peers that hold more records than it does."""
-    link_up = CatchUp.link_up
-    patch.setattr(
-        CatchUp, "link_up", lambda self, e: link_up(self, e) if e.ours.records < e.hello.records else None
-    )
-    join = Reconciliation.join
-    patch.setattr(
-        Reconciliation,
-        "join",
-        lambda self, peer, count, now: join(self, peer, count, now) if len(self._holdings) < count else [],
-    )
+    handle, link_up, join = Engine.handle, CatchUp.link_up, Reconciliation.join
+    has_enough = False
+
+    def compare_counts(self, event, now):
+        nonlocal has_enough
+        has_enough = isinstance(event, LinkUp) and event.ours.records >= event.hello.records
+        return handle(self, event, now)
+
+    patch.setattr(Engine, "handle", compare_counts)
+    patch.setattr(CatchUp, "link_up", lambda *arguments: None if has_enough else link_up(*arguments))
+    patch.setattr(Reconciliation, "join", lambda *arguments: [] if has_enough else join(*arguments))
 
 
 def gone_is_ignored(patch):

@@ -3,21 +3,25 @@
 import pytest
 
 from cluster.files.swarm import Swarm
-from storage.files import Blob
 from tests.planted.bug import Bug, case
 from tests.sim import test_swarm
-from tests.storage.files import test_blob
 
 SWARM_SEEDS = case(test_swarm.test_all_nodes_get_all_chunks_that_survive)
 
 
-def unchecked_chunks(patch: pytest.MonkeyPatch) -> None:
-    """Accept any bytes as a chunk."""
+def served_chunks_stay_unsent(patch: pytest.MonkeyPatch) -> None:
+    """Do not note that a chunk was given out."""
+    serve = Swarm.serve
 
-    def matches(self: Blob, number: int, data: bytes) -> bool:
-        return True
+    def serve_and_forget(self: Swarm, content: bytes, number: int) -> int | None:
+        if content not in self.files:
+            return None
+        unsent = self.files[content].unsent
+        served = serve(self, content, number)
+        self.files[content].unsent = unsent
+        return served
 
-    patch.setattr(Blob, "_matches", matches)
+    patch.setattr(Swarm, "serve", serve_and_forget)
 
 
 def _nothing(*arguments: object, **named: object) -> None:
@@ -26,15 +30,9 @@ def _nothing(*arguments: object, **named: object) -> None:
 
 BUGS = (
     Bug(
-        "unchecked chunks",
-        "a node stores a chunk that does not match its hash",
-        unchecked_chunks,
-        case(test_blob.test_a_wrong_chunk_is_not_written),
-    ),
-    Bug(
         "the same chunk for everybody",
         "the origin of a file forgets which chunks it has given out",
-        lambda patch: patch.setattr(Swarm, "_sent", _nothing),
+        served_chunks_stay_unsent,
         SWARM_SEEDS,
         "given out twice",
     ),

@@ -2,33 +2,15 @@
 
 import pytest
 
-from cluster.broadcast.dissemination import Dissemination
 from cluster.engine.engine import Engine
-from cluster.membership.candidates import Candidates
 from cluster.membership.member_list import MemberList
 from cluster.membership.peers import Membership
 from cluster.protocol import engine_io as io
 from cluster.protocol.engine_io import Effect, Input, Now
-from cluster.protocol.messages import Hello, Ping
+from cluster.protocol.messages import FACTS, Hello, IHave, Ping
 from tests.cluster.engine import test_mesh as mesh
 from tests.cluster.membership import test_membership as membership
 from tests.planted.bug import PARTIAL, SEEDS, Bug, case
-
-# Number of attempts after which the planted bug gives up.
-TRIES = 5
-
-
-def redial_gives_up(patch: pytest.MonkeyPatch) -> None:
-    """Stop connecting to an address after a few failed attempts."""
-    dial_failed = Candidates.dial_failed
-
-    def give_up(self: Candidates, event: io.DialFailed, now: Now) -> None:
-        dial_failed(self, event, now)
-        candidate = self._known.get(event.address)
-        if candidate is not None and candidate.attempts >= TRIES:
-            candidate.next_s = now.s + 10**9
-
-    patch.setattr(Candidates, "dial_failed", give_up)
 
 
 def each_keeps_its_own(patch: pytest.MonkeyPatch) -> None:
@@ -104,20 +86,22 @@ def the_dead_stay_members(patch: pytest.MonkeyPatch) -> None:
 
 
 def facts_are_for_the_next_only(patch: pytest.MonkeyPatch) -> None:
-    """Accept news about members, but do not pass it on."""
-    pass_on = Dissemination._pass_on
+    """Accept news about members, but neither push nor announce it to other peers."""
+    handle = Engine.handle
 
-    def keep_facts(
-        self: Dissemination,
-        origin: bytes,
-        source: bytes,
-        digests: list[bytes],
-        now: Now,
-    ) -> list[Effect]:
-        others = [d for d in digests if not self._members.has(d)]
-        return pass_on(self, origin, source, others, now) if others else []
+    def passes_news_on(engine: Engine, event: Input, effect: Effect) -> bool:
+        if isinstance(effect, io.PushRecords):
+            return isinstance(event, io.RecordsReceived) and engine.members.has(effect.digests[0])
+        return (
+            isinstance(effect, io.Send)
+            and isinstance(effect.message, IHave)
+            and effect.message.origin == FACTS
+        )
 
-    patch.setattr(Dissemination, "_pass_on", keep_facts)
+    def keep_facts(self: Engine, event: Input, now: Now) -> list[Effect]:
+        return [effect for effect in handle(self, event, now) if not passes_news_on(self, event, effect)]
+
+    patch.setattr(Engine, "handle", keep_facts)
 
 
 def ready_at_once(patch: pytest.MonkeyPatch) -> None:
@@ -126,12 +110,6 @@ def ready_at_once(patch: pytest.MonkeyPatch) -> None:
 
 
 BUGS = (
-    Bug(
-        "too few attempts to connect",
-        "after five failed attempts a node never tries to connect to a lost peer again",
-        redial_gives_up,
-        case(membership.test_a_join_address_is_dialled_for_ever_with_growing_pauses),
-    ),
     Bug(
         "no common choice of a connection",
         "if two nodes connect to each other at the same time, each keeps only its own connection",

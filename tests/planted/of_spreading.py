@@ -5,21 +5,18 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from cluster.broadcast import origin_watch
+from cluster.broadcast import dissemination, origin_watch
 from cluster.broadcast.dissemination import Dissemination
 from cluster.broadcast.pull import Pull
 from cluster.engine.engine import Engine
 from cluster.links import outbox
-from cluster.links.outbox import Outbox
 from cluster.protocol import codec
 from cluster.protocol import engine_io as io
-from cluster.protocol.codec import batches, encode_push
+from cluster.protocol.codec import encode_push
 from cluster.protocol.engine_io import Effect, Input, Now
-from cluster.service import ClusterService
 from tests.cluster.broadcast import test_mesh_repair as repair
 from tests.cluster.broadcast import test_pull as pull_tests
 from tests.cluster.engine import test_mesh as mesh
-from tests.cluster.links import test_fan_out as fan_out
 from tests.cluster.links import test_outbox as outbox_tests
 from tests.planted.bug import Bug, case
 from tests.sim import test_repair as sim_repair
@@ -36,20 +33,6 @@ def no_relay_after_a_duplicate(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Dissemination, "received", tell_nobody)
 
 
-def wait_in_the_fan_out(patch: pytest.MonkeyPatch) -> None:
-    """Stop at the first peer with a full queue, as a loop does that waits for this peer."""
-
-    def push(self: ClusterService, effect: io.PushRecords) -> None:
-        for batch in batches(self._replica.lookup(effect.digests)):
-            frame = encode_push(batch, effect.origin)
-            for peer in effect.peers:
-                link = self.links.get(peer)
-                if link is not None and not link.push(frame, len(batch)):
-                    break
-
-    patch.setattr(ClusterService, "_push", push)
-
-
 def loop_variable_batch(patch: pytest.MonkeyPatch) -> None:
     """Replace every record of a batch by the last one. This happens if code stores a reference to a loop
     variable."""
@@ -59,15 +42,6 @@ def loop_variable_batch(patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(codec, "encode_push", last_of_all)
     patch.setattr(outbox, "encode_push", last_of_all)
-
-
-def unbounded_missing_table(patch: pytest.MonkeyPatch) -> None:
-    """Remember all announced records, without a limit."""
-
-    def endless(pull: Pull, share: bytes) -> int:
-        return 10**9
-
-    patch.setattr(Pull, "_free_slots", endless)
 
 
 def outbox_beyond_its_bound(patch: pytest.MonkeyPatch) -> None:
@@ -105,24 +79,8 @@ def silence_is_trusted(patch: pytest.MonkeyPatch) -> None:
 
 
 def every_mesh_is_full(patch: pytest.MonkeyPatch) -> None:
-    """Assume that an origin has links to all our peers."""
-
-    def sum_mesh(self: Dissemination) -> None:
-        self._mesh = 1
-
-    patch.setattr(Dissemination, "_sum_mesh", sum_mesh)
-
-
-def bulk_first(patch: pytest.MonkeyPatch) -> None:
-    """Send requested old records before everything else."""
-    next_write = Outbox.next_write
-
-    def catch_up_first(self: Outbox) -> bytes:
-        while self.gather():
-            pass
-        return b"".join(self._gathered()) or next_write(self)
-
-    patch.setattr(Outbox, "next_write", catch_up_first)
+    """Give every set of peers the same checksum, so that an origin seems to have links to all our peers."""
+    patch.setattr(dissemination, "crc32", lambda peers: 1)
 
 
 BUGS = (
@@ -133,22 +91,10 @@ BUGS = (
         case(repair.test_new_records_in_a_frame_with_a_duplicate_are_announced),
     ),
     Bug(
-        "waiting for a slow peer",
-        "a peer with a full queue delays all peers after it",
-        wait_in_the_fan_out,
-        case(fan_out.test_a_peer_with_a_full_outbox_does_not_delay_others),
-    ),
-    Bug(
         "a batch of equal records",
         "every record of a batch is replaced by the last one",
         loop_variable_batch,
         case(outbox_tests.test_requested_records_are_sent_completely_and_in_order),
-    ),
-    Bug(
-        "unlimited announcements",
-        "a peer can announce records until the memory is full",
-        unbounded_missing_table,
-        case(pull_tests.test_the_list_of_missing_records_is_limited),
     ),
     Bug(
         "an outbox over its limit",
@@ -185,11 +131,5 @@ BUGS = (
         "records are not announced although their origin lacks a link",
         every_mesh_is_full,
         case(sim_repair.test_records_go_around_a_one_way_cut),
-    ),
-    Bug(
-        "old records first",
-        "pings and new records wait until a peer has caught up",
-        bulk_first,
-        case(outbox_tests.test_new_records_are_sent_before_requested_ones),
     ),
 )
