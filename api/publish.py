@@ -160,7 +160,7 @@ async def schedule(
     wait: Wait | None = None,
     failure: str = "",
     report_id: str | None = None,
-    lasting: Schedule | None = None,
+    check_schedule: Schedule | None = None,
 ) -> Planned:
     """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
     if (grant := CURRENT_GRANT.get(None)) is not None:
@@ -169,7 +169,9 @@ async def schedule(
     if posted.id is not None:  # else the planner makes one for the name
         permitted(node, posted)
     return await _plan(
-        node, lambda: node.plans.schedule(name, posted, due_ms, back, failure, report_id, lasting), wait
+        node,
+        lambda: node.plans.schedule(name, posted, due_ms, back, failure, report_id, check_schedule),
+        wait,
     )
 
 

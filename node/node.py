@@ -24,6 +24,7 @@ from cluster.service import ClusterService
 from cluster.sync.negentropy import fingerprint
 from eventbus import EventBus, RecordExpired
 from node.admission import Admission, PostedRecord, Submission, is_hidden, is_reserved
+from node.checks.checks import Checks
 from node.data.clock_watch import ClockWatch
 from node.data.commits import Commits
 from node.data.saved_name import name_of_host, saved_name
@@ -41,6 +42,7 @@ from node.new_name import new_name
 from node.notify.driver import run_forwarder, url_error
 from node.notify.forwarder import Forwarder
 from node.notify.line import Parts
+from node.plans.index import PlanIndex
 from node.replica import StoreReplica
 from node.scheduling.driver import run_scheduler
 from node.scheduling.planner import Planner
@@ -128,7 +130,9 @@ class Node(StoreReplica):
         admission = Admission(store, self._chain, self.bus, config.ttl_ms, lambda: self.cluster.old_peer)
         # Hot path: each record reads the wall clock more than once, and rarely needs the monotonic one.
         super().__init__(store, admission, _wall_ms if clock is system_clock else lambda: clock().wall_ms)
-        self.series = Values(store, self.bus, admission, self.wall_ms)
+        self.series = Values(
+            store, self.bus, admission, self.wall_ms, lambda name: self.checks.takes_values(name)
+        )
         self._candidates = candidates_of(store)
         self._durability = durability_of(store)
         self._clock = clock
@@ -145,8 +149,9 @@ class Node(StoreReplica):
         if data_dir is not None:
             self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
             self.cluster.registry.use_disk(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
-        self.plans = self._make_planner()
-        self.checks = self.plans.scheduler.checks
+        registry, index = self.cluster.registry, PlanIndex()
+        self.checks: Checks = Checks(registry.table, registry.write, index, admission, config.ttl_ms)
+        self.plans = self._make_planner(index)
         parts = Parts(self.id.hex(), self.name, config.cluster, store, admission, self.checks, config.ttl_ms)
         self.forwarder = Forwarder(self.cluster.registry.table, parts, url_error)
         self.cluster.on_link_up = self._saved_peers.linked.notify
@@ -163,14 +168,23 @@ class Node(StoreReplica):
         self.videos = Videos(config, self._store, self.admission, self.uploads, self.cluster, clock)
         self.files.on_record, self.files.on_whole = self.videos.note, self.videos.notify
 
-    def _make_planner(self) -> Planner:
-        """Call this after the registry is loaded."""
-        store, registry = self._store, self.cluster.registry
+    def _make_planner(self, index: PlanIndex) -> Planner:
+        """Return the planner, with its scheduler. Call this after the registry is loaded."""
         expired = () if self._durability is None else self._durability.report.take_expired_plans()
-        parts = store, self.bus, self.admission, self.series, self.config.ttl_ms, self.wall_ms
-        scheduler = Scheduler(*parts, expired, registry.table, registry.write)
-        registry.listeners.append(scheduler.on_entries)
-        return Planner(scheduler, store, self.admission, self.series, self.wall_ms)
+        scheduler = Scheduler(
+            self._store,
+            self.bus,
+            self.admission,
+            self.series,
+            index,
+            self.checks,
+            self.config.ttl_ms,
+            self.wall_ms,
+            expired,
+        )
+        self.admission.filter_incoming = scheduler.tracker.filter_incoming
+        self.cluster.registry.listeners.append(scheduler.tracker.on_entries)
+        return Planner(scheduler, self._store, self.admission, self.series, self.wall_ms)
 
     def now(self) -> Now:
         return self._clock()

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from api.access.grant import Grant
 from cluster.engine.contacts import WAKING_S
-from node.checks.checks import Status
+from node.checks.state import Status
 from node.client.notify_messages import RuleView, SenderView, WarningView
 from node.inputs.priority import priority_level
 from node.members.notices import series_name

@@ -15,7 +15,7 @@ from prometheus_client.registry import Collector
 
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
 from api.statistics import ServerStatistics, UpstreamStatistics
-from node.checks.checks import State
+from node.checks.state import State
 from node.logs import log_output
 from node.media.views import JOB_STATES
 from node.node import Node

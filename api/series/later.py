@@ -63,7 +63,10 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
 
 async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> Response:
     back, failure = query.get("back", back_text(name) if implies_back(query) else None), query.get("failure")
-    (due_ms, lasting), wait = _timing(query, node.wall_ms(), is_report=back is not None), requested_wait()
+    (due_ms, check_schedule), wait = (
+        _timing(query, node.wall_ms(), is_report=back is not None),
+        requested_wait(),
+    )
     if back is not None and not back.strip():
         raise Problem("empty-field", "`back` is empty; write the text for a late report, or leave it out")
     if failure is not None and not (back and failure.strip()):
@@ -75,14 +78,16 @@ async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> 
             report_id, posted = as_value(name, posted, node.wall_ms()).id, replace(posted, id=None)
         posted = as_value(name, posted, due_ms)
     may_repeat = node.get((report_id if failure else posted.id) or "") is not None
-    made = await schedule(node, name, posted, due_ms, back or "", wait, failure or "", report_id, lasting)
+    made = await schedule(
+        node, name, posted, due_ms, back or "", wait, failure or "", report_id, check_schedule
+    )
     shown, status = plan_view(made.plan), node.checks.status(name, node.wall_ms())
     check = check_view(status) if back and status else None
     if not current_grant().may_read(name):
         if may_repeat:
             shown = _as_requested(node, made.plan, posted, due_ms, report_id if failure else None)
-        if check and lasting:
-            own = msgspec.structs.asdict(lasting)
+        if check and check_schedule:
+            own = msgspec.structs.asdict(check_schedule)
             check = replace(check, **own, last_report=shown.planned, due_at=shown.due_at, results=[])
     reserved = current_app.extensions["topic_paths"].reserved
     notes = warning_of([made.warning, unheard_warning(name, made.plan.id, reserved) if back else ""])
@@ -168,8 +173,8 @@ def _timing(query: Query, now_ms: int, *, is_report: bool) -> tuple[int, Schedul
         )
     ((name, text),) = delays
     if name == "cron":
-        lasting = requested_schedule(query, None)
-        return lasting.due_ms(now_ms), lasting
+        check_schedule = requested_schedule(query, None)
+        return check_schedule.due_ms(now_ms), check_schedule
     try:
         due_ms = future_ms(text, now_ms)
     except ValueError as error:

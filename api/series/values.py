@@ -110,7 +110,7 @@ async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int,
     await require_ready(node)  # or values that have not arrived yet would stay
     values, plan_ids = (
         [v.id for v in node.series.history(name)[::-1]],
-        node.plans.scheduler.plan_records.ids(name),
+        node.plans.scheduler.tracker.records.ids(name),
     )
     has_plan, stored = node.plans.get(name) is not None, list[Record]()
     with begin_wait(node, len(values) + len(plan_ids) + 1, wait) as waiter:

@@ -5,7 +5,7 @@ from typing import Literal
 import msgspec
 
 from api.feeds.encodings import RecordView
-from node.checks.checks import State, Status
+from node.checks.state import State, Status
 from node.plans.plan import Plan
 from node.reach import Reach
 

@@ -14,7 +14,7 @@ from cluster.registry.machines import ABSENCE, NOTICE
 from cluster.registry.table import read_value
 from cluster.status import PeerView
 from node.capacity import is_store_full
-from node.checks import checks
+from node.checks import state as check_state
 from node.client.notify_messages import RuleView, WarningView
 from node.client.status import CheckStatus, DestinationStatus, MachineStatus, Status
 from node.json_lines import encode_line
@@ -44,7 +44,7 @@ class Board:
         self._node = node
         self._version: object = None
         self._valid_ms = range(0)
-        self._statuses: list[checks.Status] = []
+        self._statuses: list[check_state.Status] = []
         self._failures: dict[str, str] = {}  # by the name of each failed check
         self._checks: list[CheckStatus] = []
         self._left_ms: dict[str, int] = {}  # by node id

@@ -1,27 +1,33 @@
 """Checks: names that must report in time, until somebody retracts them (docs/decisions/0023).
 
-A report is a plan with `expects` (`node.series`). Plans expire, so the registry holds what must last:
+A report is a plan with `expects` (`node.plans`). Plans expire, so the registry holds what must last:
 
     check/NAME   the definition, written only when it changes
     report/NAME  the newest report and the last results, which each node derives from the plans
-    rung/NAME    the last alarm or reminder, written by the node that stores it
+    rung/NAME    the last alert, written by the node that stores it. An alert is an alarm or a reminder.
     pause/NAME   the end of a pause, also for a prefix
 
-These facts race, so each has a key of its own: no report can undo a pause or a retraction. The state of a
-check is the first that applies of `paused`, `late`, `failed` and `up`.
+These facts race, so each has a key of its own: no report can undo a pause or a retraction.
 
 Invariants:
 
-1. For a defined name, these entries alone decide when to ring. Other plans and values cannot disarm it.
+1. For a defined name, these entries alone decide when an alert fires. No other post can disarm it.
 2. A check ends only by tombstones. Unless a client has asked for just that, a notice says so.
 3. Under a tombstone, no plan fires that was made under a definition.
-4. An alarm or a reminder follows from the entries and its time stamp. Nodes that ring together make one
-   record, and a node that has only the entry `rung` makes that record again.
+4. An alert follows from the entries and its time stamp. Nodes that fire together make one record, and a node
+   that has only the entry of the last alert makes that record again.
 5. An alarm is never too old to be stored: its time stamp moves forward in steps.
 
-A plan without a definition, as an earlier release makes it, is left to the scheduler. It is shown as a check,
-and its next report defines it. So does the scheduler, if the alarm is due but paused or too old to be stored.
+Each question has one module:
 
-`entries` is the format, `schedule` computes due times, `ringing` time stamps, and `messages` the records.
-`checks` follows entries and plans, and rings when the scheduler lets it.
+    state           Is a check paused, late, failed or up?
+    alarms          When does an alarm or a reminder fire?
+    recovery        When is a recovery posted?
+    schedule        When is the next report due?
+    alert_schedule  Which time stamp does an alert get?
+    messages        Which records does a check post?
+    legacy          What becomes of a report that has no definition, as earlier releases make it?
+
+`entries` is the format, and `checks` reads and writes it. Nothing here does I/O or reads a clock;
+`node.scheduling` calls it.
 """

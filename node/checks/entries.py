@@ -6,9 +6,13 @@ from msgspec import Struct
 
 from cluster.registry.machines import TimeMs
 from node.checks.schedule import Schedule
+from node.plans.plan import Plan
+from validator import FUTURE_MS_MAX
+from validator.series import FAILED_TAG, member, tags_in
 
+# The kinds of entries. That of reports is in `cluster.registry.table`, which does not flood them.
 CHECK: Final = "check"
-RUNG: Final = "rung"
+LAST_ALERT: Final = "rung"
 PAUSE: Final = "pause"
 
 # A node refuses to add more checks, and more pauses.
@@ -17,7 +21,7 @@ RESULTS_MAX: Final = 10
 
 
 class Check(Struct, frozen=True):
-    """`raw` and `attributes` are those of the alarm. `back` is the text of a recovery."""
+    """The definition of a check. `raw` and `attributes` are its alarm's, and `back` is its recovery."""
 
     schedule: Schedule
     raw: str
@@ -44,10 +48,10 @@ class Report(Struct, frozen=True):
         return bool(self.results) and self.results[-1][1] == "failed"
 
 
-class Rung(Struct, frozen=True):
-    """The last record that was stored because the report at `planned` had no successor in time.
+class LastAlert(Struct, frozen=True):
+    """The last alarm or reminder that was stored because the report at `planned` had no successor in time.
 
-    It stands for all reminders up to `until`, so that an outage ends with one ring.
+    It stands for all reminders up to `until`, so that an outage ends with one alert.
     """
 
     until: TimeMs
@@ -59,3 +63,20 @@ class Rung(Struct, frozen=True):
 class Pause(Struct, frozen=True):
     since: TimeMs
     until: TimeMs
+
+
+def report_of(plan: Plan, previous: Report | None) -> Report:
+    """Return the report in a plan. Its result is added to those of the previous report."""
+    attributes = plan.attributes
+    results = [] if previous is None else list(previous.results)
+    results.append((plan.planned, "failed" if FAILED_TAG in tags_in(attributes) else "ok"))
+    series = attributes.get("series")
+    if not series:
+        # A plan whose alarm is sent has lost its label, but the id still ends with the token.
+        _, series = member(plan.name, plan.id.rpartition("~")[2][-32:])
+    return Report(plan.planned, plan.since, plan.gap, plan.due_at, plan.id, series, results[-RESULTS_MAX:])
+
+
+def is_from_the_future(time_ms: int, wall_ms: int) -> bool:
+    """Return whether a stored time lies so far ahead that no clock which nodes tolerate can have given it."""
+    return time_ms > wall_ms + 2 * FUTURE_MS_MAX

@@ -20,8 +20,10 @@ from validator.series import (
 
 
 def alarm_text(name: str, within_ms: int = 0) -> str:
-    """The text for a check that no client has given one."""
-    return f"{name} has not reported" + (f" for {rough_duration_text(within_ms)}" if within_ms else "")
+    """Return the text of the alarm, for a check whose client has given none."""
+    if within_ms:
+        return f"{name} has not reported for {rough_duration_text(within_ms)}"
+    return f"{name} has not reported"
 
 
 def back_text(name: str) -> str:
@@ -29,10 +31,12 @@ def back_text(name: str) -> str:
 
 
 def token_of(*parts: object) -> str:
+    """Return the end of an id, which is the same for the same parts."""
     return sha256(" ".join(map(str, parts)).encode(errors="replace")).hexdigest()[:16]
 
 
 def tagged(attributes: Mapping[str, str], *tags: str) -> dict[str, str]:
+    """Return the attributes with those of these tags added that they lack."""
     held = tags_in(attributes)
     return {**attributes, "tags": ",".join([*held, *(tag for tag in tags if tag not in held)])}
 
@@ -41,7 +45,9 @@ def own_attributes(attributes: Mapping[str, str]) -> dict[str, str]:
     """Return the attributes of an alarm without those that differ from one report to the next."""
     kept = {name: value for name, value in attributes.items() if name not in ("planned", "series", "tags")}
     tags = ",".join(tag for tag in tags_in(attributes) if tag not in (MISSING_TAG, FAILED_TAG))
-    return kept | {"tags": tags} if tags else kept
+    if tags:
+        kept["tags"] = tags
+    return kept
 
 
 def plan_of(name: str, check: Check, report: Report) -> Plan:
@@ -67,10 +73,16 @@ def recovery(name: str, check: Check, time_stamp: int) -> Draft:
 
 
 def ended(name: str, text: str, wall_ms: int) -> Draft:
-    """It is no member of the series, because it would hide the value or replace the message for later."""
+    """Return the notice that a check has ended.
+
+    It is no member of the series, because it would hide the value or replace the message for later.
+    """
     return Draft(id_under(name, token_of(wall_ms, name)), text, join_label({"tags": ENDED_TAG}), wall_ms)
 
 
 def _label(check: Check, report: Report, series: str, *tags: str) -> str:
-    attributes = tagged(check.attributes, MISSING_TAG, *[FAILED_TAG] * report.has_failed, *tags)
+    attributes = tagged(check.attributes, MISSING_TAG)
+    if report.has_failed:
+        attributes = tagged(attributes, FAILED_TAG)
+    attributes = tagged(attributes, *tags)
     return join_label(attributes | {"planned": str(report.planned), "series": series})

@@ -11,21 +11,27 @@ class Pauses:
 
     def over(self, name: str, wall_ms: int) -> dict[str, Pause]:
         """Return the pauses that hold for this name now, by their own names."""
-        if not (entries := self._table.of_kind(PAUSE)):
+        entries = self._table.of_kind(PAUSE)
+        if not entries:
             return {}
-        names = [name[: at + 1] for at, char in enumerate(name) if char == "/"] + [name]
-        found = {each: read_value(entries.get(each), Pause) for each in names}
-        return {each: pause for each, pause in found.items() if pause and pause.until > wall_ms}
+        prefixes = [name[: at + 1] for at, char in enumerate(name) if char == "/"]
+        pauses = {each: read_value(entries.get(each), Pause) for each in (*prefixes, name)}
+        return {each: pause for each, pause in pauses.items() if pause and pause.until > wall_ms}
+
+    def since(self, name: str, wall_ms: int) -> int | None:
+        """Return when the name's first pause began, or None if it is not paused."""
+        return min((pause.since for pause in self.over(name, wall_ms).values()), default=None)
 
     def until(self, name: str, wall_ms: int) -> int:
         """Return when the name's last pause ends, or 0 if it is not paused."""
         return max((pause.until for pause in self.over(name, wall_ms).values()), default=0)
 
     def active(self, wall_ms: int) -> dict[str, Pause]:
+        """Return all pauses that hold now, by name."""
         return {name: pause for name, pause in self._all().items() if pause.until > wall_ms}
 
     def to_pause(self, name: str, until_ms: int, wall_ms: int) -> list[RegistryEntry]:
-        """Return the entries to write. The last is the pause, and the others delete those that are over."""
+        """Return the entries to write for a pause: its own, and tombstones for the pauses that are over."""
         # The least version that deletes a pause loses against a renewal that this node has not heard of.
         over = [
             self._table.tombstone(f"{PAUSE}/{each}", 0)
@@ -42,9 +48,16 @@ class Pauses:
         return [self._table.tombstone(f"{PAUSE}/{each}", wall_ms) for each in names]
 
     def _all(self) -> dict[str, Pause]:
-        entries = self._table.of_kind(PAUSE).items()
-        return {name: pause for name, entry in entries if (pause := read_value(entry, Pause))}
+        pauses = {name: read_value(entry, Pause) for name, entry in self._table.of_kind(PAUSE).items()}
+        return {name: pause for name, pause in pauses.items() if pause is not None}
+
+
+def is_prefix(name: str) -> bool:
+    return name.endswith("/")
 
 
 def covers(paused: str, name: str) -> bool:
-    return name.startswith(paused) if paused.endswith("/") else name == paused
+    """Return whether a pause of `paused` holds for `name`."""
+    if is_prefix(paused):
+        return name.startswith(paused)
+    return name == paused

@@ -1,8 +1,8 @@
-"""Series of records: the current value of each name, and plans for later (docs/decisions/0020).
+"""Plans: messages for later, and the reports of checks (docs/decisions/0020).
 
-A *series* is the records that share a name; the one with the highest rank is its current value. A *plan* is a
-hidden record that holds a finished message and its due time. An alarm for a missing report is a plan that
-each report replaces. There is no leader: every node keeps the newest plan of each name, and fires it.
+A *plan* is a hidden record that holds a finished message and its due time. It has a name, and a rank among
+the values of that name (`node.series`). An alarm for a missing report is a plan that each report replaces.
+There is no leader: every node keeps the newest plan of each name, and fires it.
 
 States of a name's plan. All but the first are *empty*: they have no text, and only outrank older plans.
 
@@ -26,7 +26,7 @@ Invariants:
    seen the same plans hold the same one, in whatever order they arrived.
 2. A plan's message and copies follow from its text alone. Nodes that fire together make one record.
 3. An empty plan is copied until no older plan can fire, so a node that returns cannot revive one.
-4. The records of a plan that can still fire are never erased (`plan_records`).
+4. The records of a plan that can still fire are never erased (`records`).
 5. Doubt delays a message but does not drop it (`firing`). Only proof retracts one as a false alarm.
 
 A node that is cut off misses the reports, and fires. A value that ranks between the plan and its due time
@@ -45,6 +45,6 @@ post followed the one at 0 by 0 + 50, which is before 60. The alarm at 150 is tr
 200 shows no post before 200. For the same reason that plan cannot disprove the alarm at 60, so
 `PlanIndex.evidence` also keeps the plan from 90.
 
-`values` and `rows` index the values. `plan` is the format, and `order` and `firing` are the rules. `planner`
-serves clients, `scheduler` acts on records and time, and only `driver` waits.
+`plan` is the format, `order` and `firing` are the rules, and `index` holds the plans of a node.
+`node.scheduling` moves them through their states.
 """

@@ -7,6 +7,7 @@ again as copies. Id, label and time stamp of each follow from the text, so all n
 
 from dataclasses import dataclass
 from hashlib import sha256
+from math import ceil
 from typing import Annotated, Final, NamedTuple
 
 import msgspec
@@ -22,6 +23,9 @@ DELAY_TTLS_MAX: Final = 7
 
 # A renewal or a message must still be alive on a node whose clock is as far ahead as a link allows.
 LIFE_MS_MIN: Final = 2 * FUTURE_MS_MAX
+
+# The time until the next attempt, after the store has refused a message, an alert or a copy.
+RETRY_MS: Final = 5_000
 
 _Time = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
@@ -92,11 +96,17 @@ class Lifetimes:
 
         Each copy is made when the record before it has lived half its life, so that the two overlap.
         """
-        return plan.planned + (number and self.first_ms // 2 + (number - 1) * self._period_ms)
+        if number == 0:
+            return plan.planned
+        return plan.planned + self.first_ms // 2 + (number - 1) * self._period_ms
 
     def copy_at(self, plan: Plan, wall_ms: int) -> int:
-        """The number of the latest copy that is due."""
+        """Return the number of the latest copy that is due."""
         return max((wall_ms - self.copy_ms(plan, 1)) // self._period_ms + 1, 0)
+
+    def next_copy_ms(self, plan: Plan, after_ms: int) -> int:
+        """Return when the next copy is due, or when the plan can be forgotten if that comes first."""
+        return min(self.copy_ms(plan, self.copy_at(plan, after_ms) + 1), self.end_ms(plan))
 
     @property
     def _period_ms(self) -> int:
@@ -104,12 +114,13 @@ class Lifetimes:
 
 
 def draft_of(plan: Plan, number: int, lifetimes: Lifetimes) -> Draft:
+    """Return the hidden record that holds a plan. Number 0 is the first, and the others are its copies."""
     text = plan.text
     # A full store admits ids with a `~` into its reserve. Copies and empty plans get one, because they keep a
     # promise that was made already. A new plan gets none, and is refused.
     suffix = f"~{number}" if number or not plan.raw else ""
     life_ms = lifetimes.ttl_ms if number else lifetimes.first_ms
-    label = f"ttl: {max(-(-life_ms // 1000), TTL_S_MIN)}\n"
+    label = f"ttl: {max(ceil(life_ms / 1000), TTL_S_MIN)}\n"
     id = PLAN_PREFIX + sha256(text.encode()).hexdigest()[:24] + suffix
     return Draft(id, text, label, lifetimes.copy_ms(plan, number))
 
@@ -131,7 +142,8 @@ def read_plan(record: Record) -> Plan | None:
     except (ValueError, RecursionError):
         return None
     # A plan that ranks after its own record could outrank all later posts, and so block the name.
-    is_sound = plan.planned <= record.time_stamp and not (
-        plan.raw and (not plan.id or label_error(plan.label))
-    )
-    return plan if is_sound else None
+    if plan.planned > record.time_stamp:
+        return None
+    if plan.raw and (not plan.id or label_error(plan.label)):
+        return None
+    return plan

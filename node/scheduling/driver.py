@@ -16,13 +16,16 @@ _log = structlog.get_logger("dayfly.node")
 async def run_scheduler(scheduler: Scheduler, cluster: ClusterService, clock: Callable[[], Now]) -> None:
     """Run until cancelled. Without plans it sleeps."""
     wakeup = Wakeup()
-    scheduler.on_change = wakeup.notify
+    scheduler.next_tick.wake = wakeup.notify
     while True:
         with trio.move_on_after(scheduler.wait_s(clock())):
             await wakeup.take()
-        now, missed = clock(), scheduler.totals["missed"]
-        if probe := scheduler.tick(cluster.contacts(now), now):
+        now = clock()
+        missed_before = scheduler.totals["missed"]
+        probe = scheduler.tick(cluster.contacts(now), now)
+        if probe is not None:
             cluster.feed(probe)
-        if missed := scheduler.totals["missed"] - missed:
+        missed = scheduler.totals["missed"] - missed_before
+        if missed:
             reason = "their TTL ran out while no node could send them, or another record has their id"
             _log.warning("messages for later were not sent by this node", count=missed, reason=reason)

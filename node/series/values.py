@@ -4,7 +4,7 @@ It follows the bus, so it holds nothing that the store does not. A record whose 
 a value; the store finds that one, so plain records cost the index nothing.
 """
 
-from bisect import bisect_left, insort
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from heapq import merge
@@ -12,8 +12,8 @@ from itertools import islice, takewhile
 
 from eventbus import Event, EventBus, RecordExpired, RecordStored, RecordSuperseded
 from node.admission import Admission, is_hidden
-from node.plans.index import names_under
 from node.series.number import number_in
+from node.sorted_names import SortedNames
 from storage import Store, candidates_of
 from validator import Record
 from validator.series import Rank, ending_of, is_member, is_notice, is_planned, name_of, rank_of
@@ -32,14 +32,21 @@ class Values:
     `takes_values` says whether a name is a check whose values are reports. Its notices are then no values.
     """
 
-    def __init__(self, store: Store, bus: EventBus, admission: Admission, wall_ms: Callable[[], int]) -> None:
-        self.takes_values: Callable[[str], bool] = lambda name: False
+    def __init__(
+        self,
+        store: Store,
+        bus: EventBus,
+        admission: Admission,
+        wall_ms: Callable[[], int],
+        takes_values: Callable[[str], bool] = lambda name: False,
+    ) -> None:
+        self._takes_values = takes_values
         self._store = store
         self._wall_ms = wall_ms
         self._values: _Members = {}
         self._deletes: _Members = {}  # records with `ends: delete`
-        self._names: list[str] = []  # the keys of `_values`, sorted
-        self._numeric: list[str] = []  # those of them that have had a number, sorted
+        self._names = SortedNames()  # the keys of `_values`
+        self._numeric = SortedNames()  # those of them that have had a number
         self._load()
         bus.listen(self._on_events)
         admission.series_order.sources.append(self.newest_ms)
@@ -47,16 +54,21 @@ class Values:
 
     def newest(self, name: str) -> Record | None:
         """Return the current value; None if there is none, or `ends: delete` came after it."""
-        value, delete = self.last_value(name), self._last(self._deletes, name)
-        if value is not None and is_notice(value) and self.takes_values(name):
+        value = self.last_value(name)
+        delete = self._last(self._deletes, name)
+        if value is not None and is_notice(value) and self._takes_values(name):
             values = filter(self._lives, reversed(self._values.get(name, ())))
             value = next((each for each in values if not is_notice(each)), None)
-        return None if value is None or (delete and rank_of(delete) > rank_of(value)) else value
+        if value is not None and delete is not None and rank_of(delete) > rank_of(value):
+            return None
+        return value
 
     def last_value(self, name: str) -> Record | None:
-        """Like `newest`, but regardless of `ends: delete`."""
+        """Return the value with the highest rank, even if `ends: delete` came after it."""
         last, plain = self._last(self._values, name), self.plain(name)
-        return max(last, plain, key=rank_of) if last and plain else last or plain
+        if last is None or plain is None:
+            return last or plain
+        return max(last, plain, key=rank_of)
 
     def last_member(self, name: str) -> Record | None:
         """Return the newest value or delete that has the attribute `series`."""
@@ -70,7 +82,8 @@ class Values:
 
     def last_indexed(self, name: str) -> Record | None:
         """Return the newest value with `series`, without asking the store. It may have just expired."""
-        return values[-1] if (values := self._values.get(name)) else None
+        values = self._values.get(name)
+        return values[-1] if values else None
 
     def newest_ms(self, name: str) -> int:
         """Return the time in the highest rank of a value or a delete; 0 if there is neither."""
@@ -88,24 +101,28 @@ class Values:
 
     def count(self, name: str) -> int:
         """Return the number of values. Expired ones count until the sweep removes them."""
-        return len(self._values.get(name, ())) + (self.plain(name) is not None)
+        count = len(self._values.get(name, ()))
+        if self.plain(name) is not None:
+            count += 1
+        return count
 
     def names(self, prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
         """Return the names that have a value with the attribute `series`, sorted."""
-        return list(islice(names_under(self._names, prefix, after), count_max))
+        return list(islice(self._names.under(prefix, after), count_max))
 
     def numeric_names(self, prefix: str, after: str) -> Iterator[str]:
         """Yield the names whose current value is a number, sorted."""
-        for name in names_under(self._numeric, prefix, after):
-            if (newest := self.newest(name)) and number_in(newest.raw):
+        for name in self._numeric.under(prefix, after):
+            newest = self.newest(name)
+            if newest is not None and number_in(newest.raw):
                 yield name
 
     def is_unused(self, name: str) -> bool:
-        """Whether the name has no member, and is free as an id."""
+        """Return whether the name has no member, and is free as an id."""
         return self._store.get(name, self._wall_ms()) is None and self.last_member(name) is None
 
     def is_shared(self, record: Record) -> bool:
-        """Whether another record may have the same name. If not, callers can skip the slower `newest`."""
+        """Return whether another record may have this name. If not, callers can skip the slower `newest`."""
         if record.label and is_member(record):
             return True
         return record.id in self._values or record.id in self._deletes
@@ -115,35 +132,37 @@ class Values:
         record = self._store.get(name, self._wall_ms())
         if record is None or is_hidden(record):
             return None
-        return None if record.label and (is_member(record) or ending_of(record)) else record
+        if record.label and (is_member(record) or ending_of(record)):
+            return None
+        return record
 
     def _lives(self, record: Record) -> bool:
         return self._store.by_digest(record.digest, self._wall_ms()) is not None
 
     def _last(self, members: _Members, name: str) -> Record | None:
+        """Return the living record of this name with the highest rank."""
         # `ClockWatch` drops records from the future without an event.
         while (records := members.get(name)) and not self._store.has(records[-1].digest):
             self._discard(records[-1])
         return next(filter(self._lives, reversed(records or ())), None)
 
     def _load(self) -> None:
-        candidates, seq = candidates_of(self._store), 0
+        candidates = candidates_of(self._store)
+        seq = 0
         # Asking for time 0 also yields the expired records that the sweep has not removed. The index needs
         # them, because a clock that is set back revives them.
         while arrived := candidates(seq, 0, _LOAD_RECORDS, kinds=("series",)):
             for _, record in arrived:
-                if place := self._place(record):
-                    place[0].setdefault(place[1], []).append(record)
+                members = self._members_for(record)
+                if members is not None:
+                    members.setdefault(name_of(record), []).append(record)
             seq = arrived[-1][0]
         for records in (*self._values.values(), *self._deletes.values()):
             records.sort(key=rank_of)
-        self._names = sorted(self._values)
-        self._numeric = [name for name in self._names if any(number_in(r.raw) for r in self._values[name])]
-
-    def _find_numeric(self, name: str) -> tuple[int, bool]:
-        """Return the place of a name in `_numeric`, and whether it is there."""
-        at = bisect_left(self._numeric, name)
-        return at, self._numeric[at : at + 1] == [name]
+        self._names = SortedNames(self._values)
+        self._numeric = SortedNames(
+            name for name, values in self._values.items() if any(number_in(value.raw) for value in values)
+        )
 
     def _on_events(self, events: Sequence[Event]) -> None:
         expired: list[Record] = []
@@ -161,13 +180,16 @@ class Values:
 
     def _expire(self, records: list[Record]) -> None:
         """Cut the oldest values of a name off in one go, because each `del` moves the rest of the list."""
-        cuts, others = Counter[str](), list[Record]()
+        cuts = Counter[str]()
+        others: list[Record] = []
         for record in records:
-            if (place := self._place(record)) is None:
+            if self._members_for(record) is None:
                 continue
-            values, cut = self._values.get(place[1], ()), cuts[place[1]]
+            name = name_of(record)
+            values = self._values.get(name, ())
+            cut = cuts[name]
             if cut < len(values) - 1 and values[cut].key == record.key:
-                cuts[place[1]] += 1
+                cuts[name] += 1
             else:
                 others.append(record)
         for name, cut in cuts.items():
@@ -175,34 +197,44 @@ class Values:
         for record in others:
             self._discard(record)
 
-    def _place(self, record: Record) -> tuple[_Members, str] | None:
-        """Return the table and the name under which a record is indexed, or None if it is not."""
-        if not is_member(record) or is_hidden(record) or (ending := ending_of(record)) == "clear":
+    def _members_for(self, record: Record) -> _Members | None:
+        """Return the table in which a record is indexed, or None if it is in neither."""
+        if not is_member(record) or is_hidden(record):
             return None
-        return self._deletes if ending == "delete" else self._values, name_of(record)
+        ending = ending_of(record)
+        if ending == "clear":
+            return None
+        return self._deletes if ending == "delete" else self._values
 
     def _add(self, record: Record) -> None:
+        members = self._members_for(record)
         # A later record of the same frame may have replaced it already.
-        if (place := self._place(record)) is None or not self._store.has(record.digest):
+        if members is None or not self._store.has(record.digest):
             return
-        members, name = place
-        at, is_numeric = self._find_numeric(name)
-        if not is_numeric and members is self._values and number_in(record.raw):
-            self._numeric.insert(at, name)
-        if (records := members.get(name)) is None:
+        name = name_of(record)
+        if members is self._values and name not in self._numeric and number_in(record.raw):
+            self._numeric.add(name)
+        records = members.get(name)
+        if records is None:
             members[name] = [record]
             if members is self._values:
-                insort(self._names, name)
-        elif (rank := rank_of(record)) > rank_of(records[-1]):
+                self._names.add(name)
+            return
+        rank = rank_of(record)
+        if rank > rank_of(records[-1]):
             records.append(record)
-        elif records[at := bisect_left(records, rank, key=rank_of)].key != record.key:
+            return
+        at = bisect_left(records, rank, key=rank_of)
+        if records[at].key != record.key:
             records.insert(at, record)
 
     def _discard(self, record: Record) -> None:
-        if (place := self._place(record)) is None:
+        members = self._members_for(record)
+        if members is None:
             return
-        members, name = place
-        if (records := members.get(name)) is None:
+        name = name_of(record)
+        records = members.get(name)
+        if records is None:
             return
         at = 0 if records[0] is record else bisect_left(records, rank_of(record), key=rank_of)
         if at < len(records) and records[at].key == record.key:
@@ -210,7 +242,5 @@ class Values:
         if not records:
             del members[name]
             if members is self._values:
-                del self._names[bisect_left(self._names, name)]
-                at, is_numeric = self._find_numeric(name)
-                if is_numeric:
-                    del self._numeric[at]
+                self._names.discard(name)
+                self._numeric.discard(name)

@@ -5,7 +5,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import asdict
 
-from node.checks import checks
+from node.checks import state as check_state
 from node.client.results import CheckResult
 from node.client.status import CheckStatus, DestinationStatus, MachineStatus
 from node.status.schedule_words import schedule_text
@@ -20,7 +20,7 @@ def bad_first(rows: Iterable[_Row]) -> list[_Row]:
     return sorted(rows, key=lambda row: (_ORDER.get(row.state, 2), row.name))
 
 
-def check_row(status: checks.Status, failure: str) -> CheckStatus:
+def check_row(status: check_state.Status, failure: str) -> CheckStatus:
     """`failure` is the text of the check's last failure, if it is known."""
     failure = failure.removeprefix(f"{status.name} failed\n")  # the reason of a ping is in the next line
     text = {"late": status.check.raw, "failed": status.fault or failure}.get(status.state, "")

@@ -109,12 +109,17 @@ async def _renewals(node: Node, names: int, minutes: int, are_checks: bool) -> F
     idle_mb = rss_mb(os.getpid())
     sizes_mb: list[float] = []
     records: list[int] = []
-    alarm, lasting = PostedRecord("no report from this check"), Schedule(300_000) if are_checks else None
+    alarm, check_schedule = (
+        PostedRecord("no report from this check"),
+        Schedule(300_000) if are_checks else None,
+    )
     for _ in range(minutes):
         for second in range(60):
             for number in range(second, names, 60):
                 name, due_ms = f"checks/host-{number:04}", node.wall_ms() + 300_000
-                done = node.plans.schedule(name, alarm, due_ms, f"{name} reports again", lasting=lasting)
+                done = node.plans.schedule(
+                    name, alarm, due_ms, f"{name} reports again", check_schedule=check_schedule
+                )
                 if not isinstance(done, Scheduled):
                     raise AssertionError(f"the node refused a plan: {done}")
             await trio.sleep(1)

@@ -1,45 +1,32 @@
 """Planted bugs in the registry, and in the notices that a member is down or back."""
 
-from cluster.registry.machines import ABSENCE, NOTICE, Machines
+from cluster.protocol.engine_io import ChangeTable
+from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.machines import ABSENCE, NOTICE
+from cluster.registry.table import RegistryTable
 from node.members import monitor
 from node.members.monitor import Monitor
 from tests.planted.bug import Bug
-from tests.planted.of_plans import instead, story
+from tests.planted.of_plans import instead, not_saved, stamped_when_stored, story
 from tests.sim.members import test_stories as stories
-from tests.sim.members.house import DAY_S
+from validator.series import DOWN_TAG
 
 
-def tombstones_expire(patch):
-    follow = Machines.follow
+def notice_is_not_noted(patch):
+    """The registry takes no `notice/ID`, but claims to hold it. The monitor then keeps looking."""
+    merge, holds, tick = RegistryTable.merge, RegistryTable.holds, Monitor.tick
 
-    def follow_and_expire(self, own_address, now):
-        for entry in list(self._table):
-            if not entry.value and entry.version < now.wall_ms - 30 * DAY_S * 1000:
-                self._table._remove(entry)
-        return follow(self, own_address, now)
+    def merge_others(self, entry, *, bounded):
+        return not entry.key.startswith(NOTICE) and merge(self, entry, bounded=bounded)
 
-    patch.setattr(Machines, "follow", follow_and_expire)
+    def tick_again(self, *arguments, **options):
+        inputs = tick(self, *arguments, **options)
+        self.wait_s = min(self.wait_s, monitor.RETRY_S)
+        return inputs
 
-
-def ringing_is_not_noted(patch):
-    report = Monitor._report
-
-    def report_only(self, *arguments):
-        written, due_at = report(self, *arguments)
-        self._wake_in(monitor.RETRY_S)
-        return [entry for entry in written if not entry.key.startswith(NOTICE)], due_at
-
-    patch.setattr(Monitor, "_report", report_only)
-    patch.setattr(Monitor, "_unnoted", lambda self, now: [])
-
-
-def stamped_by_each_observer(patch):
-    store = Monitor._store
-
-    def store_now(self, draft, now, *, is_repeat=False):
-        return is_repeat or store(self, draft._replace(time_stamp=now.wall_ms), now)
-
-    patch.setattr(Monitor, "_store", store_now)
+    patch.setattr(RegistryTable, "merge", merge_others)
+    patch.setattr(RegistryTable, "holds", lambda self, it: it.key.startswith(NOTICE) or holds(self, it))
+    patch.setattr(Monitor, "tick", tick_again)
 
 
 def absence_written_at_the_loss(patch):
@@ -49,24 +36,27 @@ def absence_written_at_the_loss(patch):
 
 def one_entry(patch):
     """With one key, the end of an absence also overwrites a notice that the member has not heard of."""
-    end = Monitor._return
+    tick = Monitor.tick
 
-    def end_both(self, id, contacts, now):
-        written = end(self, id, contacts, now)
-        if [entry.key for entry in written] == [f"{ABSENCE}/{id}"]:
-            written.append(self._table.tombstone(f"{NOTICE}/{id}", now.wall_ms))
-        return written
+    def tick_and_end_both(self, contacts, now, **options):
+        inputs = tick(self, contacts, now, **options)
+        for change in [each for each in inputs if isinstance(each, ChangeTable)]:
+            keys = [entry.key for entry in change.entries if not entry.value]
+            if len(keys) == 1 and keys[0].startswith(ABSENCE):
+                tombstone = RegistryEntry(keys[0].replace(ABSENCE, NOTICE), now.wall_ms, b"")
+                inputs.append(ChangeTable("registry", [tombstone]))
+        return inputs
 
-    patch.setattr(Monitor, "_return", end_both)
+    patch.setattr(Monitor, "tick", tick_and_end_both)
 
 
 def absence_never_written_anew(patch):
     init = Monitor.__init__
 
-    def init_without_limit(self, *arguments):
-        init(self, *arguments)
-        self._stale_ms = 2**62
+    def init_without_limit(self, table, machines, admission, ttl_ms):
+        init(self, table, machines, admission, 2**62)
 
+    patch.setattr(monitor, "STALE_MS", 2**62)
     patch.setattr(Monitor, "__init__", init_without_limit)
 
 
@@ -75,9 +65,15 @@ TOGETHER = story(stories.test_observers_that_ring_at_the_same_moment_store_one_r
 FORGOTTEN = story(stories.test_a_forgotten_machine_is_not_revived_by_an_old_disk_but_may_return)
 
 BUGS = (
-    Bug("member-tombstones-expire", "An old disk revives a member.", tombstones_expire, FORGOTTEN, "revived"),
-    Bug("ringing-not-noted", "A machine that stays off rings again.", ringing_is_not_noted, ONCE, "twice"),
-    Bug("own-stamp-on-notice", "Each observer rings.", stamped_by_each_observer, TOGETHER, "twice"),
+    Bug(
+        "member-tombstones-not-kept",
+        "An old disk revives a member.",
+        not_saved(lambda entry: not entry.value),
+        FORGOTTEN,
+        "revived",
+    ),
+    Bug("notice-not-noted", "A machine that stays off rings again.", notice_is_not_noted, ONCE, "twice"),
+    Bug("own-stamp-on-notice", "Each observer rings.", stamped_when_stored(DOWN_TAG), TOGETHER, "twice"),
     Bug(
         "absence-at-the-loss",
         "An observer rings before its own wait is over.",

@@ -3,11 +3,12 @@
 from msgspec.structs import replace
 
 from cluster.engine import contacts
+from cluster.tables.exchange import Exchange
+from node.admission import Admission
 from node.admission.series_order import SeriesOrder
 from node.plans import firing, order
-from node.plans.plan import Lifetimes, message_of
-from node.scheduling import scheduler
-from node.scheduling.scheduler import Scheduler
+from node.plans.plan import Lifetimes
+from node.scheduling.false_alarms import FalseAlarms
 from tests.planted.bug import Bug, Catcher, case
 from tests.sim.later import test_stories as stories
 
@@ -21,14 +22,32 @@ def instead(owner, name, replacement):
     return lambda patch: patch.setattr(owner, name, replacement)
 
 
-def stamped_when_fired(patch) -> None:
-    fire = Scheduler._fire
+def stamped_when_stored(mark):
+    """The records whose label has `mark` get the time at which a node stores them."""
 
-    def fire_now(self, plan, wall_ms):
-        patch.setattr(scheduler, "message_of", lambda plan: message_of(plan)._replace(time_stamp=wall_ms))
-        fire(self, plan, wall_ms)
+    def plant(patch):
+        store_own = Admission.store_own
 
-    patch.setattr(Scheduler, "_fire", fire_now)
+        def store_now(self, id, raw, label, time_stamp, wall_ms):
+            return store_own(self, id, raw, label, wall_ms if mark in label else time_stamp, wall_ms)
+
+        patch.setattr(Admission, "store_own", store_now)
+
+    return plant
+
+
+def not_saved(is_dropped):
+    """A restart loses the entries of the registry for which `is_dropped` holds."""
+
+    def plant(patch):
+        restore = Exchange.restore
+
+        def restore_others(self, entries):
+            restore(self, [entry for entry in entries if not is_dropped(entry)])
+
+        patch.setattr(Exchange, "restore", restore_others)
+
+    return plant
 
 
 def majority_required(patch) -> None:
@@ -39,10 +58,6 @@ def majority_required(patch) -> None:
 def proof_without(**fields):
     disproves = order.disproves
     return instead(order, "disproves", lambda newer, *rest: disproves(replace(newer, **fields), *rest))
-
-
-def _nothing(*arguments: object) -> None:
-    pass
 
 
 ABSENT = stories.test_a_node_that_missed_the_renewals_raises_no_alarm
@@ -82,14 +97,14 @@ BUGS = (
     Bug(
         "no copies of plans",
         "a cancel expires before it meets its plan",
-        instead(Scheduler, "_copy", lambda self, plan, wall_ms: self.index.copies.set(plan.name, 2**53)),
+        instead(Lifetimes, "next_copy_ms", lambda self, plan, after_ms: 2**53),
         story(CANCEL, "cancel"),
         "cancelled, yet sent",
     ),
     Bug(
         "no empty plan after a retraction",
         "a retracted message is sent when its tombstone has expired",
-        instead(Scheduler, "_retracted", _nothing),
+        instead(order, "retracted", lambda plan: plan),
         story(CANCEL, "retract"),
         "cancelled, yet sent|false alarm",
     ),
@@ -110,14 +125,14 @@ BUGS = (
     Bug(
         "stamped when fired",
         "each node makes another record of one message",
-        stamped_when_fired,
+        stamped_when_stored("planned: "),
         story(stories.test_a_message_is_one_record_on_all_nodes_within_two_seconds, (0, 0, 0)),
         "twice|not for one TTL from its time",
     ),
     Bug(
         "no check of alarms",
         "the alarm of a node that was cut off rings everywhere",
-        instead(Scheduler, "is_false", lambda self, record: False),
+        instead(FalseAlarms, "is_false", lambda self, record, wall_ms: False),
         story(CUT_OFF, False),
         "a false alarm spreads",
     ),

@@ -18,7 +18,7 @@ def pass_time(monkeypatch):
         nonlocal ahead_ms
         ahead_ms += seconds * 1000
         now = clock()
-        node.checks.ring(now.wall_ms, now.wall_ms, 100)
+        node.plans.scheduler.alarms.fire_due(now.wall_ms, now.wall_ms, 100)
         node.plans.scheduler.tick(node.cluster.contacts(now), now)
 
     monkeypatch.setattr(Node, "ready", True)

@@ -77,9 +77,11 @@ async def test_a_suffix_gives_the_result_and_a_whole_name_wins():
 async def test_start_log_and_bad_requests_neither_postpone_nor_end_an_alarm():
     async with private_node() as it:
         due_ms = it.node.wall_ms() + 10
-        it.node.plans.schedule("a", PostedRecord("silent"), due_ms, "back", lasting=Schedule(10_000))
+        it.node.plans.schedule("a", PostedRecord("silent"), due_ms, "back", check_schedule=Schedule(10_000))
         await eventually(lambda: status(it, "a").state == "late", 30)
-        it.node.checks.ring(due_ms, it.node.wall_ms(), 1)  # a node that has just started would wait
+        it.node.plans.scheduler.alarms.fire_due(
+            due_ms, it.node.wall_ms(), 1
+        )  # a node that has just started would wait
         before = status(it, "a")
         assert [await ping(it, f"a/{suffix}", b"text") for suffix in ("start", "log")] == [200, 200]
         for rest in (

@@ -101,7 +101,7 @@ def test_renewals_leave_no_tombstones_and_the_index_stays_level():
         a.expect(2 * MINUTE_MS)
         a.tick(MINUTE_MS)
     assert a.store.statistics().tombstones == 0
-    assert 60 <= len(a.scheduler.plan_records.ids(NAME)) <= 80
+    assert 60 <= len(a.scheduler.tracker.records.ids(NAME)) <= 80
 
 
 def test_the_row_of_a_plan_that_expired_while_the_node_was_off_is_erased(tmp_path):

@@ -10,11 +10,10 @@ from cluster.protocol.engine_io import Now
 from eventbus import RecordStored
 from node.admission import PostedRecord, PostResult, Submission, is_hidden
 from node.plans.plan import TEXT_BYTES_MAX, Lifetimes, Plan, draft_of, read_plan
-from node.scheduling.planner import Planner, Scheduled
-from node.scheduling.scheduler import Scheduler
-from node.series.values import Values
+from node.scheduling.planner import Scheduled
 from storage import StoreLimits
 from tests.node.admissions import MINUTE_MS, T0, TTL_MS, Replica
+from tests.node.scheduling import add_scheduling
 from validator import Record, sign
 
 NAME = "backups/nightly"
@@ -29,10 +28,7 @@ class Host(Replica):
         self.start()
 
     def start(self, expired=()):
-        parts = self.store, self.bus, self.admission
-        self.values = Values(*parts, lambda: self.wall_ms)
-        self.scheduler = Scheduler(*parts, self.values, self.ttl_ms, lambda: self.wall_ms, expired)
-        self.plans = Planner(self.scheduler, self.store, self.admission, self.values, lambda: self.wall_ms)
+        add_scheduling(self, lambda: self.wall_ms, expired)
 
     @property
     def now(self):

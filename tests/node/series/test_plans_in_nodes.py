@@ -48,7 +48,7 @@ async def until(condition):
 
 @pytest.fixture
 def no_minimum(monkeypatch):
-    monkeypatch.setattr("node.scheduling.planner.DELAY_MS_MIN", 0)
+    monkeypatch.setattr("node.scheduling.plan_errors.DELAY_MS_MIN", 0)
     monkeypatch.setattr("node.plans.firing.ALONE_GRACE_S", 0)
 
 

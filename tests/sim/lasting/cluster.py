@@ -42,7 +42,7 @@ class CheckCluster(Cluster):
 
     def define(self, host, name, schedule):
         due_ms = schedule.due_ms(host.wall_ms())
-        done = host.plans.schedule(name, PostedRecord("missing"), due_ms, "back", lasting=schedule)
+        done = host.plans.schedule(name, PostedRecord("missing"), due_ms, "back", check_schedule=schedule)
         self.promises.wish(host, name, schedule=schedule)
         host.save()
         return self._reported(host, done)

@@ -5,7 +5,7 @@ from functools import partial
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import REGISTRY_FEATURE
 from cluster.tables.service import FLUSH_S
-from node.scheduling.scheduler import Scheduler
+from tests.node.scheduling import add_scheduling
 from tests.sim.driven import RegistryHost
 from tests.sim.later.host import PlanHost
 
@@ -24,10 +24,8 @@ class CheckHost(RegistryHost, PlanHost):
         engine.registry.restore(self._registries.get(self.machine, ()))
         return engine
 
-    def _new_scheduler(self, *parts):
-        scheduler = Scheduler(*parts, self.engine.registry_table, self.write)
-        self.checks = scheduler.checks
-        return scheduler
+    def _add_scheduling(self, expired):
+        add_scheduling(self, self.wall_ms, expired, self.engine.registry_table, self.write)
 
     def write(self, entries):
         self.feed(io.ChangeTable(REGISTRY_FEATURE, entries))
@@ -48,4 +46,4 @@ class CheckHost(RegistryHost, PlanHost):
 
     def _changed(self, entries):
         if self.checks is not None:
-            self.scheduler.on_entries(entries)
+            self.scheduler.tracker.on_entries(entries)

@@ -216,7 +216,7 @@ def test_withdrawing_a_false_alarm_does_not_end_the_check():
     cluster.run(15)
     (alarm,) = cluster.promises.notices.values()
     b.write(list(a.engine.registry_table))
-    assert b.scheduler.filter_incoming([alarm.record], b.wall_ms()) == []
+    assert b.scheduler.tracker.filter_incoming([alarm.record], b.wall_ms()) == []
     assert b.state(NAME) == "up"
 
 

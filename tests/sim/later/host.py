@@ -7,9 +7,7 @@ from cluster.protocol import engine_io as io
 from eventbus import RecordExpired, RecordRetracted, RecordStored
 from node.admission import is_hidden
 from node.plans.plan import read_plan
-from node.scheduling.planner import Planner
-from node.scheduling.scheduler import Scheduler
-from node.series.values import Values
+from tests.node.scheduling import add_scheduling
 from tests.sim import host
 from tests.sim.driven import DrivenHost
 from validator.series import name_of, rank_of
@@ -32,17 +30,14 @@ class PlanHost(DrivenHost):
         for record in living if released else journal:
             self._see(record)
         if not released:
-            self.values = Values(self.store, self.bus, self.admission, self.wall_ms)
             expired = [record for record in journal if record not in living and read_plan(record)]
-            parts = self.store, self.bus, self.admission, self.values, self.ttl_ms, self.wall_ms
-            self.scheduler = self._new_scheduler(*parts, expired)
-            self.plans = Planner(self.scheduler, self.store, self.admission, self.values, self.wall_ms)
-            self.scheduler.on_change = partial(self._keep_in, 0.0)
+            self._add_scheduling(expired)
+            self.scheduler.next_tick.wake = partial(self._keep_in, 0.0)
             self._keep_in(self.scheduler.wait_s(self.now()))
         self.bus.listen(self._on_events)
 
-    def _new_scheduler(self, *parts):
-        return Scheduler(*parts)
+    def _add_scheduling(self, expired):
+        add_scheduling(self, self.wall_ms, expired)
 
     def holds(self, plan):
         """Whether the message is there, and not withdrawn."""

@@ -1,0 +1,55 @@
+"""The state of a check, which follows from its entries and the time."""
+
+from typing import Final, Literal, NamedTuple
+
+from node.checks.entries import Check, LastAlert, Report, is_from_the_future
+
+State = Literal["up", "late", "failed", "paused"]
+
+_FROM_THE_FUTURE: Final = (
+    "its last report is stamped in the future; set the clocks, retract it, and report again"
+)
+
+
+class Status(NamedTuple):
+    """What is known of one check.
+
+    Attributes:
+        last_alert: None until the alarm of this report is stored.
+        paused_until: 0 if it is not paused.
+        fault: why it counts as failed, if no report says so.
+    """
+
+    name: str
+    state: State
+    check: Check
+    report: Report
+    last_alert: LastAlert | None
+    paused_until: int
+    fault: str
+
+
+def state_of(report: Report, last_alert: LastAlert | None, paused_until: int, wall_ms: int) -> State:
+    """Return the first state that applies."""
+    if paused_until:
+        return "paused"
+    if report.due_at <= wall_ms:
+        return "late"
+    if last_alert is not None:
+        # A node whose clock is ahead of this one has fired already.
+        return "late"
+    if report.has_failed:
+        return "failed"
+    if is_from_the_future(report.planned, wall_ms):
+        # Such a report would keep the check silent until its time, so it must not look healthy.
+        return "failed"
+    return "up"
+
+
+def status_of(
+    name: str, check: Check, report: Report, last_alert: LastAlert | None, paused_until: int, wall_ms: int
+) -> Status:
+    """Return the status that follows from these entries."""
+    state = state_of(report, last_alert, paused_until, wall_ms)
+    fault = _FROM_THE_FUTURE if is_from_the_future(report.planned, wall_ms) else ""
+    return Status(name, state, check, report, last_alert, paused_until, fault)

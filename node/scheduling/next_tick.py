@@ -1,0 +1,22 @@
+"""When the driver calls the scheduler next."""
+
+from collections.abc import Callable
+from math import inf
+
+
+class NextTick:
+    """Lets the parts of the scheduler wake the driver early.
+
+    Attributes:
+        at_ms: when the driver's sleep ends by itself. `Scheduler.wait_s` sets it.
+        wake: ends that sleep. The driver sets it.
+    """
+
+    def __init__(self) -> None:
+        self.at_ms = inf
+        self.wake: Callable[[], None] = lambda: None
+
+    def wake_by(self, at_ms: int) -> None:
+        """Wake the driver if it would sleep past this time."""
+        if at_ms < self.at_ms:
+            self.wake()
