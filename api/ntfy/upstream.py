@@ -13,7 +13,7 @@ from api.ntfy.posting import BINARY
 from api.statistics import UpstreamStatistics
 from node.delivery.channel import Channel, Notice, Wording
 from node.delivery.endpoint import Endpoint
-from node.delivery.sink import Failure
+from node.delivery.failure import Failure
 from node.node import Node
 from validator import Record
 from validator.series import ending_of

@@ -25,7 +25,7 @@ from dayfly.bridges.mqtt_rules import Incoming, MqttRules, properties_of, topic_
 from dayfly.bridges.sink import BridgeError
 from dayfly.bridges.source import NewRecord, Report, post_with_retries
 from node.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
-from node.delivery.sink import Failure
+from node.delivery.failure import Failure
 from node.inputs.duration import DAY_S
 
 # MQTT's Receive Maximum.

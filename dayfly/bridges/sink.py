@@ -9,7 +9,8 @@ import trio
 from dayfly.bridges.scripts import as_script
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
-from node.delivery.sink import Failure, Sink
+from node.delivery.failure import Failure
+from node.delivery.sink import Sink
 from node.system import OWN_PROCESS_GROUP
 
 # Grace for deliveries in flight after Ctrl-C. A command then gets SIGTERM, and 5 s later SIGKILL.

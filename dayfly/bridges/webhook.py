@@ -11,19 +11,18 @@ from dayfly.bridges.sink import BridgeError
 from node.client import BadOption, ReceivedRecord
 from node.client.request import JSON, secret_option
 from node.delivery.endpoint import Endpoint
+from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
 from node.delivery.signing import signing_key, webhook_headers
-from node.delivery.sink import Failure
 
 WEBHOOK_TIMEOUT_S = 30.0
 
 # Concurrent requests, however large `--parallel` is.
 _THREADS = 40
 
-# The receiver or its proxy is temporarily unavailable.
-_AWAY = (408, 429, 502, 503, 504)
+_STATUSES = StatusTable(away=(408, 429, 502, 503, 504), retry=SERVER_ERRORS)
 
-# These stop the bridge, as redirects do, because every later record would be refused too.
-_CLOSED = (401, 404, 405, 410)
+# These stop the bridge, because every later record would be refused too.
+_STOPS_BRIDGE = {*range(300, 400), 401, 404, 405, 410}
 
 
 class Webhook:
@@ -66,13 +65,12 @@ class Webhook:
         except (OSError, http.client.HTTPException) as error:
             why = getattr(error, "strerror", None) or error
             return Failure(f"{self._host} does not answer ({why})", away=True)
-        status, pause_s = answer.status, answer.pause_s
+        if answer.is_success:
+            return None
         reason = f"{self._host} answered {answer.words}"
-        if status in _CLOSED or 300 <= status < 400:
+        if answer.status in _STOPS_BRIDGE:
             raise BridgeError(f"{reason}; check the URL and the secret")
-        if status in _AWAY:
-            return Failure(reason, away=True, pause_s=pause_s)
-        return None if 200 <= status < 300 else Failure(reason, final=status < 500, pause_s=pause_s)
+        return classify(answer.status, _STATUSES, reason, answer.pause_s)
 
 
 def _key(secret: str) -> bytes:

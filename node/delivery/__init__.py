@@ -1,9 +1,11 @@
 """Deliver records to other systems, from a node or from a bridge.
 
+    failure      the one error type, and what an HTTP status says about a retry
     sink         a `send` function, and its retries
     endpoint     an HTTP POST, for a `send` function to call
+    signing      the headers of a webhook
     channel      a node's queue in front of a sink
     statistics   the counters of a channel
 
-Files have their own queues, in `node/files/targets`.
+Files have their own queues, in `node/files/targets`. Alerts have none: see `node/notify`.
 """

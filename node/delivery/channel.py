@@ -16,7 +16,8 @@ import trio
 from cluster.pacing import LogLimit
 from eventbus import Event, RecordStored, Wakeup
 from node.admission import is_hidden
-from node.delivery.sink import Failure, Sink
+from node.delivery.failure import Failure
+from node.delivery.sink import Sink
 from node.delivery.statistics import ChannelStatistics
 from node.node import Node
 from validator import Record

@@ -12,16 +12,22 @@ import trio
 
 from node.client.connection import http_connection, url_auth
 from node.client.request import asked_pause_s
-from node.delivery.sink import Failure
+from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
 from node.version import VERSION
+
+_STATUSES = StatusTable(retry={429, *SERVER_ERRORS})
 
 
 class Answer(NamedTuple):
-    """`pause_s` is what `Retry-After` asks for."""
+    """A response: its status, the delay that `Retry-After` asks for, and the start of its body."""
 
     status: int
     pause_s: float
     body: bytes
+
+    @property
+    def is_success(self) -> bool:
+        return 200 <= self.status < 300
 
     @property
     def words(self) -> str:
@@ -29,9 +35,9 @@ class Answer(NamedTuple):
 
     def failure(self) -> Failure | None:
         """Return None for 2xx. Only 429 and 5xx are worth a retry."""
-        if 200 <= self.status < 300:
+        if self.is_success:
             return None
-        return Failure(f"it answered {self.words}", final=self.status != 429 and self.status < 500)
+        return classify(self.status, _STATUSES, f"it answered {self.words}")
 
 
 class Endpoint:
@@ -55,12 +61,16 @@ class Endpoint:
         wall_ms: Callable[[], int] = lambda: 0,
         context: ssl.SSLContext | None = None,
     ) -> None:
-        parts = self._url = urlsplit(url)
+        parts = urlsplit(url)
         if not parts.hostname or parts.scheme not in ("http", "https"):
             raise ValueError("this is not an http or https URL")
         _ = parts.port  # raises if it is invalid
         self._context = context
-        self._target = quote((parts.path or "/") + (parts.query and f"?{parts.query}"), "/?%&=+:@,;!$'()*")
+        self._url = parts
+        target = parts.path or "/"
+        if parts.query:
+            target += f"?{parts.query}"
+        self._target = quote(target, "/?%&=+:@,;!$'()*")
         self._timeout_s = timeout_s
         self._threads = trio.CapacityLimiter(threads)
         self._wall_ms = wall_ms
@@ -77,7 +87,9 @@ class Endpoint:
         read_bytes: int = 0,
         connect_s: float = math.inf,
     ) -> Answer:
-        """`path` replaces that of the URL. Raises OSError or HTTPException if there is no answer.
+        """Post `body`, and return the answer. Raises OSError or HTTPException if there is none.
+
+        `path` replaces that of the URL, and `read_bytes` says how much of the answer's body to read.
 
         `connect_s` limits resolving, connecting and the TLS handshake together. A connection that comes about
         later stays unused, because the caller may have let somebody else send by then.

@@ -1,29 +1,14 @@
 """Send one item to another system, with retries."""
 
 from collections.abc import Awaitable, Callable
-from itertools import count
 from typing import Generic, NamedTuple, TypeVar
 
 import trio
 
 from cluster.pacing import backoff_s
+from node.delivery.failure import Failure
 
 _Item = TypeVar("_Item")
-
-
-class Failure(NamedTuple):
-    """A failed delivery.
-
-    Attributes:
-        final: a retry would not help.
-        away: the sink is unreachable or busy. This does not use up a retry.
-        pause_s: the delay that the sink asked for.
-    """
-
-    reason: str
-    final: bool = False
-    away: bool = False
-    pause_s: float = 0.0
 
 
 class Sink(NamedTuple, Generic[_Item]):
@@ -32,7 +17,7 @@ class Sink(NamedTuple, Generic[_Item]):
     Attributes:
         send: returns None on success.
         parallel: concurrent deliveries. With 1, the order is kept.
-        retries: before an item is skipped.
+        retries: before an item is skipped. A failure that is `away` uses up none.
         backoff: the first pause and the longest in seconds, and the factor from one to the next.
     """
 
@@ -48,17 +33,21 @@ class Sink(NamedTuple, Generic[_Item]):
 
         Calls `failed(reason, skipped)` at each failure.
         """
-        stopping = trio.Event() if stopping is None else stopping
-        retries, failures = self.retries, count(1)
+        if stopping is None:
+            stopping = trio.Event()
+        retries = self.retries
+        failures = 0
         while failure := await self.send(item):
             if stopping.is_set():
                 return False
-            retries -= not failure.away
+            failures += 1
+            if not failure.away:
+                retries -= 1
             skipped = failure.final or retries < 0
             failed(failure.reason, skipped)
             if skipped:
                 break
-            pause_s = backoff_s(next(failures), *self.backoff)
+            pause_s = backoff_s(failures, *self.backoff)
             with trio.move_on_after(failure.pause_s or pause_s):
                 await stopping.wait()
                 return False

@@ -9,9 +9,10 @@ from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import Now
 from cluster.service import ClusterService
 from eventbus import Event, EventBus, RecordStored, Wakeup
+from node.delivery.failure import Failure
 from node.notify.forwarder import Forwarder, is_away
 from node.notify.line import Job, Line, Parts, Surroundings
-from node.notify.message import Message, Refusal, name_only
+from node.notify.message import Message, name_only
 
 _log = structlog.get_logger("dayfly.node")
 
@@ -36,7 +37,7 @@ async def finish(forwarder: Forwarder) -> None:
             await trio.sleep(0.02)
 
 
-async def _send(parts: Parts, line: Line, message: Message, connect_s: float, wall_ms: int) -> Refusal | None:
+async def _send(parts: Parts, line: Line, message: Message, connect_s: float, wall_ms: int) -> Failure | None:
     """The time is fixed, because the node's clock needs the event loop, and a request runs in a thread."""
     try:
         from node.notify import destinations
@@ -50,7 +51,7 @@ async def _send(parts: Parts, line: Line, message: Message, connect_s: float, wa
             connect_s=connect_s,
         )
     except Exception as error:  # its text may have the URL
-        return Refusal(f"internal error ({type(error).__name__})")
+        return Failure(f"internal error ({type(error).__name__})", away=True)
 
 
 async def run_forwarder(
@@ -72,7 +73,7 @@ async def run_forwarder(
     async def carry_out(line: Line, job: Job) -> None:
         refusal = await _send(parts, line, job.message, job.connect_s, clock().wall_ms)
         # A program would take a stand-in for the record, so a webhook's record goes on waiting.
-        if refusal is not None and refusal.is_about_message and not line.rule.is_webhook:
+        if refusal is not None and refusal.final and not line.rule.is_webhook:
             if limit.allows(clock().s, f"{line.key} text"):
                 _log.warning("a text was refused", rule=line.rule.name, id=job.message.id, why=refusal.reason)
             refusal = await _send(parts, line, name_only(job.message), job.connect_s, clock().wall_ms)

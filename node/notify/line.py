@@ -13,9 +13,10 @@ from cluster.pacing import backoff_s
 from cluster.protocol.engine_io import Now
 from node.admission import Admission, PostResult, is_reserved
 from node.checks.checks import Checks
+from node.delivery.failure import Failure
 from node.notify import flood, notes
 from node.notify.backlog import Backlog, Item
-from node.notify.message import Message, Refusal, own_message, summary
+from node.notify.message import Message, own_message, summary
 from node.notify.notes import Ask, Note, Receipt, Ticket
 from node.notify.rule import Rule
 from node.plans import firing
@@ -243,12 +244,12 @@ class Line:
             return 0.0
         return (self._success_ms + self.rule.every_ms - now.wall_ms) / 1000 if self.rule.every_ms else inf
 
-    def done(self, job: Job, refusal: Refusal | None, now: Now) -> None:
+    def done(self, job: Job, refusal: Failure | None, now: Now) -> None:
         self.is_busy = False
         if refusal is not None:
             self._failures += 1
             self._blames_item = False
-            if job.items and refusal.may_be_about_message:
+            if job.items and not refusal.away:
                 self.backlog.note_refusal(item := min(job.items, key=self.backlog.place_of))
                 self._blames_item = self.backlog.is_set_back(item)
             self._not_before_s = now.s + backoff_s(self._failures, *BACKOFF)
@@ -287,7 +288,7 @@ class Line:
         held = self._parts.store.statistics()
         return held.records >= held.records_max or held.bytes >= held.bytes_max - held.bytes_max // 256
 
-    def _take_ticket(self, now: Now, refusal: Refusal | None = None, test: str = "") -> None:
+    def _take_ticket(self, now: Now, refusal: Failure | None = None, test: str = "") -> None:
         at = max([now.wall_ms, *(ticket.issued + 1 for ticket in self._tickets.values())])
         ticket = Ticket(self._parts.node, self._parts.name, at, at, self._is_full(), test=test)
         if refusal is None:

@@ -1,7 +1,7 @@
 """What goes out, in the same form for every kind of destination."""
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 
@@ -32,21 +32,6 @@ class Message(Struct, frozen=True):
     click: str = ""
     sequence: str = ""
     record: Record | None = None
-
-
-class Refusal(NamedTuple):
-    """Why a message was not delivered.
-
-    Attributes:
-        pause_s: what `Retry-After` asks for.
-        is_about_message: the service has refused the text, and might take the name alone.
-        may_be_about_message: the service was reached, and might take other messages.
-    """
-
-    reason: str
-    pause_s: float = 0.0
-    is_about_message: bool = False
-    may_be_about_message: bool = False
 
 
 def own_message(id: str, text: str, title: str = "") -> Message:

@@ -13,7 +13,8 @@ from urllib.parse import SplitResult, parse_qsl, unquote
 from obstore.exceptions import BaseError
 from obstore.store import GCSStore, S3Store
 
-from node.files.targets.outgoing import ArrivingFile, OutgoingFile, TargetError
+from node.delivery.failure import Failure
+from node.files.targets.outgoing import ArrivingFile, OutgoingFile
 
 _PART_BYTES, _PARTS_MAX = 8 * 1024 * 1024, 9_000  # S3 allows 10,000
 
@@ -22,7 +23,7 @@ _PART_S = 120
 
 
 def send_to_bucket(url: SplitResult, outgoing: OutgoingFile | ArrivingFile) -> None:
-    """Raises TargetError."""
+    """Raises Failure."""
     body: Iterator[bytes] | bytes
     if isinstance(outgoing, ArrivingFile):
         size, body = outgoing.size_max or 0, outgoing.blocks()
@@ -62,14 +63,16 @@ def _store(url: SplitResult) -> S3Store | GCSStore:
     return GCSStore(url.netloc, **options)
 
 
-def _explained(text: str) -> TargetError:
+def _explained(text: str) -> Failure:
     """Keep only the status and the code of obstore's message: the rest can contain credentials."""
     if status := re.search(r"status code: ([345]\d\d)", text):
         code = re.search(r"<Code>([A-Za-z]{1,40})</Code>", text)
-        return TargetError(
-            int(status[1]), f"the bucket answered {status[1]} {code[1] if code else ''}".strip()
+        return Failure(
+            f"the bucket answered {status[1]} {code[1] if code else ''}".strip(),
+            final=True,
+            status=int(status[1]),
         )
     check = "check the endpoint, the region, and the credentials in the node's environment"
     if "TimedOut" in text:
-        return TargetError(504, f"the bucket did not answer in time; {check}")
-    return TargetError(502, f"cannot use the bucket; {check}")
+        return Failure(f"the bucket did not answer in time; {check}", final=True, status=504)
+    return Failure(f"cannot use the bucket; {check}", final=True, status=502)

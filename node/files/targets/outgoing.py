@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import IO
 
+from node.delivery.failure import Failure
 from validator.manifest import Manifest
 
 BLOCK_BYTES = 256 * 1024
@@ -11,30 +12,16 @@ BLOCK_BYTES = 256 * 1024
 UNREADABLE = "the node cannot read the file from its disk"
 
 
-class TargetError(Exception):
-    """Clients see the message, so it never quotes the target or a library: that could leak a secret.
-
-    Attributes:
-        status: an HTTP status.
-        repeatable: a retry may succeed, and cannot store the file twice.
-    """
-
-    def __init__(self, status: int, message: str, repeatable: bool = False) -> None:
-        super().__init__(message)
-        self.status = status
-        self.repeatable = repeatable
-
-
-class UploadBroken(TargetError):
+class UploadBroken(Failure):
     def __init__(self) -> None:
-        super().__init__(400, "the upload broke off")
+        super().__init__("the upload broke off", final=True, status=400)
 
 
-class NotStreamable(TargetError):
+class NotStreamable(Failure):
     """This attempt could go on only with the whole file."""
 
     def __init__(self, message: str) -> None:
-        super().__init__(502, message)
+        super().__init__(message, final=True, status=502)
 
 
 @dataclass
@@ -43,7 +30,7 @@ class ArrivingFile:
 
     Attributes:
         size_max: an upper bound, which is close unless more files follow in the form.
-        read: blocks until it has bytes from an offset on. Returns none at the end. Raises TargetError.
+        read: blocks until it has bytes from an offset on. Returns none at the end. Raises Failure.
         may_be_whole: the target was told of the end, so another attempt could store the file twice.
     """
 
@@ -65,7 +52,7 @@ class ArrivingFile:
 
 @dataclass(frozen=True)
 class OutgoingFile:
-    """`check` runs before each block is read, and raises TargetError to cancel the transfer."""
+    """`check` runs before each block is read, and raises Failure to cancel the transfer."""
 
     id: str
     manifest: Manifest
@@ -81,7 +68,7 @@ class OutgoingFile:
         return self.manifest.content_type
 
     def blocks(self, offset: int = 0) -> Iterator[bytes]:
-        """Yield the bytes of the file from `offset` on. Raises TargetError."""
+        """Yield the bytes of the file from `offset` on. Raises Failure."""
         while offset < self.manifest.size:
             self.check()
             try:
@@ -90,6 +77,6 @@ class OutgoingFile:
             except OSError:
                 block = b""
             if not block:
-                raise TargetError(500, UNREADABLE)
+                raise Failure(UNREADABLE, final=True, status=500)
             yield block
             offset += len(block)

@@ -15,8 +15,9 @@ import trio
 from cachetools import FIFOCache
 
 from eventbus import Wakeup
+from node.delivery.failure import Failure
 from node.files.files import FILES_MAX, File, Files
-from node.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFile, TargetError
+from node.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFile
 from node.files.targets.upload_tee import Reader, UploadTee
 from node.files.uploads import Upload
 from node.files.views import TargetView
@@ -160,17 +161,17 @@ class Transfer:
             self._pin.close()
 
 
-async def _failure(send: Callable[[], Awaitable[None]]) -> TargetError | None:
+async def _failure(send: Callable[[], Awaitable[None]]) -> Failure | None:
     try:
         await send()
-    except TargetError as error:
+    except Failure as error:
         return error
     except Exception as error:  # whatever a target makes a library raise, the node must go on
-        return TargetError(500, f"the node could not send the file ({type(error).__name__})")
+        return Failure(f"the node could not send the file ({type(error).__name__})", final=True, status=500)
     return None
 
 
-def _outcome(error: TargetError | None) -> tuple[int, str]:
+def _outcome(error: Failure | None) -> tuple[int, str]:
     return (error.status, str(error)) if error else (200, "file uploaded with success")
 
 
@@ -225,7 +226,7 @@ class _Queue:
         limiter = trio.CapacityLimiter(1)
         await trio.to_thread.run_sync(self._send_to_target, arriving, abandon_on_cancel=True, limiter=limiter)
 
-    def may_take_whole(self, arriving: ArrivingFile, error: TargetError) -> bool:
+    def may_take_whole(self, arriving: ArrivingFile, error: Failure) -> bool:
         """Whether sending from the disk may work where streaming failed, and cannot store the file twice."""
         scheme = self._target.url.scheme
         is_chunked = arriving.size_max is None or scheme.startswith("tus+")
@@ -238,7 +239,7 @@ class _Queue:
         if error.status == 504:  # a server may take only one request at a time
             return self.streams > 0
         is_cut = error.status == 408 or (is_chunked and error.status == 502)
-        return is_cut or error.repeatable or isinstance(error, NotStreamable)
+        return is_cut or not error.final or isinstance(error, NotStreamable)
 
     def settle(self, file: File, result: TargetView, again: bool) -> None:
         """Take the result of streaming a file that the node has kept, or queue the file."""
@@ -272,7 +273,9 @@ class _Queue:
 
     def path(self, file: File) -> Path:
         if (path := self._files.path(file)) is None:
-            raise TargetError(410, "the file has expired, was retracted, or is no longer on this node")
+            raise Failure(
+                "the file has expired, was retracted, or is no longer on this node", final=True, status=410
+            )
         return path
 
     # --- in the thread ----------------------------------------------------------------------------------

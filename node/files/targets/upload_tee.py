@@ -15,7 +15,8 @@ from pathlib import Path
 import trio
 
 from eventbus import Wakeup
-from node.files.targets.outgoing import BLOCK_BYTES, UNREADABLE, NotStreamable, TargetError, UploadBroken
+from node.delivery.failure import Failure
+from node.files.targets.outgoing import BLOCK_BYTES, UNREADABLE, NotStreamable, UploadBroken
 from storage import system
 from storage.files.blob import opened
 
@@ -34,14 +35,14 @@ class Reader:
 
     offset: int = 0
     moved_s: float = field(default_factory=trio.current_time)
-    dropped: TargetError | None = None
+    dropped: Failure | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
 
 class UploadTee:
     """
     Attributes:
-        path: returns where the first `spooled` bytes are, or raises TargetError. None once they are deleted.
+        path: returns where the first `spooled` bytes are, or raises Failure. None once they are deleted.
         moving: hold it while the spool is renamed. Windows cannot rename a folder with an open file.
     """
 
@@ -99,9 +100,9 @@ class UploadTee:
             await self._changed.wait()
 
     async def read(self, reader: Reader, offset: int) -> bytes:
-        """Return the next block, or no bytes at the end of a whole file. Raises TargetError."""
+        """Return the next block, or no bytes at the end of a whole file. Raises Failure."""
         if offset > self.size:
-            raise TargetError(502, "the target claims more bytes than it was sent")
+            raise Failure("the target claims more bytes than it was sent", final=True, status=502)
         reader.offset = offset
         self._changed.notify()
         while offset == self.size and not (self.is_whole or self.is_broken):
@@ -133,7 +134,9 @@ class UploadTee:
     async def _wait_for_slowest(self) -> None:
         slowest = min(self.readers, key=lambda reader: (reader.offset, reader.moved_s))
         if len(self.readers) > 1 and trio.current_time() >= slowest.moved_s + STALL_S:
-            slowest.dropped = TargetError(504, f"the target took nothing for {STALL_S:.0f} s and was dropped")
+            slowest.dropped = Failure(
+                f"the target took nothing for {STALL_S:.0f} s and was dropped", final=True, status=504
+            )
             slowest.scope.cancel()
             self.leave(slowest)
             return
@@ -145,4 +148,4 @@ def _read_at(path: Path, offset: int, length: int) -> bytes:
     with suppress(OSError), opened(path, os.O_RDONLY) as fd:
         if block := system.pread(fd, length, offset):
             return block
-    raise TargetError(500, UNREADABLE)
+    raise Failure(UNREADABLE, final=True, status=500)

@@ -17,7 +17,8 @@ from cluster.system import tune
 from node.client.connection import http_connection, url_auth
 from node.client.request import NodeRefused, NodeUnreachable
 from node.client.tus import TusUpload
-from node.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFile, TargetError, UploadBroken
+from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
+from node.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFile, UploadBroken
 from node.version import VERSION
 from validator.manifest import FILE_BYTES_MAX
 
@@ -27,7 +28,9 @@ TARGET_SILENCE_S = 30.0
 # Before the second and third attempt. Progress resets the count.
 _PAUSES_S = (0.5, 1.5)
 
-_BUSY = (423, 429, 503)
+# After another server error, the server may have stored a form. With tus, the node can ask what has arrived.
+_FORM_STATUSES = StatusTable(away=(423, 429, 503))
+_TUS_STATUSES = StatusTable(away=(423, 429, 503), retry={408, 409, *SERVER_ERRORS})
 
 # The most that fills up a form whose file is shorter than its bound, because fields followed it.
 _EPILOGUE_BYTES_MAX = 16 * 1024
@@ -37,8 +40,10 @@ _UNSENT_BYTES_MAX = 256 * 1024
 
 
 def send_to_server(url: SplitResult, outgoing: OutgoingFile | ArrivingFile) -> None:
-    """Retries where that is safe. Raises TargetError."""
-    path = (url.path or "/") + f"?{url.query}" * bool(url.query)
+    """Upload a file, and retry where that cannot store it twice. Raises Failure."""
+    path = url.path or "/"
+    if url.query:
+        path += f"?{url.query}"
     resumes = url.scheme.startswith("tus+")
     if isinstance(outgoing, ArrivingFile):
         tus = TusUpload(partial(_ask, url), FILE_BYTES_MAX)
@@ -47,41 +52,45 @@ def send_to_server(url: SplitResult, outgoing: OutgoingFile | ArrivingFile) -> N
         tus = TusUpload(partial(_ask, url), outgoing.manifest.size)
         by_tus = partial(_send_rest, tus, path, outgoing)
     attempt = by_tus if resumes else partial(_send_form, url, path, outgoing)
-    pauses_s, furthest, before = iter(_PAUSES_S), 0, None
-    while error := _failure(attempt, resumes):
-        if before and isinstance(error, NotStreamable):
-            raise before
-        before = error
+    pauses_s = iter(_PAUSES_S)
+    furthest = 0
+    previous: Failure | None = None
+    while failure := _failure(attempt, resumes):
+        if previous and isinstance(failure, NotStreamable):
+            raise previous
+        previous = failure
         if tus.furthest > furthest:  # a proxy may cut every long request
-            pauses_s, furthest = iter(_PAUSES_S), tus.furthest
-        if (pause_s := next(pauses_s, None)) is None or not error.repeatable:
-            if (
-                error.status < 500
-                and not tus.furthest
-                and _host(tus.named_host) not in ("", _host(url.netloc))
-            ):
-                why = "its Location names another host or port, and the node sends files only to the target"
-                raise TargetError(error.status, f"{error}; {why}")
-            raise error
+            pauses_s = iter(_PAUSES_S)
+            furthest = tus.furthest
+        pause_s = next(pauses_s, None)
+        if pause_s is None or failure.final:
+            raise _with_location_hint(failure, tus, url)
         time.sleep(pause_s)
         outgoing.check()
+
+
+def _with_location_hint(failure: Failure, tus: TusUpload, url: SplitResult) -> Failure:
+    """Return the failure, with a hint if the server's `Location` is its likely cause."""
+    if failure.status >= 500 or tus.furthest or _host(tus.named_host) in ("", _host(url.netloc)):
+        return failure
+    why = "its Location names another host or port, and the node sends files only to the target"
+    return Failure(f"{failure}; {why}", final=True, status=failure.status)
 
 
 def _host(netloc: str) -> str:
     return re.sub(r"^.*@|:(80|443)$", "", netloc).lower()
 
 
-def _failure(attempt: Callable[[], None], resumes: bool) -> TargetError | None:
+def _failure(attempt: Callable[[], None], resumes: bool) -> Failure | None:
     try:
         attempt()
     except NodeRefused as refused:
         words = f"{refused.status} {http.client.responses.get(refused.status, '')}".strip()
-        # After a 502 the server may have stored a form. With tus, the node can ask what has arrived.
-        may_ask = resumes and (refused.status in (408, 409) or refused.status >= 500)
-        return TargetError(refused.status, f"the target answered {words}", may_ask or refused.status in _BUSY)
+        table = _TUS_STATUSES if resumes else _FORM_STATUSES
+        return classify(refused.status, table, f"the target answered {words}")
     except NodeUnreachable as error:
-        return TargetError(502, str(error), repeatable=True)
-    except TargetError as error:
+        return Failure(str(error), away=True, status=502)
+    except Failure as error:
         return error
     return None
 
@@ -113,7 +122,7 @@ def _end_of_form(arriving: ArrivingFile, tail: bytes) -> Iterator[bytes]:
 
 
 def _stream_rest(tus: TusUpload, path: str, arriving: ArrivingFile) -> None:
-    """The server learns the length last, so until then the upload cannot be complete."""
+    """Send what the server lacks of an arriving file. The length goes last, and completes the upload."""
     if (offset := tus.offset()) is None:
         tus.begin(path, arriving.name, arriving.content_type, deferred=True)
         offset = 0
@@ -121,7 +130,7 @@ def _stream_rest(tus: TusUpload, path: str, arriving: ArrivingFile) -> None:
         try:
             taken = tus.append(offset, arriving.blocks(offset))
         except UploadBroken:
-            with suppress(NodeRefused, TargetError):
+            with suppress(NodeRefused, Failure):
                 tus.terminate()
             raise
         if taken != arriving.offset:
@@ -158,15 +167,20 @@ def _ask(
             response.close()
     except TimeoutError:
         what = "did not answer" if sent or not connected else "took nothing"
-        raise TargetError(504, f"the target {what} for {TARGET_SILENCE_S:.0f} s") from None
+        raise Failure(f"the target {what} for {TARGET_SILENCE_S:.0f} s", final=True, status=504) from None
     except ssl.SSLCertVerificationError as error:
-        raise TargetError(502, f"the certificate is not trusted ({error.verify_message})") from None
+        raise Failure(
+            f"the certificate is not trusted ({error.verify_message})", final=True, status=502
+        ) from None
     except (OSError, ValueError, http.client.HTTPException) as error:
         what = "the connection broke" if connected else "cannot connect"
         why = getattr(error, "strerror", None) or "there was no valid answer"
-        raise TargetError(502, f"{what} ({why})", repeatable=not sent or method != "POST") from None
+        may_be_stored = sent and method == "POST"
+        raise Failure(f"{what} ({why})", final=may_be_stored, status=502) from None
     if not 200 <= response.status < 300:
         raise NodeRefused(response.status)
     if not sent:
-        raise TargetError(502, f"the target answered {response.status}, but did not take the whole file")
+        raise Failure(
+            f"the target answered {response.status}, but did not take the whole file", final=True, status=502
+        )
     return response.headers

@@ -13,9 +13,10 @@ from urllib.parse import urlsplit
 import trio
 
 from node.delivery.endpoint import Answer, Endpoint
+from node.delivery.failure import CLIENT_ERRORS, SERVER_ERRORS, Failure, StatusTable, classify
 from node.delivery.signing import signing_key
 from node.notify.destinations import ntfy, through_apprise, webhook
-from node.notify.message import Message, Refusal
+from node.notify.message import Message
 from node.notify.rule import Rule
 
 SEND_TIMEOUT_S = 30.0
@@ -28,10 +29,12 @@ _OWN_SCHEMES = ("http", "https", "ntfy+http", "ntfy+https")
 _URL = re.compile(r"([a-z][a-z0-9+.-]{0,31})://[^\x00-\x1f\x7f]*", re.IGNORECASE | re.ASCII)
 _EXAMPLE = "write for example ntfy+https://ntfy.sh/TOPIC"
 
-# The receiver may accept another message.
-_ABOUT_MESSAGE = (400, 413, 422)
-# No message causes these.
-_ABOUT_SERVICE = (401, 408, 429, 502, 503, 504)
+# The service has refused the text, and may accept another one.
+_TEXT_REFUSED = {400, 413, 422}
+_STATUSES = StatusTable(
+    away={*range(400), 401, 408, 429, 502, 503, 504},
+    retry={*CLIENT_ERRORS, *SERVER_ERRORS} - _TEXT_REFUSED,
+)
 
 
 def url_error(url: str) -> str:
@@ -72,29 +75,29 @@ def secret_error(secret: str) -> str:
 
 async def send(
     rule: Rule, message: Message, *, cluster: str, ttl_ms: int, wall_ms: Callable[[], int], connect_s: float
-) -> Refusal | None:
+) -> Failure | None:
     """Return None if the receiver took the message. Never raises, and ends within `SEND_TIMEOUT_S`."""
     if reason := url_error(rule.url) or secret_error(rule.secret):
-        return Refusal(reason)
+        return Failure(reason, away=True)
     with trio.move_on_after(SEND_TIMEOUT_S):
         try:
             if _scheme(rule.url) in _OWN_SCHEMES:
                 return await _post(rule, message, cluster, ttl_ms, wall_ms, connect_s)
             outcome = await through_apprise.send(rule.url, message, connect_s, READ_TIMEOUT_S, SEND_TIMEOUT_S)
         except OSError as error:
-            return Refusal(f"{rule.shown_url} does not answer ({error.strerror or error})")
+            return Failure(f"{rule.shown_url} does not answer ({error.strerror or error})", away=True)
         except (http.client.HTTPException, ValueError) as error:
             # The text of these can quote the request.
-            return Refusal(f"{rule.shown_url} gave no valid answer ({type(error).__name__})")
+            return Failure(f"{rule.shown_url} gave no valid answer ({type(error).__name__})", away=True)
         if isinstance(outcome, Answer):
-            return _refusal(rule, outcome)
-        return Refusal(f"{rule.shown_url} failed: {outcome}", may_be_about_message=True) if outcome else None
-    return Refusal(f"{rule.shown_url} does not answer (timed out)")
+            return _failure_of(rule, outcome)
+        return Failure(f"{rule.shown_url} failed: {outcome}") if outcome else None
+    return Failure(f"{rule.shown_url} does not answer (timed out)", away=True)
 
 
 async def _post(
     rule: Rule, message: Message, cluster: str, ttl_ms: int, wall_ms: Callable[[], int], connect_s: float
-) -> Refusal | None:
+) -> Failure | None:
     scheme = _scheme(rule.url)
     is_ntfy = scheme.startswith("ntfy+")
     url = rule.url[len("ntfy+") :] if is_ntfy else rule.url
@@ -107,18 +110,18 @@ async def _post(
     # Each endpoint has threads of its own, so a receiver that hangs holds up no other.
     endpoint = Endpoint(url, READ_TIMEOUT_S, 1, wall_ms, _tls() if scheme.endswith("https") else None)
     answer = await endpoint.post(body, headers, read_bytes=16 if is_ntfy else 0, connect_s=connect_s)
-    if not 200 <= answer.status < 300:
-        return _refusal(rule, answer)
+    if not answer.is_success:
+        return _failure_of(rule, answer)
     if answer.body.lstrip().startswith(b"<"):
-        return Refusal(f"{rule.shown_url} answered with a web page; it is no ntfy server")
+        return Failure(f"{rule.shown_url} answered with a web page; it is no ntfy server", away=True)
     return None
 
 
-def _refusal(rule: Rule, answer: Answer) -> Refusal:
-    hint = "; redirects are not followed, so give the final URL" if 300 <= answer.status < 400 else ""
-    reason = f"{rule.shown_url} answered {answer.words}{hint}"
-    may_be_about_message = answer.status >= 400 and answer.status not in _ABOUT_SERVICE
-    return Refusal(reason, answer.pause_s, answer.status in _ABOUT_MESSAGE, may_be_about_message)
+def _failure_of(rule: Rule, answer: Answer) -> Failure:
+    reason = f"{rule.shown_url} answered {answer.words}"
+    if 300 <= answer.status < 400:
+        reason += "; redirects are not followed, so give the final URL"
+    return classify(answer.status, _STATUSES, reason, answer.pause_s)
 
 
 def _scheme(url: str) -> str:

@@ -17,7 +17,7 @@ import trio
 from dayfly.bridges.mqtt import Broker, MqttBridge
 from dayfly.bridges.mqtt_rules import MqttRules, properties_of, topic_of
 from node.client import Client, ReceivedRecord
-from node.delivery.sink import Failure
+from node.delivery.failure import Failure
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.commands import COMMAND, dayfly

@@ -99,7 +99,7 @@ async def test_a_webhook_gets_signed_records_and_a_switch_gets_text(receiver):
 
 
 @pytest.mark.parametrize(
-    ("answer", "words", "pause_s", "is_about_message"),
+    ("answer", "words", "pause_s", "final"),
     [
         ((429, {"retry-after": "7"}, b""), "429 Too Many Requests", 7, False),
         ((413, {}, b""), "413", 0, True),
@@ -107,12 +107,12 @@ async def test_a_webhook_gets_signed_records_and_a_switch_gets_text(receiver):
         ((200, {}, b"<!doctype html>"), "no ntfy server", 0, False),
     ],
 )
-async def test_a_refusal_has_the_cause_and_no_secret(receiver, answer, words, pause_s, is_about_message):
+async def test_a_refusal_has_the_cause_and_no_secret(receiver, answer, words, pause_s, final):
     receiver.answer = answer
     refusal = await send(f"ntfy+http://me:hidden@{receiver.host}/hidden")
     assert words in refusal.reason
     assert "hidden" not in refusal.reason
-    assert (refusal.pause_s, refusal.is_about_message) == (pause_s, is_about_message)
+    assert (refusal.pause_s, refusal.final) == (pause_s, final)
     assert len(receiver.requests) == 1
 
 

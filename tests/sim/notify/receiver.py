@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from functools import partial
 from typing import NamedTuple
 
-from node.notify.message import Refusal
+from node.delivery.failure import Failure
 
 ANSWER_S = 15.0
 
@@ -53,16 +53,16 @@ class Receiver:
         def arrive():
             self.tries[rule].append(world.now_s)
             is_banned = job.message.text in self.banned
-            refusal = Refusal("403", may_be_about_message=True) if is_banned else self.refusals.get(rule)
+            refusal = Failure("403") if is_banned else self.refusals.get(rule)
             if refusal is None:
                 world.note(f"{rule} gets {job.message.text!r} from {host}")
                 self.got[rule].append(Delivery(world.now_s, host, job.message, [i.record for i in job.items]))
             if self.loses_answers or host.address in world.dark:
-                answer(ANSWER_S, Refusal("no answer"))
+                answer(ANSWER_S, Failure("no answer", away=True))
             else:
                 answer(way_s, refusal)
 
         if self.is_away or host.machine in self.unreachable:
-            answer(job.connect_s, Refusal("cannot connect"))
+            answer(job.connect_s, Failure("cannot connect", away=True))
         else:
             world.at(world.now_s + way_s, arrive)

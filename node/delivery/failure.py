@@ -1,0 +1,54 @@
+"""The error of every delivery to another system, and what an HTTP status says about a retry."""
+
+from collections.abc import Container
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+# `http.client` accepts any status of three digits.
+CLIENT_ERRORS: Final = range(400, 500)
+SERVER_ERRORS: Final = range(500, 1_000)
+
+
+@dataclass(unsafe_hash=True)
+class Failure(Exception):
+    """A failed delivery. A `send` function returns it, and the blocking upload of a file raises it.
+
+    If it is neither `final` nor `away`, the item may be the cause, and a retry may still succeed.
+
+    Attributes:
+        reason: users see it, so it quotes no secret part of a URL, and no text of a library that might.
+        final: sending the same item again would not help, or could store a file twice.
+        away: the receiver is unreachable or takes nothing at present, so the item is not the cause.
+        pause_s: the delay that the receiver asked for.
+        status: the HTTP status that the receiver gave, or that stands for the failure; 0 if there is none.
+    """
+
+    reason: str
+    final: bool = False
+    away: bool = False
+    pause_s: float = 0.0
+    status: int = 0
+
+    def __str__(self) -> str:
+        return self.reason
+
+
+class StatusTable(NamedTuple):
+    """How one kind of receiver uses HTTP statuses. A status that is in neither column is final.
+
+    Attributes:
+        away: no item causes these. This column is read first.
+        retry: the item may have caused these, but another attempt may succeed.
+    """
+
+    away: Container[int] = ()
+    retry: Container[int] = ()
+
+
+def classify(status: int, table: StatusTable, reason: str, pause_s: float = 0.0) -> Failure:
+    """Return the failure for an answer that was no success."""
+    if status in table.away:
+        return Failure(reason, away=True, pause_s=pause_s, status=status)
+    if status in table.retry:
+        return Failure(reason, pause_s=pause_s, status=status)
+    return Failure(reason, final=True, pause_s=pause_s, status=status)
