@@ -39,9 +39,9 @@ from node.media.videos import Videos
 from node.members.driver import enrolment_of, run_monitor
 from node.members.monitor import Monitor
 from node.new_name import new_name
+from node.notify.context import NodeContext
 from node.notify.driver import run_forwarder, url_error
 from node.notify.forwarder import Forwarder
-from node.notify.line import Parts
 from node.plans.index import PlanIndex
 from node.replica import StoreReplica
 from node.scheduling.driver import run_scheduler
@@ -152,8 +152,10 @@ class Node(StoreReplica):
         registry, index = self.cluster.registry, PlanIndex()
         self.checks: Checks = Checks(registry.table, registry.write, index, admission, config.ttl_ms)
         self.plans = self._make_planner(index)
-        parts = Parts(self.id.hex(), self.name, config.cluster, store, admission, self.checks, config.ttl_ms)
-        self.forwarder = Forwarder(self.cluster.registry.table, parts, url_error)
+        context = NodeContext(
+            self.id.hex(), self.name, config.cluster, store, admission, self.checks, config.ttl_ms
+        )
+        self.forwarder = Forwarder(self.cluster.registry.table, context, url_error)
         self.cluster.on_link_up = self._saved_peers.linked.notify
         self.cluster.on_forget = self._saved_peers.forget
         self.waiters = Waiters(self.cluster, clock)

@@ -27,7 +27,7 @@ WHOLE: Final = "//"
 
 # The ids of plans (node/plans/plan.py), with the version of their format.
 PLAN_PREFIX: Final = ".later/plan-v1/"
-# The ids of the notes of forwarding (node/notify/notes.py).
+# The ids of forwarding's log (node/notify/notification_log.py).
 NOTIFY_PREFIX: Final = ".later/notify-v1/"
 
 # On a failure, and on the plan that follows it. The next report reads it there, because the failure can

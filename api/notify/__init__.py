@@ -1,1 +1,1 @@
-"""Notification rules over HTTP."""
+"""The destinations of alerts over HTTP. In the registry, fields and routes, each is called a rule."""

@@ -1,4 +1,4 @@
-"""Judge a new notification rule, try its URL, and store it. No error quotes the URL or the secret."""
+"""Check a new destination, try its URL, and store its rule. No error quotes the URL or the secret."""
 
 import secrets
 from collections.abc import Callable
@@ -19,12 +19,14 @@ from node.inputs.priority import required_level
 from node.node import Node
 from node.notify.driver import url_error
 from node.notify.message import own_message
-from node.notify.rule import RULE, RULES_MAX, Rule
+from node.notify.rule import HIGHEST_PRIORITY, RULE, RULES_MAX, Rule
 from validator.series import is_notice, name_of
 
 EVERY_S_MIN: Final = 10
-# How long a test may take to come back, and how long the other nodes get to join the line.
-LOOP_S, JOIN_S = 2.0, 3.0
+# How long a test may take to come back into the cluster.
+LOOP_S = 2.0
+# How long the other nodes get to join the line.
+JOIN_S = 3.0
 
 _CONNECT_S: Final = 10.0
 _POLL_S: Final = 0.05
@@ -33,8 +35,9 @@ _PAGE: Final = 500
 
 def rules_named(node: Node, name: str) -> dict[str, Rule]:
     """Return the rules by key. Two sides of a split can each add one with the same name."""
-    entries = node.cluster.registry.table.of_kind(RULE).items()
-    return {key: rule for key, e in entries if (rule := read_value(e, Rule)) and rule.name == name}
+    entries = node.cluster.registry.table.of_kind(RULE)
+    rules = {key: read_value(entry, Rule) for key, entry in entries.items()}
+    return {key: rule for key, rule in rules.items() if rule is not None and rule.name == name}
 
 
 async def wait_until(condition: Callable[[], bool], timeout_s: float) -> None:
@@ -44,23 +47,30 @@ async def wait_until(condition: Callable[[], bool], timeout_s: float) -> None:
 
 
 async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
-    """Raises Problem, and has then stored nothing, except with `not-durable`."""
+    """Check, test and store a rule. After a Problem nothing is stored, except with `not-durable`."""
     from node.notify.destinations import check_url, secret_error  # only a node with rules needs these
 
-    rule, registry = _parse(name, new), node.cluster.registry
+    rule = _parse(name, new)
+    registry = node.cluster.registry
     if node.config.validator == "ed25519":
-        raise Problem("cannot-notify", "rules need nodes that can sign, unlike with --validator ed25519")
+        raise Problem(
+            "cannot-notify", "forwarding needs nodes that can sign, unlike with --validator ed25519"
+        )
     if not node.tokens.has_table:
         fix = "make one with `dayfly init`, or start the node with --key-file"
-        raise Problem("cannot-notify", f"a rule's URL is a secret, and this node has no cluster key; {fix}")
+        raise Problem(
+            "cannot-notify", f"a destination's URL is a secret, and this node has no cluster key; {fix}"
+        )
     _same_rule(node, rule)
     if error := secret_error(rule.secret) or await check_url(rule.url):
         raise Problem("bad-request", error)
     if new.test:
-        await _try(node, rule)
+        await _send_test(node, rule)
     key = _same_rule(node, rule)  # again, because the table may have changed during the test
-    if is_new := not key:
-        key, now_ms = secrets.token_hex(8), node.wall_ms()
+    is_new = not key
+    if is_new:
+        key = secrets.token_hex(8)
+        now_ms = node.wall_ms()
         # A peer with a slow clock must not stamp a later record as older than the rule.
         rule = msgspec.structs.replace(rule, created=now_ms + min([0, *node.cluster.least_offsets_ms()]))
         registry.write([registry.table.edit(f"{RULE}/{key}", rule, now_ms)])
@@ -69,7 +79,7 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
     await wait_until(lambda: len(rule_view(node, key, rule).nodes) >= len(done.confirmed), JOIN_S)
     found = [str(warning) for warning in warnings(node, rule_views(node))]
     if not done.saved:
-        found.append("no disk has saved the rule, so it ends when the last node stops; use --data-dir")
+        found.append("no disk has saved the destination, so it ends with the last node; use --data-dir")
     view = rule_view(node, key, rule)
     return AddedRuleView(view, is_new, new.test, list(done.unconfirmed), list(done.unable), found)
 
@@ -83,10 +93,11 @@ def _parse(name: str, new: NewRule) -> Rule:
     if new.every is not None and every_s < EVERY_S_MIN:
         raise Problem("bad-request", f"--every must be at least {EVERY_S_MIN}s, not {every_s:g}s")
     if every_s and (new.prefixes or level > 1):
-        fix = "leave out --prefix and --min-priority, or add two rules"
-        raise Problem("bad-request", f"a rule with --every forwards no records; {fix}")
+        fix = "leave out --prefix and --min-priority, or add two destinations"
+        raise Problem("bad-request", f"a destination with --every gets no records; {fix}")
     prefixes = tuple(sorted(set(new.prefixes)))
-    if wrong := next((each for each in prefixes if "*" in each or not each.isprintable()), ""):
+    wrong = next((each for each in prefixes if "*" in each or not each.isprintable()), "")
+    if wrong:
         fix = "give the plain beginning of the names, such as alerts/, or '' for all"
         raise Problem("bad-request", f"the prefix {wrong[:80]!r} has a * or a control character; {fix}")
     rule = Rule(name, new.url.strip(), 0, prefixes, level, round(every_s * 1000), new.secret)
@@ -104,18 +115,20 @@ def _same_rule(node: Node, rule: Rule) -> str:
     named = rules_named(node, rule.name)
     if any(msgspec.structs.replace(held, created=0) != rule for held in named.values()):
         fix = f"choose another name, or first type: dayfly notify remove {rule.name}"
-        raise Problem("cannot-notify", f"the rule {rule.name} exists with other settings; {fix}")
+        raise Problem("cannot-notify", f"the destination {rule.name} exists with other settings; {fix}")
     if not named and len(node.cluster.registry.table.of_kind(RULE)) >= RULES_MAX:
-        raise Problem("cannot-notify", f"the cluster has {RULES_MAX} rules; remove one first")
+        raise Problem("cannot-notify", f"the cluster has {RULES_MAX} destinations; remove one first")
     return min(named, default="")
 
 
-async def _try(node: Node, rule: Rule) -> None:
+async def _send_test(node: Node, rule: Rule) -> None:
+    """Send a test with a random word. Raises Problem if it fails, or comes back into the cluster."""
     from node.notify.destinations import send
 
-    word, seq = secrets.token_hex(6), node.store_statistics().seq
-    text = f"This is a test of the rule {rule.name}, from {node.name} ({word})."
-    refusal = await send(
+    word = secrets.token_hex(6)
+    seq = node.store_statistics().seq
+    text = f"This is a test of the destination {rule.name}, from {node.name} ({word})."
+    failure = await send(
         rule,
         own_message(f"test-{word}", text, "Dayfly"),
         cluster=node.config.cluster,
@@ -123,19 +136,34 @@ async def _try(node: Node, rule: Rule) -> None:
         wall_ms=node.wall_ms,
         connect_s=_CONNECT_S,
     )
-    if refusal is not None:
-        fix = "check the URL, or add the rule anyway with --no-test"
-        raise Problem("test-failed", f"the test failed, so no rule was added: {refusal.reason}; {fix}")
-    end_s = trio.current_time() + LOOP_S * (not rule.every_ms)
+    if failure is not None:
+        fix = "check the URL, or add it anyway with --no-test"
+        raise Problem("test-failed", f"the test failed, so no destination was added: {failure.reason}; {fix}")
+    if rule.every_ms:  # it takes no records, so it cannot loop
+        return
+    if id := await _echo_of(node, rule, word, seq):
+        found = f"the test came back into this cluster as {id[:80]!r}"
+        fix = "use a service outside of the cluster"
+        raise Problem("test-failed", f"{found}, so the destination would loop and was not added; {fix}")
+
+
+async def _echo_of(node: Node, rule: Rule, word: str, seq: int) -> str:
+    """Return the id of a record after `seq` that has `word` and that the rule takes; "" after `LOOP_S`."""
+    end_s = trio.current_time() + LOOP_S
     while True:
-        is_last, arrived = trio.current_time() >= end_s, node.arrivals(seq, _PAGE)
-        for record in (record for _, record in arrived if record and word in record.raw):
+        is_last = trio.current_time() >= end_s
+        arrived = node.arrivals(seq, _PAGE)
+        for _, record in arrived:
+            if record is None or word not in record.raw:
+                continue
             # Real messages may have a higher priority than the test, and take their tags with them.
-            if rule.takes(name_of(record), 5, is_notice(record) or not rule.is_webhook):
-                found = f"the test came back into this cluster as {record.id[:80]!r}"
-                fix = "use a service outside of the cluster"
-                raise Problem("test-failed", f"{found}, so the rule would loop and was not added; {fix}")
-        if is_last and len(arrived) < _PAGE:
-            return
-        seq = arrived[-1][0] if arrived else seq
-        await trio.sleep(_POLL_S * (len(arrived) < _PAGE))
+            if rule.takes(name_of(record), HIGHEST_PRIORITY, is_notice(record) or not rule.is_webhook):
+                return record.id
+        if arrived:
+            seq = arrived[-1][0]
+        if len(arrived) == _PAGE:
+            await trio.lowlevel.checkpoint()
+        elif is_last:
+            return ""
+        else:
+            await trio.sleep(_POLL_S)

@@ -34,7 +34,7 @@ from node.notify.rule import RULE, Rule
 TEST_S_MAX: Final = 65.0
 
 _HEADERS: Final = {"content-type": JSON, "cache-control": "no-store"}
-_NAME: Final = Parameter("name", "path", "The name of the rule.", {**TEXT, "pattern": NAME_PATTERN})
+_NAME: Final = Parameter("name", "path", "The name of the destination.", {**TEXT, "pattern": NAME_PATTERN})
 _DECODER: Final = msgspec.json.Decoder(NewRule)
 
 
@@ -44,9 +44,9 @@ def make_blueprint(node: Node) -> Blueprint:
 
     @routes.get(NOTIFY_PATH)
     @needs(Need.ADMIN)
-    @operation(ResponseDoc(200, "The rules.", {JSON: RulesView}))
+    @operation(ResponseDoc(200, "The destinations.", {JSON: RulesView}))
     async def list_rules() -> Response:
-        """List the notification rules and their state. Needs the administrator's token."""
+        """List the destinations and their state. Needs the administrator's token."""
         views = rule_views(node)
         return json_response(RulesView(views, [str(each) for each in warnings(node, views)]), _HEADERS)
 
@@ -58,7 +58,10 @@ def make_blueprint(node: Node) -> Blueprint:
         parameters=(_NAME,),
     )
     async def test_rule(name: str) -> Response:
-        """Let each node in line send one message. Needs the administrator's token."""
+        """Test a destination. Needs the administrator's token.
+
+        Each node that can send to it sends one message. The status is 200 even if one fails, so read `ok`.
+        """
         return json_response(await _test(node, name), _HEADERS)
 
     @routes.get("/v1/warnings")
@@ -76,13 +79,13 @@ def _add_changes(routes: Blueprint, node: Node) -> None:
     @routes.put(f"{NOTIFY_PATH}/<name>")
     @needs(Need.ADMIN)
     @operation(
-        ResponseDoc(200, "The rule holds.", {JSON: AddedRuleView}),
+        ResponseDoc(200, "The destination is added.", {JSON: AddedRuleView}),
         problems=("bad-json", "cannot-notify", "test-failed", "catching-up", "wrong-clock", "not-durable"),
         parameters=(_NAME,),
         body={JSON: NewRule},
     )
     async def put_rule(name: str) -> Response:
-        """Add a rule by which the cluster forwards alerts. Needs the administrator's token."""
+        """Add a destination to which the cluster forwards alerts. Needs the administrator's token."""
         new = parse_json(await body_bytes(), _DECODER)
         await _prepare(node, name)
         if error := node.admission.clock_error(node.wall_ms()):
@@ -97,8 +100,9 @@ def _add_changes(routes: Blueprint, node: Node) -> None:
         parameters=(_NAME,),
     )
     async def delete_rule(name: str) -> Response:
-        """Remove a notification rule. Needs the administrator's token."""
-        keys, registry = [f"{RULE}/{key}" for key in await _existing(node, name)], node.cluster.registry
+        """Remove a destination. Needs the administrator's token."""
+        keys = [f"{RULE}/{key}" for key in await _existing(node, name)]
+        registry = node.cluster.registry
         registry.write([registry.table.tombstone(key, node.wall_ms()) for key in keys])
         await wait_for_registry(node)
         unconfirmed = (await registry.confirm(keys)).unconfirmed
@@ -114,16 +118,17 @@ async def _prepare(node: Node, name: str) -> None:
 async def _existing(node: Node, name: str) -> dict[str, Rule]:
     await _prepare(node, name)
     if not (rules := rules_named(node, name)):
-        raise Problem("not-found", f"there is no rule {name}; `dayfly notify list` shows the names")
+        raise Problem("not-found", f"there is no destination {name}; `dayfly notify list` shows the names")
     return rules
 
 
 async def _test(node: Node, name: str) -> TestedRuleView:
     keys = await _existing(node, name)
-    asked = [(line, line.ask_test(node.now())) for key in keys if (line := node.forwarder.lines.get(key))]
+    senders = [node.forwarder.senders[key] for key in keys if key in node.forwarder.senders]
+    asked = [(sender, sender.request_test(node.now())) for sender in senders]
 
     def results() -> list[tuple[str, str | None]]:
-        return [result for line, id in asked for result in line.test_results(id).items()]
+        return [result for sender, id in asked for result in sender.test_results(id).items()]
 
     await wait_until(lambda: all(error is not None for _, error in results()), TEST_S_MAX)
     silent = f"no result within {TEST_S_MAX:.0f} s"

@@ -1,4 +1,4 @@
-"""The state of the notification rules, and every warning that an alert might reach nobody."""
+"""The state of the destinations, and every warning that an alert might reach nobody."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -8,23 +8,31 @@ from api.access.grant import Grant
 from cluster.engine.contacts import WAKING_S
 from node.checks.state import Status
 from node.client.notify_messages import RuleView, SenderView, WarningView
-from node.inputs.priority import priority_level
 from node.members.notices import series_name
 from node.node import Node
-from node.notify.rule import Rule
+from node.notify.message import priority_in
+from node.notify.rule import MACHINE_DOWN_PRIORITY, Rule
 
 _NAMED_MAX = 3
-_DOWN_PRIORITY = 4
 
 
 def rule_view(node: Node, key: str, rule: Rule) -> RuleView:
     settings = rule.name, rule.shown_url, list(rule.prefixes), rule.min_priority, rule.every_ms
-    if (line := node.forwarder.lines.get(key)) is None:
+    sender = node.forwarder.senders.get(key)
+    if sender is None:
         return RuleView(*settings, "failing", "", [], 0, None, "", None)
-    it = line.view(node.now())
-    nodes = [SenderView(*each) for each in it.nodes]
+    status = sender.status()
     return RuleView(
-        *settings, it.state, it.sender, nodes, it.waiting, it.last_success, it.last_error, it.last_error_at
+        *settings,
+        state=status.state,
+        sender=status.sender,
+        nodes=[SenderView(name, error) for name, error in status.nodes],
+        waiting=status.waiting,
+        last_success=status.last_success,
+        last_error=status.last_error,
+        last_error_at=status.last_error_at,
+        reason=status.reason.code,
+        reason_text=status.reason.text,
     )
 
 
@@ -34,34 +42,35 @@ def is_starting(view: RuleView) -> bool:
 
 
 def rule_views(node: Node) -> list[RuleView]:
-    views = (rule_view(node, key, line.rule) for key, line in node.forwarder.lines.items())
+    views = (rule_view(node, key, sender.rule) for key, sender in node.forwarder.senders.items())
     return sorted(views, key=lambda view: view.name)
 
 
 def shown_to(grant: Grant, views: Sequence[RuleView]) -> Sequence[RuleView]:
-    """Only the administrator learns where a rule sends. Errors begin with that URL too."""
+    """Return the views, without their URLs unless the client is the administrator. Errors have them too."""
     return views if grant.is_admin else [_without_url(view) for view in views]
 
 
 def _without_url(view: RuleView) -> RuleView:
-    def told(error: str) -> str:
+    def masked(error: str) -> str:
         return error.replace(view.url, "the service")
 
-    nodes = [SenderView(each.name, told(each.error)) for each in view.nodes]
+    nodes = [SenderView(each.name, masked(each.error)) for each in view.nodes]
     scheme = view.url.partition("://")[0]  # a warning depends on it
-    return replace(view, url=scheme, nodes=nodes, last_error=told(view.last_error))
+    return replace(view, url=scheme, nodes=nodes, last_error=masked(view.last_error))
 
 
 def warnings(
     node: Node, views: Sequence[RuleView], checks: Iterable[Status] | None = None
 ) -> list[WarningView]:
-    """`checks` are all checks, if the caller has read them already."""
-    checks = node.checks.under("", "", node.wall_ms()) if checks is None else checks
+    """Return why an alert might reach nobody. `checks` are all checks, if the caller has read them."""
+    if checks is None:
+        checks = node.checks.under("", "", node.wall_ms())
     members = node.cluster.registry.machines
     values = filter(None, (members.own, *(machine.value for machine in members.others())))
     watched = {value.name for value in values if value.down_after_ms}
     found = [warning for view in views for warning in _of_rule(view)]
-    return [*found, *_untaken(node, watched, checks), *_unwatched(node, views, watched)]
+    return [*found, *_unforwarded(node, watched, checks), *_unwatched(node, views, watched)]
 
 
 def _of_rule(view: RuleView) -> Iterator[WarningView]:
@@ -70,44 +79,51 @@ def _of_rule(view: RuleView) -> Iterator[WarningView]:
     test = f"try it with: dayfly notify test {view.name}"
     if is_starting(view):
         fix = f"wait; a node that has started or woken waits up to {WAKING_S:g} s for machines that are away"
-        yield WarningView(f"no node serves the rule {view.name} yet", fix)
+        yield WarningView(f"no node serves the destination {view.name} yet", fix)
     elif not view.nodes:
         fix = "wait until this node has caught up; Apprise's URLs need dayfly[notify] on the nodes"
-        yield WarningView(f"no node can serve the rule {view.name}", fix)
+        yield WarningView(f"no node can serve the destination {view.name}", fix)
     elif view.state == "failing":
-        found = f"the rule {view.name} fails ({view.last_error or errors})"
+        found = f"the destination {view.name} fails ({view.last_error or errors})"
         yield WarningView(found, f"check the service and the URL, and {test}")
     elif len(able) < 2 <= len(view.nodes):
         # Only the sender tries again, so the errors of the others outlast an outage of the service.
         who = f"only {able[0]}" if able else "no node"
-        found = (
-            f"{who} is known to serve the rule {view.name}; the others failed at their last try ({errors})"
-        )
+        found = f"{who} is known to serve the destination {view.name}"
+        found += f"; the others failed at their last try ({errors})"
         yield WarningView(found, f"a test that passes clears this: dayfly notify test {view.name}")
     elif len(view.nodes) < 2:
         fix = "start or upgrade another node, or add one with `dayfly invite`"
         if not view.url.startswith(("http", "ntfy+")):
             fix += "; it needs dayfly[notify]"
-        yield WarningView(f"only {view.nodes[0].name} can serve the rule {view.name}", fix)
+        yield WarningView(f"only {view.nodes[0].name} can serve the destination {view.name}", fix)
 
 
-def _untaken(node: Node, watched: set[str], checks: Iterable[Status]) -> Iterator[WarningView]:
-    rules = [line.rule for line in node.forwarder.lines.values()]
-    alarms = [(series_name(name), _DOWN_PRIORITY) for name in sorted(watched)]
-    for status in checks:
-        alarms.append((status.name, priority_level(status.check.attributes.get("priority", "")) or 3))
-    if names := [name for name, level in alarms if not any(r.takes(name, level, True) for r in rules)]:
-        more = f" and {len(names) - _NAMED_MAX} more" * (len(names) > _NAMED_MAX)
+def _unforwarded(node: Node, watched: set[str], checks: Iterable[Status]) -> Iterator[WarningView]:
+    """Yield a warning if some checks or watched machines have alarms that no rule takes."""
+    rules = [sender.rule for sender in node.forwarder.senders.values()]
+    alarms = [(series_name(name), MACHINE_DOWN_PRIORITY) for name in sorted(watched)]
+    alarms += [(status.name, priority_in(status.check.attributes)) for status in checks]
+    names = [name for name, level in alarms if not any(rule.takes(name, level, True) for rule in rules)]
+    if names:
+        named = ", ".join(names[:_NAMED_MAX])
+        if len(names) > _NAMED_MAX:
+            named += f" and {len(names) - _NAMED_MAX} more"
         fix = "add one without filters: dayfly notify add phone ntfy+https://ntfy.sh/TOPIC"
         if not node.tokens.has_table:
             fix = f"give the node a cluster key with `dayfly init`, then {fix}"
-        yield WarningView(f"no rule forwards the alarms of {', '.join(names[:_NAMED_MAX])}{more}", fix)
+        yield WarningView(f"no destination gets the alarms of {named}", fix)
 
 
 def _unwatched(node: Node, views: Sequence[RuleView], watched: set[str]) -> Iterator[WarningView]:
-    """Only a watched machine reports another one, and a node that is not watched may be away."""
-    rules = [line.rule for line in node.forwarder.lines.values()]
-    reporting = {r.name for r in rules for n in watched if r.takes(series_name(n), _DOWN_PRIORITY, True)}
+    """Yield a warning if fewer than two watched machines can send.
+
+    Only a watched machine reports another one, and a node that is not watched may be away.
+    """
+    reporting = set[str]()
+    for sender in node.forwarder.senders.values():
+        if any(sender.rule.takes(series_name(name), MACHINE_DOWN_PRIORITY, True) for name in watched):
+            reporting.add(sender.rule.name)
     relevant = [view for view in views if view.name in reporting] or views
     able = watched & {each.name for view in relevant for each in view.nodes}
     if views and len(able) < 2 and not any(map(is_starting, relevant)):

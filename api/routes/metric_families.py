@@ -166,7 +166,7 @@ def _plans(node: Node) -> Iterator[Metric]:
 
 
 def _rules(node: Node) -> Iterator[Metric]:
-    views = [(line.rule.name, line.view(node.now())) for line in node.forwarder.lines.values()]
+    views = [(sender.rule.name, sender.status()) for sender in node.forwarder.senders.values()]
     views.sort(key=lambda each: (each[1].state == "failing", each[0]))  # the worse namesake counts
     failing = {name: view.state == "failing" for name, view in views}
     nodes = {name: len(view.nodes) for name, view in views}

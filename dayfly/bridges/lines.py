@@ -89,7 +89,8 @@ def post_lines(
     posted = refused = number = 0
     encoding, pieces = _as_utf8(read)
     for lines in _batches(pieces):
-        records, skipped = dict[int, NewRecord](), dict[int, str]()
+        records: dict[int, NewRecord] = {}
+        skipped: dict[int, str] = {}
         for line in lines:
             number += 1
             try:
@@ -108,7 +109,7 @@ def post_lines(
         skipped |= {n: receipt.detail for n, receipt in receipts.items() if receipt.code}
         for n, reason in sorted(skipped.items()):
             report(f"line {n} is skipped: {reason}")
-        posted += sum(not receipt.code for receipt in receipts.values())
+        posted += len([receipt for receipt in receipts.values() if not receipt.code])
         refused += len(skipped)
     return posted, refused
 
@@ -118,7 +119,8 @@ def _as_utf8(read: Callable[[int], bytes]) -> tuple[str, Iterator[bytes]]:
 
     If the start shows none, return "" and the input as it is. Each line is then decoded on its own.
     """
-    head, pieces = b"", iter(partial(read, LINES_READ_BYTES), b"")
+    pieces = iter(partial(read, LINES_READ_BYTES), b"")
+    head = b""
     for piece in pieces:
         head += piece
         if len(head) >= 4 or b"\n" in head:  # the longest BOM, but a short line must not wait
@@ -133,16 +135,22 @@ def _as_utf8(read: Callable[[int], bytes]) -> tuple[str, Iterator[bytes]]:
 
 def _batches(pieces: Iterator[bytes]) -> Iterator[list[bytes]]:
     """Yield the lines without their ends. A line that is too long comes at once, and its rest is dropped."""
-    rest, dropping, has_lf = b"", False, False
+    rest = b""
+    dropping = False  # within a line that is too long
+    has_lf = False
     for piece in pieces:
         *lines, rest = (rest + piece).split(b"\n")
-        has_lf |= bool(lines)
+        if lines:
+            has_lf = True
         if dropping and lines:
-            lines, dropping = lines[1:], False
+            del lines[0]
+            dropping = False
         if dropping:
             rest = b""
-        elif len(rest) > RAW_BYTES_MAX + rest.endswith(b"\r"):
-            lines, rest, dropping = [*lines, rest], b"", True
+        elif len(rest.removesuffix(b"\r")) > RAW_BYTES_MAX:
+            lines.append(rest)
+            rest = b""
+            dropping = True
         for start in range(0, len(lines), LINES_AT_ONCE):
             yield [line.removesuffix(b"\r") for line in lines[start : start + LINES_AT_ONCE]]
         if len(piece) < LINES_READ_BYTES // 16:

@@ -54,9 +54,9 @@ class Broker(NamedTuple):
 class _Connection:
     """One connection, with the limits that the broker has set for it."""
 
-    def __init__(self, told: object = None) -> None:
-        self.packet_bytes_max: float = getattr(told, "MaximumPacketSize", math.inf)
-        self.qos: int = min(getattr(told, "MaximumQoS", 1), 1)
+    def __init__(self, props: object = None) -> None:
+        self.packet_bytes_max: float = getattr(props, "MaximumPacketSize", math.inf)
+        self.qos: int = min(getattr(props, "MaximumQoS", 1), 1)
         self.answers = queue.Queue[tuple[int | None, ReasonCode]]()  # by packet id; None for the end
 
 
@@ -97,7 +97,9 @@ class MqttBridge:
 
     def connect(self, *, receives: bool) -> None:
         """Connect to the broker, or raise BridgeError. If the connection breaks later, reconnect for ever."""
-        broker, start, self._receives = self._broker, self._start, receives
+        self._receives = receives
+        broker = self._broker
+        start = self._start
         assert start is not None
         if broker.user:
             self._mqtt.username_pw_set(broker.user, broker.password or None)
@@ -151,7 +153,8 @@ class MqttBridge:
         return bool(topic) and any(paho.topic_matches_sub(wanted, topic) for wanted in self._filters)
 
     def _record_of(self, message: paho.MQTTMessage) -> Incoming | None:
-        topic, told = message.topic, message.properties
+        topic = message.topic
+        props = message.properties
         try:
             if not (self._receives and self._is_carried(topic)):
                 raise ValueError(
@@ -160,10 +163,10 @@ class MqttBridge:
             incoming = self._rules.incoming(
                 topic,
                 bytes(message.payload),
-                dict[str, str](getattr(told, "UserProperty", ())),
-                getattr(told, "MessageExpiryInterval", math.inf),
+                dict[str, str](getattr(props, "UserProperty", ())),
+                getattr(props, "MessageExpiryInterval", math.inf),
                 self._wall_ms(),
-                getattr(told, "ContentType", ""),
+                getattr(props, "ContentType", ""),
             )
         except ValueError as error:
             self._report(f"a message on {topic[:100]} is skipped: {error}")
@@ -191,10 +194,10 @@ class MqttBridge:
         ttl_s = (record.expires_at - self._wall_ms()) // 1000
         if ttl_s <= 0:
             raise ValueError("it has expired meanwhile")
-        told = _properties(PacketTypes.PUBLISH, MessageExpiryInterval=ttl_s, UserProperty=properties)
-        if record.size + len(topic.encode()) + len(told.pack()) + 9 > connection.packet_bytes_max:
+        props = _properties(PacketTypes.PUBLISH, MessageExpiryInterval=ttl_s, UserProperty=properties)
+        if record.size + len(topic.encode()) + len(props.pack()) + 9 > connection.packet_bytes_max:
             raise ValueError(f"the broker takes at most {connection.packet_bytes_max} bytes")
-        sent = self._mqtt.publish(topic, record.raw, qos=connection.qos, properties=told)
+        sent = self._mqtt.publish(topic, record.raw, qos=connection.qos, properties=props)
         mid, reason = connection.answers.get()
         while mid not in (sent.mid, None):
             mid, reason = connection.answers.get()
@@ -206,28 +209,30 @@ class MqttBridge:
         return Failure(f"the broker answered: {reason}", final=not is_busy, away=is_busy)
 
     def _on_connect(
-        self, mqtt: paho.Client, _: object, _flags: object, reason: ReasonCode, told: object
+        self, mqtt: paho.Client, _: object, _flags: object, reason: ReasonCode, props: object
     ) -> None:
         if reason.is_failure:
-            self._tell(f"it has refused the bridge ({reason}); check the login, and that it speaks MQTT 5")
+            self._announce(
+                f"it has refused the bridge ({reason}); check the login, and that it speaks MQTT 5"
+            )
             return
         if isinstance(sock := mqtt.socket(), socket.socket):
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._mqtt.forget_unacknowledged()  # `send` is called again, and obeys the new limits
-        self._connection = _Connection(told)
+        self._connection = _Connection(props)
         if not self._connection.qos:
             self._report("the broker allows only QoS 0, so it confirms nothing, and messages can get lost")
         self._up.set()
         if self._receives:
             mqtt.subscribe([(topic, _subscription(topic)) for topic in self._topics])
         else:
-            self._tell("")
+            self._announce("")
 
     def _on_subscribe(
-        self, _mqtt: object, _: object, _mid: int, reasons: list[ReasonCode], _told: object
+        self, _mqtt: object, _: object, _mid: int, reasons: list[ReasonCode], _props: object
     ) -> None:
         refused = [f"{t} ({r})" for t, r in zip(self._topics, reasons, strict=False) if r.is_failure]
-        self._tell(f"it has refused the topic {refused[0]}" if refused else "")
+        self._announce(f"it has refused the topic {refused[0]}" if refused else "")
 
     def _on_message(self, _mqtt: object, _: object, message: paho.MQTTMessage) -> None:
         incoming = self._record_of(message)  # now, so that no oversized payload waits in the queue
@@ -235,20 +240,20 @@ class MqttBridge:
             _Arrived(message.mid, message.qos, self._connection, incoming, len(message.payload))
         )
 
-    def _on_publish(self, _mqtt: object, _: object, mid: int, reason: ReasonCode, _told: object) -> None:
+    def _on_publish(self, _mqtt: object, _: object, mid: int, reason: ReasonCode, _props: object) -> None:
         self._connection.answers.put((mid, reason))
 
     def _on_disconnect(
-        self, _mqtt: object, _: object, _flags: object, reason: ReasonCode, _told: object
+        self, _mqtt: object, _: object, _flags: object, reason: ReasonCode, _props: object
     ) -> None:
         was_up = self._up.is_set()
         self._up.clear()
         if was_up:
             self._connection.answers.put((None, reason))
         if was_up or self._start is not None:
-            self._tell(_ended(reason))
+            self._announce(_ended(reason))
 
-    def _tell(self, problem: str) -> None:
+    def _announce(self, problem: str) -> None:
         if start := self._start:
             start.put(problem)
         else:
@@ -264,7 +269,9 @@ def _holds(client: Client, record: NewRecord) -> bool:
 
 def _ended(reason: ReasonCode) -> str:
     # paho reports 0x80, "Unspecified error", if the broker gave no reason.
-    return "the connection has ended" + (f" ({reason})" if reason.value > 0x80 else "")
+    if reason.value > 0x80:
+        return f"the connection has ended ({reason})"
+    return "the connection has ended"
 
 
 def _subscription(topic: str) -> SubscribeOptions:

@@ -5,7 +5,6 @@ and expiry time. So if the broker sends a record back, the cluster recognizes th
 loop starts.
 """
 
-import math
 import os.path
 import re
 from collections import OrderedDict
@@ -63,15 +62,15 @@ class MqttRules:
         if len(payload) > RAW_BYTES_MAX:
             raise ValueError(f"it has more than {RAW_BYTES_MAX} bytes")
         try:
-            # A record from another bridge must stay the same record.
-            raw, guessed = (
-                (decode(payload, exact=True), False) if _ID in properties else _text(payload, content_type)
-            )
+            if _ID in properties:  # a record from another bridge must stay the same record
+                raw, guessed = decode(payload, exact=True), False
+            else:
+                raw, guessed = _text(payload, content_type)
         except NotText as error:
             raise ValueError(f"it {error}") from None
         # A client that may write to one topic must not choose an id under another. Bridges of
         # earlier releases send a value on the topic of its id.
-        id, end = properties.get(_ID, ""), properties.get(_END, "")
+        id = properties.get(_ID, "")
         if topic in (id.rpartition("/")[0], topic_of(id, properties.get("dayfly-series", ""))):
             self._came_in[id[:256]] = True
             if len(self._came_in) > CAME_IN_MAX:
@@ -79,7 +78,9 @@ class MqttRules:
         else:
             id = f"{topic}/{self._mark}{new_id(wall_ms)}"
         attributes = {name: properties[key] for key, name in _ATTRIBUTES.items() if key in properties}
-        ends_ms = min(wall_ms + ttl_s * 1000, int(end) if re.fullmatch("[0-9]{1,15}", end) else math.inf)
+        ends_ms = wall_ms + ttl_s * 1000
+        if re.fullmatch("[0-9]{1,15}", properties.get(_END, "")):
+            ends_ms = min(ends_ms, int(properties[_END]))
         return Incoming({"id": id, "raw": raw, "attributes": attributes}, ends_ms, guessed)
 
     def living(self, batch: list[Incoming], wall_ms: int) -> dict[int, NewRecord]:
@@ -101,8 +102,11 @@ class MqttRules:
 
 
 def topic_of(id: str, series: str) -> str:
-    """A message for later that got no name has a generated one, for which nobody can subscribe."""
-    return name_in(id, series) if series and not _ULID.fullmatch(series) else id.rpartition("/")[0]
+    """Return a record's MQTT topic: the name of its series, or else the topic of its id."""
+    # A message for later that got no name has a generated one, for which nobody can subscribe.
+    if series and not _ULID.fullmatch(series):
+        return name_in(id, series)
+    return id.rpartition("/")[0]
 
 
 def feed_prefix(topic_filters: Sequence[str]) -> str:
@@ -156,6 +160,6 @@ def properties_of(record: ReceivedRecord) -> list[tuple[str, str]]:
 
 
 def _is_forbidden(point: int) -> bool:
-    """Controls and non-characters (MQTT 5, 1.5.4), and U+FEFF, at which subscribers with paho disconnect."""
+    """Return True for controls and non-characters (MQTT 5, 1.5.4), and for U+FEFF, which disconnects paho."""
     is_control = point < 0x20 or 0x7F <= point <= 0x9F
     return is_control or 0xFDD0 <= point <= 0xFDEF or point == 0xFEFF or point & 0xFFFE == 0xFFFE

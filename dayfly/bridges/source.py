@@ -40,7 +40,9 @@ def post_with_retries(
     Raises:
         NodeRefused: the request itself is wrong, for example its credentials.
     """
-    failures, reported, done = 0, False, dict[int, LineReceipt]()
+    done: dict[int, LineReceipt] = {}
+    failures = 0
+    reported = False
     while records := {number: record for number, record in batch().items() if number not in done}:
         try:
             _post(client, records, done)
@@ -51,7 +53,8 @@ def post_with_retries(
             if refused.status != 429:  # a rate limit only slows us down
                 if not reported:
                     report(f"waiting: {error}")
-                reported, client.addresses = True, [*client.addresses[1:], client.addresses[0]]
+                reported = True
+                client.addresses = [*client.addresses[1:], client.addresses[0]]
             failures += 1
             time.sleep(refused.pause_s or backoff_s(failures, *RECONNECT_S))
         else:

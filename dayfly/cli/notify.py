@@ -52,8 +52,8 @@ def notify() -> None:
     dayfly notify list
     dayfly notify test phone
 
-    Run it on any node's machine, as the user who started the node. A rule holds for the whole cluster, and
-    one living node sends each alert.
+    Run it on any node's machine, as the user who started the node. A destination holds for the whole
+    cluster, and one living node sends each alert.
     """
 
 
@@ -67,7 +67,12 @@ def notify() -> None:
     metavar="PREFIX",
     help="Take the names that begin with PREFIX. Can be repeated.  [default: alarms, notices and alerts/]",
 )
-@click.option("--min-priority", default="min", metavar="LEVEL", help="Skip lower priorities, such as high.")
+@click.option(
+    "--min-priority",
+    default="min",
+    metavar="LEVEL",
+    help="Skip what is below LEVEL: min, low, default, high or max.",
+)
 @click.option(
     "--every", callback=delay_option, metavar="TIME", help="Send only a heartbeat, this often. At least 10s."
 )
@@ -78,17 +83,20 @@ def notify() -> None:
 def add(
     name: str, url: str, secret: str | None, no_test: bool, wanted: str, as_json: bool, **settings: Any
 ) -> None:
-    """Send a test to URL, and add a rule if it arrives.
+    """Send a test to URL, and add it as a destination if the test arrives.
 
     \b
     dayfly notify add phone ntfy+https://ntfy.sh/TOPIC
-    dayfly notify add chat file:telegram.url --min-priority high
+    dayfly notify add chat file:telegram.url --prefix backup/
     dayfly notify add outside --every 5m https://hc-ping.com/UUID
 
     URL is ntfy+http(s)://, http(s):// for a webhook, or one of Apprise's. To keep it out of the process list,
     give file:PATH, or - for standard input.
 
-    The exit code is 4 if a node has not confirmed the rule.
+    A check's alarm has the priority default, unless the check was given a --priority. So with --min-priority
+    high, a destination gets no alarm of a plain check. It still hears of a machine that is down.
+
+    The exit code is 4 if a node has not confirmed the destination.
     """
     if click.get_current_context().args:
         raise BadOption("give one NAME and one URL; put quotes around a URL with spaces")
@@ -97,7 +105,9 @@ def add(
     response = _ask(wanted, "PUT", f"/{name}", new)
     added = response.decode(AddedRuleView)
     rule = added.rule
-    state = ("added" if added.new else "unchanged") + ", and the test was sent" * added.tested
+    state = "added" if added.new else "unchanged"
+    if added.tested:
+        state += ", and the test was sent"
     _print(response, as_json, [f"{name}  {state}: {_takes(rule)} to {rule.url}"])
     _warn(added.warnings)
     if added.unable:
@@ -109,7 +119,7 @@ def add(
 @own_node_option
 @json_option
 def list_rules(wanted: str, as_json: bool) -> None:
-    """List the rules, who sends, and what is wrong."""
+    """List the destinations, who sends, why messages wait, and what is wrong."""
     response = _ask(wanted, "GET", "")
     found = response.decode(RulesView)
     if wants_json(as_json):
@@ -117,10 +127,12 @@ def list_rules(wanted: str, as_json: bool) -> None:
             click.echo(json.dumps(as_sent))
     else:
         header = ["name", "state", "sender", "nodes", "waiting", "last sent"]
-        empty = "no rules; add one with: dayfly notify add NAME URL"
+        empty = "no destinations; add one with: dayfly notify add NAME URL"
         print_table(header, [_row(rule) for rule in found.rules], spare=(), empty=empty)
         for rule in found.rules:
             click.echo(wrapped(f"{rule.name} sends {_takes(rule)} to {rule.url}"))
+            if rule.reason not in ("", "idle"):  # an earlier release gives none
+                click.echo(wrapped(f"{rule.name} waits ({rule.reason}): {rule.reason_text}"))
             if rule.last_error and rule.state == "up":  # a warning has the error of a failing rule
                 click.echo(wrapped(f"{rule.name} last failed {_ago(rule.last_error_at)}: {rule.last_error}"))
     _warn(found.warnings)
@@ -137,10 +149,12 @@ def test_rule(name: str, wanted: str, as_json: bool) -> None:
     """
     response = _ask(wanted, "POST", f"/{name}/test")
     tested = response.decode(TestedRuleView)
-    lines = [f"{each.name}  {f'failed: {each.error}' if each.error else 'sent'}" for each in tested.nodes]
+    lines = [
+        f"{each.name}  failed: {each.error}" if each.error else f"{each.name}  sent" for each in tested.nodes
+    ]
     _print(response, as_json, lines)
     if not tested.nodes:
-        _warn([f"no node can serve the rule {name}, so nothing was sent; see: dayfly notify list"])
+        _warn([f"no node can serve the destination {name}, so nothing was sent; see: dayfly notify list"])
     if not tested.ok:
         sys.exit(EXIT_REFUSED)
 
@@ -150,7 +164,7 @@ def test_rule(name: str, wanted: str, as_json: bool) -> None:
 @own_node_option
 @json_option
 def remove(name: str, wanted: str, as_json: bool) -> None:
-    """Remove a rule from every node.
+    """Remove a destination from every node.
 
     The exit code is 4 if a node has not confirmed.
     """
@@ -179,7 +193,7 @@ def _ask(wanted: str, method: str, path: str, body: object = None) -> NodeRespon
         return admin_response(choose(wanted), method, f"/v1/notify{path}", body, _RESPONSE_S_MAX)
     except NodeRefused as refused:
         if is_from_old_node(refused):
-            reason = "the node runs an earlier release, without rules; restart or upgrade it"
+            reason = "the node runs an earlier release, without destinations; restart or upgrade it"
             raise NodeRefused(refused.status, OLD_NODE, reason) from None
         raise
 
@@ -188,12 +202,16 @@ def _takes(rule: RuleView) -> str:
     if rule.every_ms:
         return f"a heartbeat every {duration_text(rule.every_ms)}"
     what = ", ".join(f"{prefix}*" for prefix in rule.prefixes) or "alarms, notices and alerts/*"
-    return what + f" (priority {PRIORITIES[rule.min_priority - 1]} or above)" * (rule.min_priority > 1)
+    if rule.min_priority > 1:
+        what += f" (priority {PRIORITIES[rule.min_priority - 1]} or above)"
+    return what
 
 
 def _row(rule: RuleView) -> list[str]:
-    able = sum(not each.error for each in rule.nodes)
-    nodes = str(able) + f" of {len(rule.nodes)}" * (able < len(rule.nodes))
+    able = len([each for each in rule.nodes if not each.error])
+    nodes = str(able)
+    if able < len(rule.nodes):
+        nodes += f" of {len(rule.nodes)}"
     sender = rule.sender or "-"
     return [rule.name, rule.state, sender, nodes, str(rule.waiting), _ago(rule.last_success)]
 
@@ -203,8 +221,11 @@ def _ago(time_ms: int | None) -> str:
 
 
 def _print(response: NodeResponse, as_json: bool, lines: Sequence[str]) -> None:
-    for line in [json.dumps(response.decode(object))] if wants_json(as_json) else map(wrapped, lines):
-        click.echo(line)
+    if wants_json(as_json):
+        click.echo(json.dumps(response.decode(object)))
+        return
+    for line in lines:
+        click.echo(wrapped(line))
 
 
 def _warn(warnings: Sequence[str]) -> None:

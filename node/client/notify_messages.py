@@ -12,16 +12,17 @@ NAME_PATTERN: Final = "^[A-Za-z0-9][-._A-Za-z0-9]{0,63}$"
 
 
 def name_error(name: str) -> str:
-    """The error does not quote the name, which may be a URL in the wrong place."""
+    """Return why `name` is not valid, or "". The error does not quote it: it may be a misplaced URL."""
     if re.fullmatch(NAME_PATTERN, name):
         return ""
-    return "a rule's name has 1 to 64 letters, digits, dots, dashes or underscores, such as phone"
+    return "a destination's name has 1 to 64 letters, digits, dots, dashes or underscores, such as phone"
 
 
 class NewRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Without `prefixes`, the rule takes alarms, notices and the topic `alerts`. With `every`, in seconds or
-    as a duration such as `5m`, it sends only heartbeats. `secret` signs the requests of a webhook. With
-    `test`, the node first sends a message, and refuses a URL that fails or leads back into the cluster."""
+    """A destination to add. Without `prefixes`, it gets alarms, notices and the topic `alerts`. With `every`,
+    in seconds or as a duration such as `5m`, it gets only heartbeats. `secret` signs the requests of a
+    webhook. With `test`, the node first sends a message, and refuses a URL that fails or leads back into the
+    cluster."""
 
     url: str
     prefixes: list[str] = []
@@ -39,8 +40,10 @@ class SenderView(msgspec.Struct, frozen=True):
 
 
 class RuleView(msgspec.Struct, frozen=True):
-    """`url` has at most the scheme and the host. `state` is `up` or `failing`. `sender` is the first of the
-    `nodes` in line, and `waiting` counts the records that are not sent yet."""
+    """A destination. `url` has at most the scheme and the host. `state` is `up` or `failing`. `sender` is the
+    first of the `nodes` in line, and `waiting` counts the records that are not sent yet. `reason` says why
+    the node that answers starts no request now, such as `idle`, `not-sender` or `rate-limited`, and
+    `reason_text` says it in words."""
 
     name: str
     url: str
@@ -54,18 +57,20 @@ class RuleView(msgspec.Struct, frozen=True):
     last_success: int | None
     last_error: str
     last_error_at: int | None
+    reason: str = ""
+    reason_text: str = ""
 
 
 class RulesView(msgspec.Struct, frozen=True):
-    """The rules by name. Each of `warnings` says why an alert might reach nobody, and what to do."""
+    """The destinations by name. Each of `warnings` says why an alert might reach nobody, and what to do."""
 
     rules: list[RuleView]
     warnings: list[str]
 
 
 class AddedRuleView(msgspec.Struct, frozen=True):
-    """`new` is false if the same rule existed. `unconfirmed` names the nodes that have not confirmed it, and
-    `unable` those whose release knows no rules."""
+    """The destination that was added. `new` is false if it existed already. `unconfirmed` names the nodes
+    that have not confirmed it, and `unable` those whose release knows no destinations."""
 
     rule: RuleView
     new: bool
@@ -76,7 +81,7 @@ class AddedRuleView(msgspec.Struct, frozen=True):
 
 
 class RemovedRuleView(msgspec.Struct, frozen=True):
-    """`unconfirmed` names the nodes that may send until they have linked."""
+    """A removed destination. `unconfirmed` names the nodes that may send until they have linked."""
 
     name: str
     unconfirmed: list[str]
@@ -101,6 +106,6 @@ class WarningView(msgspec.Struct, frozen=True):
 
 
 class WarningsView(msgspec.Struct, frozen=True):
-    """`notify` has the warnings about notification rules."""
+    """`notify` has the warnings about destinations."""
 
     notify: list[WarningView]

@@ -141,7 +141,7 @@ class Channel:
 
     async def _claim(self, records: list[Record]) -> None:
         node = self._node
-        turn = 1 + sum(peer < node.id for peer in node.cluster.links)
+        turn = 1 + len([peer for peer in node.cluster.links if peer < node.id])
         await trio.sleep(min(turn, TURNS_MAX) * TURN_S)
         for record in records:
             for target in self._targets:
@@ -188,12 +188,14 @@ class Channel:
         if failure is None:
             if self._counts.error:
                 _log.info(self._wording.recovered, **self._where)
-            self._counts.sent, self._counts.error = self._counts.sent + 1, ""
+            self._counts.sent += 1
+            self._counts.error = ""
         return failure
 
     def _failed(self, reason: str, skipped: bool) -> None:
         self._counts.error = reason
-        self._counts.failed += skipped
+        if skipped:
+            self._counts.failed += 1
         self._warn(self._wording.failed, reason)
 
     def _warn(self, what: str, why: str) -> None:

@@ -18,8 +18,9 @@ def signing_key(secret: str) -> bytes:
 
 
 def webhook_headers(record: ReceivedRecord, body: bytes, key: bytes, wall_ms: int) -> dict[str, str]:
-    """With an empty `key`, there is no signature."""
-    id, now = _event_id(record), str(wall_ms // 1000)
+    """Return the headers for a request. With an empty `key`, there is no signature."""
+    id = _event_id(record)
+    now = str(wall_ms // 1000)
     headers = {"webhook-id": id, "webhook-timestamp": now}
     if key:
         signature = hmac.digest(key, f"{id}.{now}.".encode() + body, "sha256")
@@ -28,5 +29,8 @@ def webhook_headers(record: ReceivedRecord, body: bytes, key: bytes, wall_ms: in
 
 
 def _event_id(record: ReceivedRecord) -> str:
-    """A record's id is free again when it has expired, so add the digest. Dots separate the signed parts."""
+    """Return the `webhook-id`: the record's id, and its digest, since an id is free again after it expires.
+
+    Dots are escaped, because they separate the signed parts.
+    """
     return f"{quote(record.id).replace('.', '%2E')}@{record.digest[:16]}"

@@ -5,8 +5,14 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class ChannelStatistics:
-    """`url` is shown in the log, so it holds no secret. `failed` messages were given up, and `dropped` ones
-    found the queue full. `error` says why the last attempt failed, if it did."""
+    """What a channel has done so far.
+
+    Attributes:
+        url: the log shows it, so it holds no secret.
+        failed: messages that were given up.
+        dropped: messages that found the queue full.
+        error: why the last attempt failed, if it did.
+    """
 
     url: str = ""
     waiting: int = 0

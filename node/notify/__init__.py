@@ -1,9 +1,9 @@
 """Forward alerts to services outside the cluster, each by one living node (docs/decisions/0024).
 
-A *rule* is an entry of the registry. The nodes that can serve it stand in line, by hidden records (`notes`):
-each holds a *ticket*, and the node with the oldest ticket among those that are reached is the *sender*. After
-each success it stores a *receipt*. A record waits if the rule takes it and no receipt has it, so there is no
-cursor or queue to hand over.
+A *rule* is the registry's entry for one destination. The nodes that can serve it stand in line: each holds a
+*ticket*, and the node with the oldest ticket is the *sender*. After each success it stores a *receipt*.
+Tickets and receipts are hidden records, which spread like all others. A record waits if the rule takes it and
+no receipt has it, so there is no cursor or queue to hand over.
 
 Invariants:
 
@@ -13,6 +13,16 @@ Invariants:
 3. A sender has one request open for each rule.
 4. While a receipt may be on its way, the sender waits. That wait is bounded.
 
-`backlog` knows what waits, `flood` limits the rate, and `message` chooses the words. `line` decides for one
-rule, and `forwarder` for all. Only `driver` and `destinations` do I/O.
+Every node runs these stages for each rule:
+
+    who sends       election           the line, and what happens when the sender dies
+    when            rate_limit         how many requests may go
+                    retry              how long to wait after a failure
+                    settling           how long to wait for receipts that are on their way
+    what            backlog            the records that wait
+                    jobs               which of them go into the next request; `message` has the words
+    what was sent   notification_log   tickets and receipts
+
+`RuleSender._decide` in `sender` puts them in order. It returns a job, or one of the `reasons` not to send.
+`forwarder` runs the senders of all rules. Only `driver` and `destinations` do I/O.
 """

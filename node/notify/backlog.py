@@ -1,4 +1,14 @@
-"""Which records wait for one rule. Every node keeps this, since any may become the sender."""
+"""Which records wait for one rule. Every node keeps this, since any may become the sender.
+
+An item waits from its record's arrival until a receipt has it, or until it is expired, retracted, or older
+than a value of its series that was sent. While it waits, it is in one of three places:
+
+    late       for `LATE_WAIT_S` after a late arrival; then it is queued
+    queued     in the heap of its category, from which it can be sent
+    withheld   an alarm, while this node is away; then it counts as late
+
+An item that stops waiting leaves `_items` at once, and its place only when it is next met there.
+"""
 
 from collections import deque
 from collections.abc import Iterator
@@ -8,11 +18,11 @@ from typing import Final, NamedTuple
 
 from cluster.protocol.engine_io import Now
 from node.checks.checks import Checks
-from node.members.notices import PREFIX as MACHINES
-from node.notify import flood
-from node.notify.message import Message, message_of, priority_in
-from node.notify.notes import KEY_BYTES, Receipt
-from node.notify.rule import Rule
+from node.members import notices
+from node.notify.message import DEFAULT_PRIORITY, Message, message_of, priority_in
+from node.notify.notification_log import KEY_BYTES, Delivered
+from node.notify.rate_limit import CATEGORIES, OTHERS, NoticeCategories
+from node.notify.rule import HIGHEST_PRIORITY, MACHINE_DOWN_PRIORITY, Rule
 from storage import Store
 from validator import Record
 from validator.series import (
@@ -28,40 +38,77 @@ from validator.series import (
     tags_in,
 )
 
-# A record that arrives later than this waits a while, because its receipt may be behind it.
-LATE_MS, LATE_WAIT_S = 2_000, 3.0
+# A record that arrives later than `LATE_MS` waits a while, because its receipt may be behind it.
+LATE_MS: Final = 2_000
+LATE_WAIT_S: Final = 3.0
 
-# A record that a service has refused this often lets the others go first.
+# A record that a service has refused this often is deprioritized: the others go first.
 REFUSALS_MAX: Final = 3
 
-_MACHINE_PRIORITY: Final = 4
+
+class Series(NamedTuple):
+    """The records that can outdate each other: the values of one name, or its notices."""
+
+    name: str
+    is_notice: bool
+
+
+class Rank(NamedTuple):
+    """The order within a series. `planned` is the time stamp, unless a plan has made the record."""
+
+    planned: int
+    time_stamp: int
+
+
+class Place(NamedTuple):
+    """The order of sending. The oldest item comes first, but deprioritized ones come last, and take turns."""
+
+    demotions: int
+    time_stamp: int
+    key: bytes
 
 
 class Item(NamedTuple):
     """A record to send, or with `is_correction` the tombstone of an alarm that was sent.
 
     Attributes:
-        series: its name, and whether it is a notice; None if no other record can outdate it.
-        rank: its place in that series.
+        key: stands for it in a receipt.
+        series: None if no other record can outdate it.
     """
 
     time_stamp: int
     key: bytes
     record: Record
-    lane: str
-    series: tuple[str, bool] | None
-    rank: tuple[int, int]
+    category: str
+    series: Series | None
+    rank: Rank
     priority: int
     is_alarm: bool = False
     is_correction: bool = False
 
     @property
     def name(self) -> str:
-        return self.series[0] if self.series else self.record.id
+        return self.series.name if self.series else self.record.id
+
+
+class _LateItem(NamedTuple):
+    until_s: float
+    item: Item
+
+
+class _SentAlarm(NamedTuple):
+    receipt_ms: int
+    name: str
+    planned: int
+
+
+class _NewestSent(NamedTuple):
+    time_stamp: int
+    rank: Rank
 
 
 class Backlog:
-    """`expired` counts the records that ended while they waited."""
+    """The items that wait for one rule. `expired` counts those that ended while they waited."""
 
     def __init__(self, rule: Rule, store: Store, checks: Checks, ttl_ms: int) -> None:
         self.expired = 0
@@ -69,75 +116,102 @@ class Backlog:
         self._store = store
         self._checks = checks
         self._ttl_ms = ttl_ms
+        self._categories = NoticeCategories()
         self._items: dict[bytes, Item] = {}
         self._refusals: dict[bytes, int] = {}
-        # These three may hold items that no longer wait. A lane is a heap of `place_of`.
-        self._lanes: dict[str, list[tuple[int, int, bytes]]] = {lane: [] for lane in flood.GAP_MS_MAX}
-        self._late = deque[tuple[float, Item]]()
+        self._late = deque[_LateItem]()
+        self._queues: dict[str, list[Place]] = {category: [] for category in CATEGORIES}
         self._withheld: list[Item] = []
-        # The first number of each value is a time stamp, by which `prune` forgets it.
-        self._sent: dict[bytes, tuple[int]] = {}
-        self._sent_alarms: dict[str, tuple[int, str, int]] = {}  # name and `planned`, by id
-        self._sent_ranks: dict[tuple[str, bool], tuple[int, tuple[int, int]]] = {}
-        self._rows: dict[str, tuple[int, int]] = {}  # how many notices in a row, by name
+        self._receipts_ms: dict[bytes, int] = {}  # the time stamp of the receipt, by the item's key
+        self._sent_alarms: dict[str, _SentAlarm] = {}  # by the record's id
+        self._newest_sent: dict[Series, _NewestSent] = {}
 
     def __len__(self) -> int:
         return len(self._items)
 
-    def note_record(self, record: Record, now: Now) -> None:
-        """Take a visible record, or the tombstone of one."""
+    # --- what happens -----------------------------------------------------------------------------------
+
+    def apply_record(self, record: Record, now: Now) -> None:
+        """Add a visible record if the rule takes it. The tombstone of a sent alarm adds a correction."""
         if record.is_tombstone:
-            self._note_tombstone(record, now)
-        elif item := self._item(record):
+            self._add_correction(record, now)
+        elif item := self._item_of(record):
             self._add(item, now, is_late=now.wall_ms - record.time_stamp > LATE_MS)
 
-    def note_receipt(self, receipt: Receipt, time_stamp: int, now: Now) -> None:
-        for at in range(0, len(receipt.keys), KEY_BYTES):
-            self._sent[key := receipt.keys[at : at + KEY_BYTES]] = (time_stamp,)
+    def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
+        """Remove the items that were sent, and remember them, since a receipt may precede its records."""
+        for start in range(0, len(receipt.keys), KEY_BYTES):
+            key = receipt.keys[start : start + KEY_BYTES]
+            self._receipts_ms[key] = time_stamp
             if item := self._items.pop(key, None):
                 self._note_sent(item)
         for id, name, planned in receipt.alarms:
-            self._sent_alarms[id] = time_stamp, name, planned
-            if (held := self._store.get(id, now.wall_ms)) is not None and held.is_tombstone:
-                self._note_tombstone(held, now)
+            self._sent_alarms[id] = _SentAlarm(time_stamp, name, planned)
+            held = self._store.get(id, now.wall_ms)
+            if held is not None and held.is_tombstone:
+                self._add_correction(held, now)
 
     def note_refusal(self, item: Item) -> None:
-        before, heap = self.place_of(item), self._lanes[item.lane]
+        """Count a failure that the item may have caused, and move it back once it is deprioritized."""
+        queue = self._queues[item.category]
+        old_place = self.place_of(item)
         self._refusals[item.key] = self._refusals.get(item.key, 0) + 1
-        if self.is_set_back(item) and before in heap:
-            heap[heap.index(before)] = self.place_of(item)
-            heapify(heap)
+        if self.is_deprioritized(item) and old_place in queue:
+            queue[queue.index(old_place)] = self.place_of(item)
+            heapify(queue)
 
-    def place_of(self, item: Item) -> tuple[int, int, bytes]:
-        """The oldest comes first, but those that were often refused come last, and take turns."""
-        return max(self._refusals.get(item.key, 0) + 1 - REFUSALS_MAX, 0), item.time_stamp, item.key
+    def prune(self, wall_ms: int) -> None:
+        """Forget what has ended. This takes a pass over all that is kept."""
+        for item in list(self._items.values()):
+            self._keep_or_drop(item, wall_ms)
+        for queue in self._queues.values():
+            queue[:] = [place for place in queue if place.key in self._items]
+            heapify(queue)
+        self._refusals = {key: count for key, count in self._refusals.items() if key in self._items}
+        floor_ms = wall_ms - self._ttl_ms
+        self._receipts_ms = {key: at for key, at in self._receipts_ms.items() if at > floor_ms}
+        self._sent_alarms = {id: sent for id, sent in self._sent_alarms.items() if sent.receipt_ms > floor_ms}
+        self._newest_sent = {
+            series: sent for series, sent in self._newest_sent.items() if sent.time_stamp > floor_ms
+        }
+        self._categories.prune(wall_ms)
 
-    def is_set_back(self, item: Item) -> bool:
-        return self._refusals.get(item.key, 0) >= REFUSALS_MAX
+    # --- what may go ------------------------------------------------------------------------------------
 
-    def first(self, lane: str, now: Now, *, is_away: bool) -> Item | None:
-        """Return the first item that may go. A node that `is_away` withholds alarms until it is back."""
+    def heads(self, now: Now, *, is_away: bool) -> list[Item]:
+        """Return the first item of each category that has one, in the order of sending.
+
+        A node that `is_away` withholds alarms until it is back.
+        """
         while self._withheld and not is_away:
-            self._late.append((now.s + LATE_WAIT_S, self._withheld.pop()))
-        while self._late and self._late[0][0] <= now.s:
-            self._queue(self._late.popleft()[1])
-        heap = self._lanes[lane]
-        while heap:
-            if (item := self._items.get(heap[0][2])) is not None and self._still_waits(item, now.wall_ms):
-                if not (is_away and item.is_alarm):
-                    return item
-                self._withheld.append(item)
-            heappop(heap)
-        return None
+            self._late.append(_LateItem(now.s + LATE_WAIT_S, self._withheld.pop()))
+        while self._late and self._late[0].until_s <= now.s:
+            self._enqueue(self._late.popleft().item)
+        heads = [self._head(category, now, is_away=is_away) for category in CATEGORIES]
+        return sorted((item for item in heads if item is not None), key=self.place_of)
 
-    def all_of(self, lane: str, now: Now, *, is_away: bool) -> Iterator[Item]:
-        for _, _, key in self._lanes[lane]:
-            item = self._items.get(key)
-            if item is not None and not (is_away and item.is_alarm) and self._still_waits(item, now.wall_ms):
+    def all_of(self, category: str, now: Now, *, is_away: bool) -> Iterator[Item]:
+        """Yield the items of a category that may go, in no order."""
+        for place in self._queues[category]:
+            item = self._items.get(place.key)
+            if item is None or (is_away and item.is_alarm):
+                continue
+            if self._keep_or_drop(item, now.wall_ms):
                 yield item
 
-    def length_at_most(self, lane: str) -> int:
-        return len(self._lanes[lane])
+    def queue_length(self, category: str) -> int:
+        """Return the length of a category's queue, which may include items that no longer wait."""
+        return len(self._queues[category])
+
+    def withholds_alarms(self) -> bool:
+        return any(item.key in self._items for item in self._withheld)
+
+    def place_of(self, item: Item) -> Place:
+        demotions = max(self._refusals.get(item.key, 0) + 1 - REFUSALS_MAX, 0)
+        return Place(demotions, item.time_stamp, item.key)
+
+    def is_deprioritized(self, item: Item) -> bool:
+        return self._refusals.get(item.key, 0) >= REFUSALS_MAX
 
     def message_of(self, item: Item) -> Message:
         if not item.is_correction:
@@ -145,93 +219,114 @@ class Backlog:
         text = f"{item.name} reports again"
         return Message(f"{item.name}~{item.key.hex()}", "", text, tags=(RECOVERED_TAG,), sequence=item.name)
 
-    def prune(self, wall_ms: int) -> None:
-        """Forget what has ended. This takes a pass over all that is kept."""
-        for item in list(self._items.values()):
-            self._still_waits(item, wall_ms)
-        for heap in self._lanes.values():
-            heap[:] = [each for each in heap if each[2] in self._items]
-            heapify(heap)
-        self._refusals = {key: count for key, count in self._refusals.items() if key in self._items}
-        floor_ms = wall_ms - self._ttl_ms
-        self._sent = {key: value for key, value in self._sent.items() if value[0] > floor_ms}
-        self._sent_alarms = {key: value for key, value in self._sent_alarms.items() if value[0] > floor_ms}
-        self._sent_ranks = {key: value for key, value in self._sent_ranks.items() if value[0] > floor_ms}
-        self._rows = {key: row for key, row in self._rows.items() if row[0] > wall_ms - flood.ROW_GAP_MS}
+    def _head(self, category: str, now: Now, *, is_away: bool) -> Item | None:
+        queue = self._queues[category]
+        while queue:
+            item = self._items.get(queue[0].key)
+            if item is not None and self._keep_or_drop(item, now.wall_ms):
+                if not (is_away and item.is_alarm):
+                    return item
+                self._withheld.append(item)
+            heappop(queue)
+        return None
 
-    def _item(self, record: Record) -> Item | None:
-        name, attributes = name_of(record), record.attributes
-        tags, priority = tags_in(attributes), priority_in(attributes)
+    # --- how an item begins to wait ---------------------------------------------------------------------
+
+    def _item_of(self, record: Record) -> Item | None:
+        """Return the item for a record, or None if the rule does not take it."""
+        name = name_of(record)
         # The alarms that earlier releases plan have no tag.
-        is_alarm = MISSING_TAG in tags or (is_planned(record) and self._checks.is_expected(name))
-        notice, judged = is_alarm or is_notice(record), priority
-        if RECOVERED_TAG in tags or ENDED_TAG in tags:  # whoever got the alarm must get its end
-            check = self._checks.definition(name)
-            of_alarm = priority_in(check.attributes) if check else _MACHINE_PRIORITY
-            judged = max(priority, of_alarm if check or name.startswith(MACHINES) else 5)
-        if ending_of(record) or not any(self._rule.takes(each, judged, notice) for each in (record.id, name)):
-            return None
-        if notice:
-            self._count_notice(name, record.time_stamp)
-        lane = self._lane_of(name) if notice else flood.OTHERS
-        # A webhook gets every value, and can order them by their time stamps.
-        series = (name, notice) if is_member(record) and (notice or not self._rule.is_webhook) else None
-        rank = rank_of(record)[0], record.time_stamp
-        return Item(
-            record.time_stamp, record.digest[:KEY_BYTES], record, lane, series, rank, priority, is_alarm
+        is_alarm = MISSING_TAG in tags_in(record.attributes) or (
+            is_planned(record) and self._checks.is_expected(name)
         )
+        notice = is_alarm or is_notice(record)
+        level = self._priority_for_filter(record, name)
+        if ending_of(record) or not any(self._rule.takes(each, level, notice) for each in (record.id, name)):
+            return None
+        category = OTHERS
+        if notice:
+            self._categories.count(name, record.time_stamp)
+            category = self._categories.category_of(name)
+        series = None
+        # A webhook gets every value, and can order them by their time stamps.
+        if is_member(record) and (notice or not self._rule.is_webhook):
+            series = Series(name, notice)
+        planned, _ = rank_of(record)
+        rank = Rank(planned, record.time_stamp)
+        key = record.digest[:KEY_BYTES]
+        priority = priority_in(record.attributes)
+        return Item(record.time_stamp, key, record, category, series, rank, priority, is_alarm)
 
-    def _count_notice(self, name: str, time_stamp: int) -> None:
-        last_ms, count = self._rows.get(name, (0, 0))
-        count = count + 1 if time_stamp - last_ms < flood.ROW_GAP_MS else 1
-        self._rows[name] = max(last_ms, time_stamp), count
+    def _priority_for_filter(self, record: Record, name: str) -> int:
+        """Return the priority that `min_priority` is compared with.
 
-    def _lane_of(self, name: str) -> str:
-        if self._rows.get(name, (0, 0))[1] > flood.ROW_MAX:
-            return flood.REPEATS
-        return flood.MACHINES if name.startswith(MACHINES) else flood.NOTICES
+        Whoever got an alarm must get its end, so the end counts with the alarm's priority if that is higher.
+        """
+        attributes = record.attributes
+        priority = priority_in(attributes)
+        tags = tags_in(attributes)
+        if RECOVERED_TAG not in tags and ENDED_TAG not in tags:
+            return priority
+        if check := self._checks.definition(name):
+            return max(priority, priority_in(check.attributes))
+        if name.startswith(notices.PREFIX):
+            return max(priority, MACHINE_DOWN_PRIORITY)
+        return HIGHEST_PRIORITY  # the alarm's priority is unknown
 
-    def _note_tombstone(self, tombstone: Record, now: Now) -> None:
-        if (sent := self._sent_alarms.get(tombstone.id)) is not None:
-            _, name, planned = sent
-            key = sha256(f"correction {planned} {name}".encode()).digest()[:KEY_BYTES]
-            at, series, lane = tombstone.time_stamp, (name, True), self._lane_of(name)
-            item = Item(at, key, tombstone, lane, series, (planned + 1, 0), 3, is_correction=True)
-            self._add(item, now, is_late=True)  # a recovery may follow, and make it needless
+    def _add_correction(self, tombstone: Record, now: Now) -> None:
+        """Add "NAME reports again" if the tombstone withdraws an alarm that was sent."""
+        sent = self._sent_alarms.get(tombstone.id)
+        if sent is None:
+            return
+        item = Item(
+            tombstone.time_stamp,
+            sha256(f"correction {sent.planned} {sent.name}".encode()).digest()[:KEY_BYTES],
+            tombstone,
+            self._categories.category_of(sent.name),
+            Series(sent.name, is_notice=True),
+            Rank(sent.planned + 1, 0),
+            DEFAULT_PRIORITY,
+            is_correction=True,
+        )
+        self._add(item, now, is_late=True)  # a recovery may follow, and make it needless
 
     def _add(self, item: Item, now: Now, *, is_late: bool) -> None:
-        if item.key in self._sent:
+        if item.key in self._receipts_ms:
             self._note_sent(item)
         elif item.key not in self._items:
             self._items[item.key] = item
             if is_late:
-                self._late.append((now.s + LATE_WAIT_S, item))
+                self._late.append(_LateItem(now.s + LATE_WAIT_S, item))
             else:
-                self._queue(item)
+                self._enqueue(item)
 
-    def _queue(self, item: Item) -> None:
+    def _enqueue(self, item: Item) -> None:
         if item.key in self._items:
-            heappush(self._lanes[item.lane], self.place_of(item))
+            heappush(self._queues[item.category], self.place_of(item))
+
+    # --- how it stops waiting ---------------------------------------------------------------------------
 
     def _note_sent(self, item: Item) -> None:
         if item.series is not None and not self._is_outdated(item):
-            self._sent_ranks[item.series] = item.time_stamp, item.rank
+            self._newest_sent[item.series] = _NewestSent(item.time_stamp, item.rank)
 
-    def _is_outdated(self, item: Item) -> bool:
-        newest = self._sent_ranks.get(item.series) if item.series else None
-        return newest is not None and item.rank < newest[1]
-
-    def _still_waits(self, item: Item, wall_ms: int) -> bool:
-        """Drop the item if it is expired, retracted or outdated."""
-        has_ended = item.record.ends_at(self._ttl_ms) <= wall_ms
-        if item.is_correction:
-            # A client may have retracted a true alarm, or the whole check.
-            status = self._checks.status(item.name, wall_ms)
-            waits = status is not None and status.last_alert is None and status.report.planned >= item.rank[0]
-        else:
-            waits = self._store.has(item.record.digest)
-        if waits and not has_ended and not self._is_outdated(item):
+    def _keep_or_drop(self, item: Item, wall_ms: int) -> bool:
+        """Return True if the item still waits. Drop it if it is expired, retracted or outdated."""
+        if item.record.ends_at(self._ttl_ms) <= wall_ms:
+            self.expired += 1
+        elif self._is_still_true(item, wall_ms) and not self._is_outdated(item):
             return True
-        self.expired += has_ended
         del self._items[item.key]
         return False
+
+    def _is_still_true(self, item: Item, wall_ms: int) -> bool:
+        """Return whether a record is not retracted, or whether the check of a correction has reported."""
+        if not item.is_correction:
+            return self._store.has(item.record.digest)
+        # A client may have retracted a true alarm, or the whole check.
+        status = self._checks.status(item.name, wall_ms)
+        return status is not None and status.last_alert is None and status.report.planned >= item.rank.planned
+
+    def _is_outdated(self, item: Item) -> bool:
+        newest = self._newest_sent.get(item.series) if item.series else None
+        return newest is not None and item.rank < newest.rank

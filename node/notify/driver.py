@@ -1,6 +1,6 @@
 """The trio driver of `Forwarder`."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import structlog
 import trio
@@ -10,9 +10,13 @@ from cluster.protocol.engine_io import Now
 from cluster.service import ClusterService
 from eventbus import Event, EventBus, RecordStored, Wakeup
 from node.delivery.failure import Failure
-from node.notify.forwarder import Forwarder, is_away
-from node.notify.line import Job, Line, Parts, Surroundings
+from node.notify.context import ClusterState, NodeContext, is_away
+from node.notify.forwarder import Forwarder
+from node.notify.jobs import Job
 from node.notify.message import Message, name_only
+from node.notify.reasons import Reason
+from node.notify.rule import Rule
+from node.notify.sender import RuleSender
 
 _log = structlog.get_logger("dayfly.node")
 
@@ -21,7 +25,10 @@ FINISH_S = 1.0
 
 
 def url_error(url: str) -> str:
-    """Runs when a rule arrives. So the senders are loaded long before an alert, and only with a rule."""
+    """Return why this node cannot send to `url`, or "".
+
+    This runs when a rule arrives. So `destinations` is loaded long before an alert, and only with a rule.
+    """
     try:
         from node.notify import destinations
     except (ImportError, OSError):  # no file descriptors, or an upgrade under the running node
@@ -30,39 +37,23 @@ def url_error(url: str) -> str:
 
 
 async def finish(forwarder: Forwarder) -> None:
-    """Call this before the node says goodbye."""
+    """Start no more requests, and wait briefly for the open ones. Call this before the node says goodbye."""
     forwarder.is_stopping = True
     with trio.move_on_after(FINISH_S):
-        while any(line.is_busy for line in forwarder.lines.values()):  # noqa: ASYNC110 - once, at the stop
+        while forwarder.is_busy:  # noqa: ASYNC110 - once, at the stop
             await trio.sleep(0.02)
-
-
-async def _send(parts: Parts, line: Line, message: Message, connect_s: float, wall_ms: int) -> Failure | None:
-    """The time is fixed, because the node's clock needs the event loop, and a request runs in a thread."""
-    try:
-        from node.notify import destinations
-
-        return await destinations.send(
-            line.rule,
-            message,
-            cluster=parts.cluster,
-            ttl_ms=parts.ttl_ms,
-            wall_ms=lambda: wall_ms,
-            connect_s=connect_s,
-        )
-    except Exception as error:  # its text may have the URL
-        return Failure(f"internal error ({type(error).__name__})", away=True)
 
 
 async def run_forwarder(
     forwarder: Forwarder, cluster: ClusterService, bus: EventBus, clock: Callable[[], Now]
 ) -> None:
     """Run until cancelled. Without rules it sleeps."""
-    parts, wakeup, limit, expired = forwarder.parts, Wakeup(), LogLimit(), dict[str, int]()
+    wakeup = Wakeup()
+    log = _ForwardingLog()
 
     def on_events(events: Sequence[Event]) -> None:
-        if forwarder.lines and any(
-            type(e) is not RecordStored or forwarder.is_news(e.record) for e in events
+        if forwarder.senders and any(
+            type(event) is not RecordStored or forwarder.is_news(event.record) for event in events
         ):
             wakeup.notify()
 
@@ -70,16 +61,17 @@ async def run_forwarder(
         forwarder.follow(has_key=bool(cluster.security.accepted))
         wakeup.notify()
 
-    async def carry_out(line: Line, job: Job) -> None:
-        refusal = await _send(parts, line, job.message, job.connect_s, clock().wall_ms)
-        # A program would take a stand-in for the record, so a webhook's record goes on waiting.
-        if refusal is not None and refusal.final and not line.rule.is_webhook:
-            if limit.allows(clock().s, f"{line.key} text"):
-                _log.warning("a text was refused", rule=line.rule.name, id=job.message.id, why=refusal.reason)
-            refusal = await _send(parts, line, name_only(job.message), job.connect_s, clock().wall_ms)
-        if refusal is not None and limit.allows(clock().s, line.key):
-            _log.warning("cannot forward alerts", rule=line.rule.name, reason=refusal.reason)
-        line.done(job, refusal, clock())
+    async def carry_out(sender: RuleSender, job: Job) -> None:
+        rule = sender.rule
+        failure = await _send(forwarder.context, rule, job.message, job.connect_s, clock().wall_ms)
+        # A program would take the name alone for the record, so a webhook's record goes on waiting.
+        if failure is not None and failure.final and not rule.is_webhook:
+            log.text_refused(rule, job.message, failure, clock())
+            message = name_only(job.message)
+            failure = await _send(forwarder.context, rule, message, job.connect_s, clock().wall_ms)
+        if failure is not None:
+            log.failed(rule, failure, clock())
+        sender.done(job, failure, clock())
         wakeup.notify()
 
     bus.listen(on_events)
@@ -91,18 +83,66 @@ async def run_forwarder(
                 await wakeup.take()
             if cluster.is_leaving:  # the links end because this node stops
                 return
-            if not forwarder.lines:
+            if not forwarder.senders:
                 continue
-            now, away = clock(), is_away(cluster.registry.machines)
-            around = Surroundings(cluster.contacts(now), cluster.reached(), cluster.ready, away)
-            jobs, probe = forwarder.tick(around, now)
-            for line, job in jobs:
-                nursery.start_soon(carry_out, line, job)
+            now = clock()
+            away = is_away(cluster.registry.machines)
+            state = ClusterState(cluster.contacts(now), cluster.reached(), cluster.ready, away)
+            jobs, probe = forwarder.tick(state, now)
+            for sender, job in jobs:
+                nursery.start_soon(carry_out, sender, job)
             if probe:
                 cluster.feed(probe)
-            for key, line in forwarder.lines.items():
-                if (count := line.backlog.expired - expired.get(key, 0)) and limit.allows(
-                    now.s, f"{key} lost"
-                ):
-                    expired[key] = line.backlog.expired
-                    _log.error("records expired before they were forwarded", rule=line.rule.name, count=count)
+            log.after_tick(forwarder.senders, now)
+
+
+async def _send(
+    context: NodeContext, rule: Rule, message: Message, connect_s: float, wall_ms: int
+) -> Failure | None:
+    """Make one request, and return its failure, if any.
+
+    The time is fixed, because the node's clock needs the event loop, and a request runs in a thread.
+    """
+    try:
+        from node.notify import destinations
+
+        return await destinations.send(
+            rule,
+            message,
+            cluster=context.cluster,
+            ttl_ms=context.ttl_ms,
+            wall_ms=lambda: wall_ms,
+            connect_s=connect_s,
+        )
+    except Exception as error:  # its text may have the URL
+        return Failure(f"internal error ({type(error).__name__})", away=True)
+
+
+class _ForwardingLog:
+    """Writes forwarding's lines to the node's log, and limits those that would repeat."""
+
+    def __init__(self) -> None:
+        self._limit = LogLimit()
+        # What was last logged, by the key of the rule.
+        self._reasons: dict[str, Reason] = {}
+        self._expired: dict[str, int] = {}
+
+    def text_refused(self, rule: Rule, message: Message, failure: Failure, now: Now) -> None:
+        if self._limit.allows(now.s, (rule, "text")):
+            _log.warning("a text was refused", rule=rule.name, id=message.id, why=failure.reason)
+
+    def failed(self, rule: Rule, failure: Failure, now: Now) -> None:
+        if self._limit.allows(now.s, (rule, "failed")):
+            _log.warning("cannot forward alerts", rule=rule.name, reason=failure.reason)
+
+    def after_tick(self, senders: Mapping[str, RuleSender], now: Now) -> None:
+        """Log each reason that has changed, and the records that have expired unsent."""
+        for key, sender in senders.items():
+            name = sender.rule.name
+            if self._reasons.get(key) is not sender.reason:
+                self._reasons[key] = sender.reason
+                _log.debug("forwarding", rule=name, reason=sender.reason.code, waiting=len(sender.backlog))
+            count = sender.backlog.expired - self._expired.get(key, 0)
+            if count and self._limit.allows(now.s, (sender.rule, "expired")):
+                self._expired[key] = sender.backlog.expired
+                _log.error("records expired before they were forwarded", rule=name, count=count)

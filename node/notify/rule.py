@@ -12,12 +12,18 @@ RULES_MAX: Final = 64
 # What a rule without prefixes takes, besides the notices about checks and machines.
 DEFAULT_PREFIX: Final = "alerts/"
 
+# On the scale of `min_priority`. The notice that a machine is down has the priority "high".
+MACHINE_DOWN_PRIORITY: Final = 4
+HIGHEST_PRIORITY: Final = 5
+
 
 class Rule(Struct, frozen=True):
-    """Attributes:
-    created: it takes no record that is stamped earlier.
-    every_ms: if not 0, it takes no records, and sends a heartbeat this often.
-    secret: signs the requests of a webhook.
+    """A destination, and which records go to it.
+
+    Attributes:
+        created: it takes no record that is stamped earlier.
+        every_ms: if not 0, it takes no records, and sends a heartbeat this often.
+        secret: signs the requests of a webhook.
     """
 
     name: str
@@ -32,10 +38,12 @@ class Rule(Struct, frozen=True):
         return f"Rule({self.name!r}, {self.shown_url!r})"
 
     def takes(self, name: str, priority: int, is_notice: bool) -> bool:
-        """`name` is a record's id, or the name of its series."""
+        """Return whether a record passes the filters. `name` is its id, or the name of its series."""
         if self.every_ms or priority < self.min_priority:
             return False
-        return name.startswith(self.prefixes or DEFAULT_PREFIX) or (is_notice and not self.prefixes)
+        if self.prefixes:
+            return name.startswith(self.prefixes)
+        return is_notice or name.startswith(DEFAULT_PREFIX)
 
     @property
     def is_webhook(self) -> bool:
@@ -50,5 +58,6 @@ class Rule(Struct, frozen=True):
         if scheme.lower().removeprefix("ntfy+") not in ("http", "https"):
             return f"{scheme}://…"
         authority = rest.partition("/")[0].partition("?")[0].partition("#")[0]
-        # A password with an unescaped slash would be taken for the host.
-        return f"{scheme}://{'…' if '@' in rest[len(authority) :] else authority.rpartition('@')[2]}"
+        if "@" in rest[len(authority) :]:  # a password with an unescaped slash would be taken for the host
+            return f"{scheme}://…"
+        return f"{scheme}://{authority.rpartition('@')[2]}"

@@ -37,7 +37,7 @@ def test_a_phone_shows_records_first_and_remembers_what_was_read(browser):
 
         page.goto(f"{node.url}/alerts")
         has(page, ".row .topic", ["alerts"] * 8)
-        expect(page.locator("#warnings")).to_contain_text("no rule forwards")
+        expect(page.locator("#warnings")).to_contain_text("no destination gets")
         warnings = page.locator("#notices").bounding_box()["height"]
         assert page.locator(".row").first.bounding_box()["y"] - warnings < 170
         expect(page.locator(".row").nth(4)).to_be_in_viewport()

@@ -1,35 +1,41 @@
-"""Planted bugs in the line of senders."""
+"""Planted bugs in forwarding. Most go in where a sender appends to its log."""
 
 from msgspec.structs import replace
 
-from node.notify import backlog, line
-from node.notify.backlog import Backlog
-from node.notify.line import Line
+from node.notify import backlog, settling
+from node.notify.notification_log import NotificationLog, Ticket
 from tests.planted.bug import Bug
-from tests.planted.of_plans import instead, story
+from tests.planted.of_plans import story
 from tests.sim.notify import test_stories as stories
 
 
 def no_settling(patch):
-    patch.setattr(Line, "_is_settled", lambda *_: True)
-    patch.setattr(line, "SETTLE_S", 0.0)
+    patch.setattr(settling, "SETTLE_S", 0.0)
+    patch.setattr(settling, "COMPARING_S_MAX", 0.0)
     patch.setattr(backlog, "LATE_WAIT_S", 0.0)
+
+
+def log_of(log_type):
+    return lambda patch: patch.setattr("node.notify.sender.NotificationLog", log_type)
 
 
 def tickets_with(taken):
     """`taken` is given the node's last ticket, if any, and its new one."""
 
-    def plant(patch):
-        write = Line._write
+    class Log(NotificationLog):
+        last = None
 
-        def change_and_write(self, note, *arguments):
-            if isinstance(note, line.Ticket):
-                note = replace(note, taken=taken(self._tickets.get(note.node), note))
-            write(self, note, *arguments)
+        def append(self, entry, now, outlives_ms=0):
+            if isinstance(entry, Ticket):
+                entry = self.last = replace(entry, taken=taken(self.last, entry))
+            super().append(entry, now, outlives_ms)
 
-        patch.setattr(Line, "_write", change_and_write)
+    return log_of(Log)
 
-    return plant
+
+class StampedByOwnClock(NotificationLog):
+    def append(self, entry, now, outlives_ms=0):
+        super().append(entry, now)
 
 
 BUGS = (
@@ -62,10 +68,10 @@ BUGS = (
         "displaced",
     ),
     Bug(
-        "older values are sent",
-        "after a cut, the last message about a series is not its current value",
-        instead(Backlog, "_is_outdated", lambda *_: False),
-        story(stories.test_a_value_is_skipped_after_a_newer_one),
-        "out of order",
+        "a receipt expires before its record",
+        "after a restart, a record from a clock that is ahead is sent again",
+        log_of(StampedByOwnClock),
+        story(stories.test_a_receipt_outlives_a_record_from_a_clock_that_is_ahead),
+        "twice",
     ),
 )

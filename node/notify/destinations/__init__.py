@@ -1,5 +1,7 @@
 """Send one message to the URL of a rule: to ntfy, to a webhook, or through Apprise.
 
+A failure is `final` if the service has refused the text, and `away` if no message could have caused it.
+
 A URL is a secret. No text that these functions return has more of it than `Rule.shown_url`.
 """
 
@@ -91,7 +93,9 @@ async def send(
             return Failure(f"{rule.shown_url} gave no valid answer ({type(error).__name__})", away=True)
         if isinstance(outcome, Answer):
             return _failure_of(rule, outcome)
-        return Failure(f"{rule.shown_url} failed: {outcome}") if outcome else None
+        if outcome:
+            return Failure(f"{rule.shown_url} failed: {outcome}")
+        return None
     return Failure(f"{rule.shown_url} does not answer (timed out)", away=True)
 
 
@@ -100,8 +104,9 @@ async def _post(
 ) -> Failure | None:
     scheme = _scheme(rule.url)
     is_ntfy = scheme.startswith("ntfy+")
-    url = rule.url[len("ntfy+") :] if is_ntfy else rule.url
+    url = rule.url
     if is_ntfy:
+        url = url[len("ntfy+") :]
         # Each heartbeat must replace the one that waits. Two clusters may share a topic.
         series = f"\n{rule.name}" if rule.every_ms else message.sequence or message.id
         body, headers = ntfy.request(urlsplit(url), message, f"{cluster}\n{series}")
@@ -131,5 +136,5 @@ def _scheme(url: str) -> str:
 
 @cache
 def _tls() -> ssl.SSLContext:
-    """Reading the system's certificates costs many times as much as a request."""
+    """Return one context for all requests, since reading the system's certificates costs many requests."""
     return ssl.create_default_context()

@@ -59,7 +59,7 @@ def _work(job: Json) -> Json:
 
 
 def _without_url(text: str, url: str) -> str:
-    """Apprise quotes the part of the URL that it rejects, mostly in parentheses."""
+    """Return an error of Apprise without the parts of the URL that it quotes, mostly in parentheses."""
     values = re.sub(r"[?&]\w+=", " ", url)  # the names of parameters are no secret
     secret = f"{values} {unquote(values)}".lower()
     words = set(re.findall(r"[^\W_]+", secret))

@@ -4,12 +4,11 @@ from base64 import b64encode
 from hashlib import sha256
 from urllib.parse import SplitResult, parse_qs, quote, unquote
 
-from node.notify.message import Message
+from node.notify.message import DEFAULT_PRIORITY, Message
 
 # ntfy turns a body of 4,096 bytes or more into a file.
 _BODY_BYTES_MAX = 4_000
 _HEADER_BYTES_MAX = 1_000
-_DEFAULT_PRIORITY = 3
 
 
 def url_error(url: SplitResult) -> str:
@@ -28,9 +27,10 @@ def request(url: SplitResult, message: Message, series: str) -> tuple[bytes, dic
     texts = {"x-title": message.title, "x-tags": ",".join(message.tags)}
     headers = {name: _encoded(_cut(text, _HEADER_BYTES_MAX)) for name, text in texts.items() if text}
     headers["content-type"] = "text/plain; charset=utf-8"
-    if 0 < len(click := message.click.encode()) <= _HEADER_BYTES_MAX:  # half a link would mislead
+    click = message.click.encode()
+    if 0 < len(click) <= _HEADER_BYTES_MAX:  # half a link would mislead
         headers["x-click"] = _encoded(click)
-    if message.priority != _DEFAULT_PRIORITY:
+    if message.priority != DEFAULT_PRIORITY:
         headers["x-priority"] = str(message.priority)
     headers["x-sequence-id"] = sha256(series.encode()).hexdigest()[:32]  # ntfy allows few characters
     if url.username and url.password is None:
@@ -43,7 +43,7 @@ def _cut(text: str, bytes_max: int) -> bytes:
 
 
 def _encoded(text: bytes) -> str:
-    """ntfy decodes RFC 2047 once, so a text that looks like it is encoded too."""
+    """Return a header's value, in RFC 2047 unless it is plain ASCII that ntfy would not take for that."""
     plain = text.decode()
     if plain.isascii() and plain.isprintable() and "=?" not in plain:
         return plain

@@ -25,7 +25,7 @@ _NO_WIDTH = "\N{ZERO WIDTH SPACE}"
 
 
 class _Outcome(msgspec.Struct):
-    """`error` is empty after a success. `status` is that of an HTTP answer that refused the message."""
+    """What the child prints. `error` is empty after a success, and `status` is that of an HTTP refusal."""
 
     error: str
     status: int = 0
@@ -51,7 +51,8 @@ async def send(url: str, message: Message, connect_s: float, read_s: float, tota
     """Return "" after a success. Otherwise return the service's answer if it gave one, or else the reason."""
     text = f"{message.text}\n{message.click}" if message.click else message.text
     title = " ".join(message.title.split()).replace("=?", f"={_NO_WIDTH}?")
-    title, text = (_MENTION.sub(rf"\g<0>{_NO_WIDTH}", each) for each in (title, text))
+    title = _without_mentions(title)
+    text = _without_mentions(text)
     outcome = await _run(
         url=url,
         title=title,
@@ -64,8 +65,12 @@ async def send(url: str, message: Message, connect_s: float, read_s: float, tota
     return Answer(outcome.status, outcome.pause_s, b"") if outcome.status else outcome.error
 
 
+def _without_mentions(text: str) -> str:
+    return _MENTION.sub(rf"\g<0>{_NO_WIDTH}", text)
+
+
 async def _run(**job: object) -> _Outcome:
-    """Cancelling kills the child."""
+    """Run the child with this job, and return its outcome. Cancelling kills it."""
     try:
         done = await trio.run_process(
             [sys.executable, "-I", _CHILD],

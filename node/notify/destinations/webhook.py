@@ -14,21 +14,37 @@ from node.notify.rule import Rule
 def request(rule: Rule, message: Message, ttl_ms: int, wall_ms: int) -> tuple[bytes, dict[str, str]]:
     """Return the body and the headers. A dead man's switch gets the text, because it may show the body."""
     record = _received(message, ttl_ms, wall_ms)
-    body = message.text.encode() if rule.every_ms else msgspec.json.encode(record)
-    headers = webhook_headers(record, body, signing_key(rule.secret) if rule.secret else b"", wall_ms)
-    return body, headers | {"content-type": "text/plain; charset=utf-8" if rule.every_ms else JSON}
+    if rule.every_ms:
+        body = message.text.encode()
+        content_type = "text/plain; charset=utf-8"
+    else:
+        body = msgspec.json.encode(record)
+        content_type = JSON
+    key = signing_key(rule.secret) if rule.secret else b""
+    return body, webhook_headers(record, body, key, wall_ms) | {"content-type": content_type}
 
 
 def _received(message: Message, ttl_ms: int, wall_ms: int) -> ReceivedRecord:
-    if (record := message.record) is not None:
-        id, raw, signature, attributes = record.id, record.raw, record.signature, record.attributes
-        time_stamp, expires_at, digest = record.time_stamp, record.ends_at(ttl_ms), record.digest
-    else:
-        id, raw, signature = message.id, message.text, ""
-        attributes = {"title": message.title, "tags": ",".join(message.tags), "click": message.click}
-        attributes = {name: text for name, text in attributes.items() if text}
-        attributes["priority"] = str(message.priority)
-        # The digest is part of `webhook-id`, which must be the same in a repeat.
-        time_stamp, expires_at, digest = wall_ms, wall_ms + ttl_ms, sha256(id.encode()).digest()
-    size = len(raw.encode())
-    return ReceivedRecord(id, raw, signature, time_stamp, expires_at, digest.hex(), size, "", attributes)
+    """Return the message's record as clients see it, or make one up for a message without a record."""
+    record = message.record
+    if record is not None:
+        return ReceivedRecord(
+            record.id,
+            record.raw,
+            record.signature,
+            record.time_stamp,
+            record.ends_at(ttl_ms),
+            record.digest.hex(),
+            len(record.raw.encode()),
+            "",
+            record.attributes,
+        )
+    attributes = {"title": message.title, "tags": ",".join(message.tags), "click": message.click}
+    attributes = {name: text for name, text in attributes.items() if text}
+    attributes["priority"] = str(message.priority)
+    # The digest is part of `webhook-id`, which must be the same in a repeat.
+    digest = sha256(message.id.encode()).hexdigest()
+    size = len(message.text.encode())
+    return ReceivedRecord(
+        message.id, message.text, "", wall_ms, wall_ms + ttl_ms, digest, size, "", attributes
+    )

@@ -8,7 +8,7 @@ import pytest
 from api.notify import adding, views
 from cluster.engine.contacts import WAKING_S, Contacts
 from node.client.notify_messages import RuleView, SenderView
-from node.notify.line import Surroundings
+from node.notify.context import ClusterState
 from node.notify.rule import RULES_MAX, Rule
 from tests.api.access.test_grants import ADMIN, ready, site  # noqa: F401 - a fixture
 
@@ -31,7 +31,7 @@ async def test_a_rule_is_as_old_as_the_slowest_clock_and_their_number_is_limited
             assert await it.status(ADMIN, f"PUT /v1/notify/r{number}", RULE) == 200
         (rule,) = adding.rules_named(it.node, "r0").values()
         assert before_ms <= rule.created + 50_000 <= it.node.wall_ms()
-        assert b"has 64 rules" in (await it.ask(ADMIN, "PUT /v1/notify/more", RULE)).body
+        assert b"has 64 destinations" in (await it.ask(ADMIN, "PUT /v1/notify/more", RULE)).body
 
 
 async def test_a_check_is_named_until_a_rule_takes_its_alarm(key_file):
@@ -50,28 +50,30 @@ async def test_a_check_is_named_until_a_rule_takes_its_alarm(key_file):
 
 
 @pytest.mark.parametrize(
-    ("awake_s", "cannot_send", "expected"),
+    ("awake_s", "cannot_send", "expected", "reason"),
     [
-        (10, "", (False, "hook not sending yet", "up")),
-        (WAKING_S + 1, "", (True, "Nothing is watched yet", "up")),
-        (WAKING_S + 1, "no Apprise", (False, "hook failing", "failing")),
+        (10, "", (False, "hook not sending yet", "up"), "catching-up"),
+        (WAKING_S + 1, "", (True, "Nothing is watched yet", "up"), "idle"),
+        (WAKING_S + 1, "no Apprise", (False, "hook failing", "failing"), "cannot-send"),
     ],
 )
 async def test_a_rule_that_waits_for_an_absent_machine_neither_fails_nor_is_fine(
-    key_file, awake_s, cannot_send, expected
+    key_file, awake_s, cannot_send, expected, reason
 ):
     async with site(key_file=key_file) as it:
         assert await it.status(ADMIN, "PUT /v1/notify/hook", RULE) == 200
         forwarder, now = it.node.forwarder, it.node.now()
         forwarder.follow(has_key=True)
-        (line,) = forwarder.lines.values()
-        line.cannot_send = cannot_send
+        (sender,) = forwarder.senders.values()
+        sender.cannot_send = cannot_send
         contacts = Contacts(now.s - awake_s, now.s - awake_s, [], unheard=True, relayed=False)
-        forwarder.tick(Surroundings(contacts, (), is_ready=True, is_away=False), now)
+        forwarder.tick(ClusterState(contacts, (), is_ready=True, is_away=False), now)
         status = await it.get_json(ADMIN, "/v1/status")
         assert (status["ok"], status["summary"], status["destinations"][0]["state"]) == expected
         assert all("up to 60 s" in each["fix"] for each in status["warnings"]) == (awake_s < WAKING_S)
         assert status["warnings"]
+        (rule,) = (await it.get_json(ADMIN, "/v1/notify"))["rules"]
+        assert rule["reason"] == reason
 
 
 async def test_a_node_without_a_key_follows_no_rule_of_the_registry():
@@ -82,7 +84,7 @@ async def test_a_node_without_a_key_follows_no_rule_of_the_registry():
         assert registry.table.merge(entry, bounded=True)
         for has_key in (False, True):
             it.node.forwarder.follow(has_key=has_key)
-            assert bool(it.node.forwarder.lines) == has_key
+            assert bool(it.node.forwarder.senders) == has_key
 
 
 async def test_nodes_that_cannot_sign_refuse_rules(key_file, tmp_path):

@@ -93,8 +93,8 @@ def test_a_rule_holds_for_the_cluster_and_a_broken_way_out_is_loud(run, notify, 
         assert notify("add", "chat", receiver.url("broken"), "--no-test", "--node", "a").code == 0
         tested = notify("test", "chat", "--node", "a")
         assert (tested.code, {"503" in each["error"] for each in tested.lines[0]["nodes"]}) == (1, {True})
-        assert "the rule chat fails" in notify("list", "--node", "a").err
-        assert "the rule chat fails" in doctor(run, a)
+        assert "the destination chat fails" in notify("list", "--node", "a").err
+        assert "the destination chat fails" in doctor(run, a)
         metrics = a.ask("GET", "/metrics").body.decode()
         assert 'dayfly_notify_failing{rule="chat"} 1' in metrics
         assert 'dayfly_notify_nodes{rule="chat"} 2' in metrics
@@ -102,7 +102,7 @@ def test_a_rule_holds_for_the_cluster_and_a_broken_way_out_is_loud(run, notify, 
         b.kill()
         removed = notify("remove", "chat", "--node", "a")
         assert (removed.code, removed.lines[0]["unconfirmed"]) == (4, ["b"])
-        wait_until(lambda: "only a can serve the rule hook" in doctor(run, a), "doctor misses b")
+        wait_until(lambda: "only a can serve the destination hook" in doctor(run, a), "doctor misses b")
         assert "a is the only watched machine that can send" in notify("list").err
         assert SECRET not in a.log.read_text() + b.log.read_text() + metrics
 
@@ -134,13 +134,13 @@ def test_a_refused_rule_is_not_stored(notify, key, receiver):
     with lone_node("--key-file", key) as node:
         wait_until(lambda: node.ask("GET", "/readyz").status == 200, "the node is ready")
         for reason, *arguments in (
-            ("a rule's name", good, "x"),
+            ("a destination's name", good, "x"),
             ("one NAME and one URL", "my", "phone", good),
             ("URL", "x", f"http:/{SECRET}"),
             ("leave it out", "x", f"file:{good}"),
             ("nothing", "x", f"nothing://{SECRET}"),
             ("at least 10s", "x", good, "--every", "9s"),
-            ("forwards no records", "x", good, "--every", "1m", "--prefix", "a/"),
+            ("gets no records", "x", good, "--every", "1m", "--prefix", "a/"),
             ("no priority", "x", good, "--min-priority", "loud"),
             ("whsec_", "x", good, "--secret", f"!{SECRET}", "--no-test"),
             ("503", "x", receiver.url("broken")),
@@ -165,5 +165,6 @@ def test_a_receiver_that_hangs_delays_no_post_and_no_other_rule(notify, key, rec
         wait_until(lambda: receiver.count("good", "second"), "the other rule goes on")
         (hangs,) = (rule for rule in notify("list").lines if rule["name"] == "hangs")
         assert (hangs["waiting"], hangs["last_error"]) == (2, "")  # the first request is still open
+        assert hangs["reason"] == "sending"
         receiver.released.set()
         wait_until(lambda: receiver.count("hangs", "second"), "the receiver gets the rest")

@@ -66,7 +66,7 @@ class NotifyCluster(CheckCluster):
         """Stop the node as a signal does. That takes up to `FINISH_S`."""
         host.forwarder.is_stopping = True
         end_s = end_s or self.world.now_s + FINISH_S
-        if self.world.now_s < end_s and any(line.is_busy for line in host.forwarder.lines.values()):
+        if self.world.now_s < end_s and host.forwarder.is_busy:
             self.world.at(self.world.now_s + 0.02, partial(host.do, partial(self.finish, host, end_s)))
         else:
             self.stop(host, "leave")

@@ -6,8 +6,8 @@ from math import inf
 
 from cluster.registry.machines import Enrolment
 from eventbus import RecordStored
-from node.notify.forwarder import Forwarder, is_away
-from node.notify.line import Parts, Surroundings
+from node.notify.context import ClusterState, NodeContext, is_away
+from node.notify.forwarder import Forwarder
 from tests.sim.lasting.host import CheckHost
 
 
@@ -18,18 +18,18 @@ class NotifyHost(CheckHost):
         self.forwarder = self._tick_s = None
         self._receiver, self._laptops = receiver, laptops
         super().__init__(*arguments)
-        parts = Parts(
+        context = NodeContext(
             self.node_id.hex(), self.address, "home", self.store, self.admission, self.checks, self.ttl_ms
         )
-        self.forwarder = Forwarder(self.engine.registry_table, parts, lambda url: "")
+        self.forwarder = Forwarder(self.engine.registry_table, context, lambda url: "")
         self.bus.listen(self._on_news)
         self._follow()
 
-    def line(self, name="phone"):
-        return self.forwarder.lines[name]
+    def sender(self, name="phone"):
+        return self.forwarder.senders[name]
 
     def view(self, name="phone"):
-        return self.line(name).view(self.now())
+        return self.sender(name).status()
 
     def _new_engine(self, config):
         down_after_ms = 0 if self.machine in self._laptops else 10_000
@@ -59,14 +59,14 @@ class NotifyHost(CheckHost):
         if at_s != self._tick_s:
             return
         self._tick_s, now, engine = None, self.now(), self.engine
-        around = Surroundings(engine.contacts(now), engine.reached(), engine.ready, is_away(engine.machines))
-        jobs, probe = self.forwarder.tick(around, now)
-        for line, job in jobs:
-            self._receiver.request(self, line.rule.name, job, partial(self._done, line, job))
+        state = ClusterState(engine.contacts(now), engine.reached(), engine.ready, is_away(engine.machines))
+        jobs, probe = self.forwarder.tick(state, now)
+        for sender, job in jobs:
+            self._receiver.request(self, sender.rule.name, job, partial(self._done, sender, job))
         if probe:
             self.feed(probe)
         self._forward_in(self.forwarder.wait_s(now))
 
-    def _done(self, line, job, refusal):
-        line.done(job, refusal, self.now())
+    def _done(self, sender, job, failure):
+        sender.done(job, failure, self.now())
         self._forward_in(0.0)

@@ -72,7 +72,7 @@ class Run:
         if not (hosts := self._running()):
             return
         senders = [
-            host for host in hosts if "phone" in host.forwarder.lines and host.view().sender == host.address
+            host for host in hosts if "phone" in host.forwarder.senders and host.view().sender == host.address
         ]
         host, fault = rng.choice(hosts + 3 * senders), rng.choice(FAULTS)
         seconds = min(rng.choice((1.5, 5.0, 10.0, 25.0)), self._end_s + 1.5 - self.world.now_s)

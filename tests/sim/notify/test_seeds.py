@@ -7,7 +7,8 @@ import pytest
 from tests.sim.notify.seeds import CalmRun, Run
 
 COUNT = int(os.environ.get("NOTIFY_SEEDS", "40"))
-SEEDS = [0, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(1, COUNT))]
+QUICK = 3
+SEEDS = [*range(QUICK), *(pytest.param(n, marks=pytest.mark.heavy) for n in range(QUICK, COUNT))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

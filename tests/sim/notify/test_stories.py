@@ -121,6 +121,23 @@ def test_retry_after_binds_all_nodes():
     assert accepted_s - refused_s >= 40
 
 
+def test_a_receipt_outlives_a_record_from_a_clock_that_is_ahead():
+    """A receipt with the sender's time would expire 40 s before the record, and a restart forgets it."""
+    cluster = NotifyCluster((0, 0, 40_000), ttl_s=120)
+    *others, ahead = cluster.first
+    cluster.receiver.unreachable.add(ahead.machine)
+    record = cluster.post(ahead)
+    cluster.wait_for(record, 5)
+    cluster.run(121)
+    for host in others:
+        cluster.stop(host)
+    restarted = [cluster.start(host.machine) for host in others]
+    cluster.run(20)
+    assert all(host.store.has(record.digest) for host in restarted)
+    assert cluster.is_lined_up()
+    each_came_once(cluster)
+
+
 def test_a_message_that_is_refused_holds_up_no_other():
     cluster = NotifyCluster()
     host = cluster.first[0]
@@ -319,7 +336,7 @@ def test_heartbeats_stop_while_another_rule_has_failed_for_15_minutes(monkeypatc
     cluster.run(62)
     assert receiver.got["outside"][-1].at_s > start_s + 20 * 60
     receiver.refusals["phone"] = Failure("401", away=True)
-    cluster.first[0].line().ask_test(cluster.first[0].now())
+    cluster.first[0].sender().request_test(cluster.first[0].now())
     cluster.run(20 * 60)
     assert cluster.first[0].view().state == "failing"
     assert receiver.got["outside"][-1].at_s > cluster.world.now_s - 62, "no alert waits, so they go on"
@@ -329,12 +346,12 @@ def test_a_test_that_fails_on_one_node_leaves_the_rule_up():
     cluster = NotifyCluster()
     first, second, third = cluster.in_line()
     cluster.receiver.unreachable.add(third.machine)
-    id = first.line().ask_test(first.now())
+    id = first.sender().request_test(first.now())
     cluster.run(20)
     results = {first.address: "", second.address: "", third.address: "cannot connect"}
-    assert first.line().test_results(id) == results
+    assert first.sender().test_results(id) == results
     assert [host.view().state for host in cluster.first] == ["up"] * 3
     cluster.receiver.is_away = True
-    first.line().ask_test(first.now())
+    first.sender().request_test(first.now())
     cluster.run(20)
     assert [host.view().state for host in cluster.first] == ["failing"] * 3

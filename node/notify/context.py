@@ -1,0 +1,48 @@
+"""What the stages of forwarding know of their node and of the cluster."""
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from cluster.engine.contacts import Contacts
+from cluster.registry.machines import Machines
+from node.admission import Admission
+from node.checks.checks import Checks
+from storage import Store
+
+
+class NodeContext(NamedTuple):
+    """The parts of this node that forwarding uses. `node_id` is in hex."""
+
+    node_id: str
+    name: str
+    cluster: str
+    store: Store
+    admission: Admission
+    checks: Checks
+    ttl_ms: int
+
+
+class ClusterState(NamedTuple):
+    """The cluster as this node sees it at one moment.
+
+    Attributes:
+        reached: the ids of the other nodes that run, in hex.
+        is_ready: this node has caught up after its start.
+        is_away: the result of the function `is_away`.
+    """
+
+    contacts: Contacts
+    reached: Collection[str]
+    is_ready: bool
+    is_away: bool
+
+
+def is_away(machines: Machines) -> bool:
+    """Return whether this node is not watched, knows watched members, and reaches none of them.
+
+    It is then like a laptop in a café, to which every job at home looks late.
+    """
+    if machines.own is not None and machines.own.down_after_ms:
+        return False
+    watched = [machine for machine in machines.others() if machine.value.down_after_ms]
+    return bool(watched) and not any(machine.is_present for machine in watched)

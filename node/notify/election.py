@@ -1,0 +1,137 @@
+"""Who sends: the node with the oldest ticket among those that this node reaches. Full nodes come last.
+
+There is no vote. Each node forms the line from the tickets that it has read.
+
+**If the sender dies,** the others stop reaching it as soon as their links to it end or time out.
+`update_line` then leaves its ticket out, so the next node is first. That node waits for receipts that are on
+their way (`settling`), and sends all that is in no receipt, because every node keeps the same backlog. A
+message that the service took, but whose receipt had not left the dead node, is thus sent twice. A record is
+lost only if the dead node held its only copy. When that node returns, it goes to the end of the line.
+
+A sender whose request fails takes a new ticket too, so the next node tries at once. In a split, each side has
+a sender of its own.
+"""
+
+from math import inf
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.protocol.engine_io import Now
+from node.notify.context import ClusterState, NodeContext
+from node.notify.notification_log import Delivered, Ticket
+
+# A full node sends out of turn if no receipt has come for so long, times the number of nodes before it.
+TURN_S: Final = 30.0
+
+# A node keeps a ticket that says "full" at least this long, so that a store at its limit causes few tickets.
+FULL_TICKET_MS_MIN: Final = 60_000
+
+
+class Election:
+    """The line of one rule, as this node sees it.
+
+    Attributes:
+        tickets: the latest ticket of each node, by its id, also of those that are not reached.
+        line: the tickets of this node and of those that it reaches, with the sender first.
+        empty_since_ms: since when no node has been in line, although this node has caught up.
+    """
+
+    def __init__(self, context: NodeContext) -> None:
+        self.tickets: dict[str, Ticket] = {}
+        self.line: list[Ticket] = []
+        self.empty_since_ms: int | None = None
+        self._context = context
+        self._awake_s = -inf  # when this node last started or woke
+        self._stalled_s = inf  # since when this node, while full, has waited for another one to send
+
+    @property
+    def own_ticket(self) -> Ticket | None:
+        return self.tickets.get(self._context.node_id)
+
+    def apply_ticket(self, ticket: Ticket) -> None:
+        held = self.tickets.get(ticket.node)
+        if held is None or held.issued < ticket.issued:
+            self.tickets[ticket.node] = ticket
+
+    def apply_receipt(self, receipt: Delivered) -> None:
+        if receipt.node != self._context.node_id:
+            self.reset_stall()
+
+    def prune(self, wall_ms: int) -> None:
+        """Forget the tickets whose records have expired."""
+        floor_ms = wall_ms - self._context.ttl_ms
+        self.tickets = {node: ticket for node, ticket in self.tickets.items() if ticket.issued > floor_ms}
+
+    # --- the line ---------------------------------------------------------------------------------------
+
+    def update_line(self, cluster: ClusterState, now: Now, *, is_caught_up: bool) -> None:
+        """Form the line from the tickets of the nodes that run."""
+        present = [ticket for ticket in self.tickets.values() if self._is_present(ticket, cluster)]
+        self.line = sorted(present, key=lambda ticket: (ticket.is_full, ticket.taken, ticket.node))
+        if self.line or not is_caught_up:
+            self.empty_since_ms = None
+        elif self.empty_since_ms is None:
+            self.empty_since_ms = now.wall_ms
+
+    def has_lost_sender(self, cluster: ClusterState) -> bool:
+        """Return whether the first in line is no longer reached. Ask before `update_line` removes it."""
+        return bool(self.line) and not self._is_present(self.line[0], cluster)
+
+    def has_turn(self, now: Now) -> bool:
+        """Return whether this node may send what is due. It must be in line.
+
+        A full node cannot trust the line: it may lack tickets, and it stays behind nodes that fail. So it
+        also sends when the nodes before it have stalled, and this call starts the timer for that.
+        """
+        place = [ticket.node for ticket in self.line].index(self._context.node_id)
+        if place == 0 or not self._may_lack_records():
+            self.reset_stall()
+            return place == 0
+        self._stalled_s = min(self._stalled_s, now.s)
+        return now.s >= self._stalled_s + place * TURN_S
+
+    def reset_stall(self) -> None:
+        """Stop the timer of `has_turn`, because nothing is due or another node has sent."""
+        self._stalled_s = inf
+
+    def _is_present(self, ticket: Ticket, cluster: ClusterState) -> bool:
+        return ticket.node == self._context.node_id or ticket.node in cluster.reached
+
+    # --- this node's ticket -----------------------------------------------------------------------------
+
+    def has_woken(self, cluster: ClusterState) -> bool:
+        """Return whether this node has started or woken since the last call."""
+        before_s = self._awake_s
+        self._awake_s = cluster.contacts.awake_s
+        return self._awake_s != before_s
+
+    def is_wrong_about_store(self, own: Ticket, now: Now) -> bool:
+        """Return whether the store has become full since `own` was taken, or has room again."""
+        if own.is_full:
+            return not self._may_lack_records() and now.wall_ms > own.issued + FULL_TICKET_MS_MIN
+        return self._may_lack_records()
+
+    def needs_renewal(self, own: Ticket, now: Now) -> bool:
+        return now.wall_ms >= own.issued + self._context.ttl_ms // 2
+
+    def new_ticket(self, now: Now) -> Ticket:
+        """Return a ticket behind all others, also behind those of nodes whose clocks are ahead."""
+        at = max([now.wall_ms, *(ticket.issued + 1 for ticket in self.tickets.values())])
+        context = self._context
+        return Ticket(context.node_id, context.name, taken=at, issued=at, is_full=self._may_lack_records())
+
+    def renewed(self, own: Ticket, now: Now, last_success_ms: int) -> Ticket:
+        """Return a ticket with the same place as `own`, and a new lifetime.
+
+        It drops an error from before the last success, which would otherwise outlive that receipt.
+        """
+        ticket = replace(own, issued=max(now.wall_ms, own.issued + 1))
+        if own.failed_at < last_success_ms:
+            return replace(ticket, error="", test="")
+        return ticket
+
+    def _may_lack_records(self) -> bool:
+        """Return whether the store is so near its limits that it may have refused a record from a peer."""
+        held = self._context.store.statistics()
+        return held.records >= held.records_max or held.bytes >= held.bytes_max - held.bytes_max // 256

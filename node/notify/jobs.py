@@ -1,0 +1,88 @@
+"""What goes into one request: a record, a summary of many, a heartbeat or a test."""
+
+from collections.abc import Iterator, Sequence
+from heapq import nsmallest
+from typing import Final, NamedTuple
+
+from cluster.protocol.engine_io import Now
+from node.notify.backlog import Backlog, Item
+from node.notify.context import NodeContext
+from node.notify.message import Message, own_message, summary
+from node.notify.notification_log import RECEIPT_ALARMS_MAX, RECEIPT_KEYS_MAX, Delivered
+from node.notify.rate_limit import BURST, OTHERS, LeakyBucket
+from node.notify.rule import MACHINE_DOWN_PRIORITY, Rule
+
+# The time to resolve and connect. It is short while another node could take over, so that one without a
+# route soon gives way. But it is longer than the client's wait for one address of a name.
+CONNECT_S: Final = 2.5
+PATIENT_CONNECT_S: Final = 15.0
+
+_SUMMARY_LINES_MAX: Final = 100
+
+
+class Job(NamedTuple):
+    """One request. The driver must answer it with `RuleSender.done`.
+
+    Attributes:
+        items: what the message stands for.
+        category: the rate limit that counts it; empty if none does.
+        test: the id of the `TestRequest` that it answers.
+    """
+
+    message: Message
+    connect_s: float
+    items: Sequence[Item] = ()
+    category: str = ""
+    test: str = ""
+
+
+def for_person(
+    backlog: Backlog, head: Item, allowed: int, connect_s: float, now: Now, *, is_away: bool
+) -> Job:
+    """Return the job for `head`, or a summary of its category if more wait than the `allowed` requests."""
+    items = list(backlog.all_of(head.category, now, is_away=is_away))
+    if not backlog.is_deprioritized(head):
+        items = [item for item in items if not backlog.is_deprioritized(item)]
+    if len(items) <= allowed:
+        return Job(backlog.message_of(head), connect_s, (head,), head.category)
+    named = nsmallest(_SUMMARY_LINES_MAX, items, key=lambda item: (-item.priority, item.time_stamp))
+    message = summary(f"summary-{head.key.hex()}", [backlog.message_of(item) for item in named], len(items))
+    return Job(message, connect_s, items, head.category)
+
+
+def for_webhook(backlog: Backlog, heads: Sequence[Item], connect_s: float) -> Job:
+    """Return the job for the next record. A webhook gets each one, but notices overtake a flood of others."""
+    item = heads[0]
+    if backlog.queue_length(OTHERS) > BURST:
+        item = min(heads, key=lambda head: (backlog.is_deprioritized(head), head.category == OTHERS))
+    return Job(backlog.message_of(item), connect_s, (item,))
+
+
+def for_heartbeat(context: NodeContext, last_success_ms: int, connect_s: float) -> Job:
+    """Return the job for the next heartbeat. Every node gives it the same id."""
+    return Job(_heartbeat(context, str(last_success_ms)), connect_s)
+
+
+def for_test(context: NodeContext, rule: Rule, id: str) -> Job:
+    """Return the job that answers the `TestRequest` with this id."""
+    if rule.every_ms:
+        return Job(_heartbeat(context, id), PATIENT_CONNECT_S, test=id)
+    text = f"This is a test of the destination {rule.name}, sent by {context.name}."
+    return Job(own_message(f"test-{id}-{context.node_id[:8]}", text, "Dayfly"), PATIENT_CONNECT_S, test=id)
+
+
+def _heartbeat(context: NodeContext, id: str) -> Message:
+    """Return a heartbeat. Its text is the alarm, for a service that posts it when no further one comes."""
+    return Message(f"heartbeat-{id}", "", f"no word from {context.cluster}", priority=MACHINE_DOWN_PRIORITY)
+
+
+def receipts_for(job: Job, node_id: str, bucket: LeakyBucket) -> Iterator[tuple[Delivered, int]]:
+    """Yield the receipts for a job that was accepted, each with the latest time stamp among its items."""
+    for start in range(0, max(len(job.items), 1), RECEIPT_KEYS_MAX):
+        items = job.items[start : start + RECEIPT_KEYS_MAX]
+        keys = b"".join(item.key for item in items)
+        alarms = tuple((item.record.id, item.name, item.rank.planned) for item in items if item.is_alarm)
+        receipt = Delivered(
+            node_id, bucket.at, keys, alarms[:RECEIPT_ALARMS_MAX], bucket.category, bucket.level, job.test
+        )
+        yield receipt, max((item.time_stamp for item in items), default=0)

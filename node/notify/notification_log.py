@@ -1,0 +1,131 @@
+"""What was sent: the log by which nodes share the work for a rule.
+
+Each entry is a hidden record with JSON, under `NOTIFY_PREFIX` and the rule's key. Earlier releases read and
+write them too, so the tags and the encoded names of the fields are fixed.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from hashlib import sha256
+from typing import Final
+
+import msgspec
+from msgspec import Struct, field
+
+from cluster.protocol.engine_io import Now
+from cluster.registry.machines import TimeMs
+from node.admission import Admission, PostResult
+from node.plans.plan import Draft
+from validator import Record
+from validator.series import NOTIFY_PREFIX
+
+# A receipt has so many bytes of each digest, at most so many digests, and at most so many alarms.
+KEY_BYTES: Final = 12
+RECEIPT_KEYS_MAX: Final = 2_000
+RECEIPT_ALARMS_MAX: Final = 1_000
+
+
+class Ticket(Struct, frozen=True, omit_defaults=True, tag="ticket"):
+    """A node's place in line, and the failure that put it there, if any.
+
+    Attributes:
+        taken: orders the line. A renewal keeps it.
+        issued: when this ticket or its renewal was written. A node's latest one counts.
+        is_full: its store may lack records, so it comes last.
+        error, failed_at: its last failure.
+        failing_since: the first failure of any node since the last success.
+        retry_at: until when the service wants no request.
+        test: the id of the `TestRequest` that this failure answers.
+    """
+
+    node: str
+    name: str
+    taken: TimeMs
+    issued: TimeMs
+    is_full: bool = False
+    error: str = ""
+    failed_at: TimeMs = 0
+    failing_since: TimeMs = 0
+    retry_at: TimeMs = 0
+    test: str = ""
+
+
+class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
+    """The receipt for a request that the service has accepted.
+
+    Attributes:
+        keys: the beginnings of the digests that were sent, joined.
+        alarms: the id, the name and `planned` of each alarm among them, in case it proves false.
+        category, level: the `LeakyBucket` after this request; empty if no rate limit counts it.
+        test: the id of the `TestRequest` that this success answers.
+    """
+
+    node: str
+    at: TimeMs
+    keys: bytes = b""
+    alarms: tuple[tuple[str, str, TimeMs], ...] = ()
+    category: str = field(default="", name="lane")
+    level: float = field(default=0.0, name="heat")
+    test: str = ""
+
+
+class TestRequest(Struct, frozen=True, tag="ask"):
+    """Asks each of these nodes to send a test."""
+
+    id: str
+    nodes: tuple[str, ...]
+
+
+Entry = Ticket | Delivered | TestRequest
+
+_DECODER: Final = msgspec.json.Decoder(Entry)
+
+
+class NotificationLog:
+    """Reads and writes the entries of one rule.
+
+    Args:
+        created_ms: when the rule was made. No node reads a record that is stamped earlier.
+        apply: gets each entry with its record's time stamp. It gets this node's tickets and receipts twice:
+            when they are appended, and when they are read.
+    """
+
+    def __init__(
+        self, key: str, created_ms: int, admission: Admission, apply: Callable[[Entry, int, Now], None]
+    ) -> None:
+        self._prefix = f"{NOTIFY_PREFIX}{key}/"
+        self._created_ms = created_ms
+        self._admission = admission
+        self._apply = apply
+        self._unstored = deque[Draft]()
+
+    def read(self, record: Record, now: Now) -> None:
+        """Apply a hidden record if it is a valid entry of this log."""
+        if not record.id.startswith(self._prefix):
+            return
+        try:
+            entry: Entry = _DECODER.decode(record.raw)
+        except (ValueError, RecursionError):
+            return
+        self._apply(entry, record.time_stamp, now)
+
+    def append(self, entry: Entry, now: Now, outlives_ms: int = 0) -> None:
+        """Store an entry. It counts on this node at once, even if the store has no room for it yet.
+
+        The entry is stamped no earlier than `outlives_ms`. A record from a node whose clock is ahead would
+        otherwise outlive its receipt, and be sent again.
+        """
+        time_stamp = max(now.wall_ms, self._created_ms, outlives_ms)
+        if not isinstance(entry, TestRequest):  # applying it twice would send two tests
+            self._apply(entry, time_stamp, now)
+        text = msgspec.json.encode(entry)
+        id = self._prefix + sha256(text).hexdigest()[:24]
+        self._unstored.append(Draft(id, text.decode(), "", time_stamp))
+        self.flush(now)
+
+    def flush(self, now: Now) -> None:
+        """Store the entries for which the store has had no room."""
+        while self._unstored:
+            if self._admission.store_own(*self._unstored[0], now.wall_ms).result is PostResult.FULL:
+                return
+            self._unstored.popleft()

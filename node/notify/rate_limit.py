@@ -1,0 +1,105 @@
+"""How many requests a rule may make, so that a day of flood stays under ntfy.sh's 250 messages.
+
+Records fall into four categories, each with a leaky bucket of its own, so that no flood holds up a new alarm.
+Each request adds 1 to its bucket's level, and 1 leaks away in the category's longest gap. Up to `BURST`,
+requests go at once. Beyond it, the gap between them grows with the level. A day has at most
+40 + 73 + 51 + 73 requests. The level travels in the receipts, so a new sender goes on where the last one was.
+"""
+
+from typing import Final, NamedTuple
+
+from node.members import notices
+from node.notify.notification_log import Delivered
+
+MACHINES: Final = "machines"  # notices about machines
+NOTICES: Final = "notices"  # notices about checks
+REPEATS: Final = "repeats"  # notices of a name that flaps or reminds often
+OTHERS: Final = "others"  # all other records
+CATEGORIES: Final = (MACHINES, NOTICES, REPEATS, OTHERS)
+
+GAP_MS_MAX: Final = {MACHINES: 120 * 60_000, NOTICES: 30 * 60_000, REPEATS: 60 * 60_000, OTHERS: 30 * 60_000}
+
+BURST: Final = 10
+FIRST_GAP_MS: Final = 6_000
+GAP_FACTOR: Final = 1.5
+
+# A name's notices are repeats from the fifth in a row that follows the last within this time. One name can
+# thus add no more to the bucket of first alarms than leaks away, whatever its rhythm.
+STREAK_GAP_MS: Final = 8 * 3_600_000
+STREAK_MAX: Final = 4
+
+# Beyond this, the gap is the longest one anyway, and the power could overflow.
+_EXPONENT_MAX: Final = 50
+
+
+class LeakyBucket(NamedTuple):
+    """The state of a category just after its last request, which was made `at` that time."""
+
+    category: str
+    at: int = 0
+    level: float = 0.0
+
+    def level_at(self, wall_ms: int) -> float:
+        leaked = max(wall_ms - self.at, 0) / GAP_MS_MAX[self.category]
+        return max(self.level - leaked, 0.0)
+
+    def allowed(self, wall_ms: int) -> int:
+        """Return how many requests may go now."""
+        free = round(BURST - self.level_at(wall_ms))
+        if free > 0:
+            return free
+        gap_ms = FIRST_GAP_MS * GAP_FACTOR ** min(max(self.level - BURST, 0), _EXPONENT_MAX)
+        if wall_ms >= self.at + min(gap_ms, GAP_MS_MAX[self.category]):
+            return 1
+        return 0
+
+
+class RateLimit:
+    """The buckets of one rule."""
+
+    def __init__(self) -> None:
+        self._buckets = {category: LeakyBucket(category) for category in CATEGORIES}
+
+    def apply_receipt(self, receipt: Delivered) -> None:
+        """Take the receipt's bucket if it is the latest of its category."""
+        if receipt.category in self._buckets:
+            bucket = LeakyBucket(receipt.category, receipt.at, receipt.level)
+            self._buckets[receipt.category] = max(self._buckets[receipt.category], bucket)
+
+    def allowed(self, category: str, wall_ms: int) -> int:
+        """Return how many requests may go now."""
+        return self._buckets[category].allowed(wall_ms)
+
+    def after_request(self, category: str, wall_ms: int) -> LeakyBucket:
+        """Return the bucket with one more request. It is the latest, even if the last clock was ahead."""
+        bucket = self._buckets[category]
+        at = max(wall_ms, bucket.at + 1)
+        return LeakyBucket(category, at, bucket.level_at(at) + 1)
+
+
+class _Streak(NamedTuple):
+    last_ms: int = 0
+    length: int = 0
+
+
+class NoticeCategories:
+    """Gives each notice its category, by how many its name has had in a row."""
+
+    def __init__(self) -> None:
+        self._streaks: dict[str, _Streak] = {}
+
+    def count(self, name: str, time_stamp: int) -> None:
+        streak = self._streaks.get(name, _Streak())
+        length = streak.length + 1 if time_stamp - streak.last_ms < STREAK_GAP_MS else 1
+        self._streaks[name] = _Streak(max(streak.last_ms, time_stamp), length)
+
+    def category_of(self, name: str) -> str:
+        if self._streaks.get(name, _Streak()).length > STREAK_MAX:
+            return REPEATS
+        if name.startswith(notices.PREFIX):
+            return MACHINES
+        return NOTICES
+
+    def prune(self, wall_ms: int) -> None:
+        floor_ms = wall_ms - STREAK_GAP_MS
+        self._streaks = {name: streak for name, streak in self._streaks.items() if streak.last_ms > floor_ms}

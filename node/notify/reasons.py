@@ -1,0 +1,31 @@
+"""The reasons why a node starts no request for a rule. `RuleSender._decide` chooses among them."""
+
+from enum import Enum
+
+
+class Reason(Enum):
+    """A reason not to send, in the order in which they are checked.
+
+    Attributes:
+        code: `/v1/notify` and the debug log show it, so programs may rely on it.
+        text: `dayfly notify list` shows it.
+    """
+
+    STOPPING = "stopping", "this node is stopping"
+    SENDING = "sending", "a request is open, and the next one follows its answer"
+    CATCHING_UP = "catching-up", "this node has started or woken, and waits to hear what the others sent"
+    CANNOT_SEND = "cannot-send", "this node cannot use the URL, and leaves it to the others"
+    IDLE = "idle", "nothing is due"
+    AWAY = "away", "this node reaches no watched machine, so it sends no alarms or heartbeats"
+    OTHER_FAILING = "other-failing", "heartbeats stop while alerts for another destination cannot be sent"
+    LATE_RECORD = "late-record", "a record arrived late, and another node may have sent it already"
+    RATE_LIMITED = "rate-limited", "many messages were sent lately, so the next one follows after a gap"
+    RETRY_AFTER = "retry-after", "the service has asked for a pause"
+    NOT_SENDER = "not-sender", "another node is the sender; run this there to see why it waits"
+    SETTLING = "settling", "the sender has just changed, and waits to hear what the last one sent"
+    BACKING_OFF = "backing-off", "the last request failed, and this node waits before it tries again"
+    COMPARING = "comparing", "a link has changed, and this node first compares its records with its peers"
+
+    def __init__(self, code: str, text: str) -> None:
+        self.code = code
+        self.text = text

@@ -1,0 +1,310 @@
+"""One node's part in serving one rule: it feeds the stages, and asks them in order. No I/O and no clock.
+
+To learn why a message is not being sent, read `RuleSender._decide`.
+"""
+
+from math import inf
+from typing import Final, Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.protocol.engine_io import Now
+from node.admission import is_reserved
+from node.delivery.failure import Failure
+from node.notify import jobs
+from node.notify.backlog import Backlog, Item
+from node.notify.context import ClusterState, NodeContext
+from node.notify.delivery_tests import DeliveryTests
+from node.notify.election import Election
+from node.notify.jobs import Job
+from node.notify.notification_log import Delivered, Entry, NotificationLog, TestRequest, Ticket
+from node.notify.rate_limit import LeakyBucket, RateLimit
+from node.notify.reasons import Reason
+from node.notify.retry import RetryState
+from node.notify.rule import Rule
+from node.notify.settling import Settling
+from node.plans import firing
+from storage import candidates_of
+
+# The time between passes that forget what has expired.
+PRUNE_S: Final = 600.0
+
+# One call of `read` takes in at most so many records, so that a large store does not block the node.
+READ_RECORDS: Final = 1_000
+
+
+class SenderStatus(NamedTuple):
+    """What clients see of a rule. `nodes` has the name and last error of each node in line, sender first."""
+
+    state: Literal["up", "failing"]
+    sender: str
+    nodes: list[tuple[str, str]]
+    waiting: int
+    last_success: int | None
+    last_error: str
+    last_error_at: int | None
+    reason: Reason
+
+
+class RuleSender:
+    """Runs on every node, and sends while its node is the first in line.
+
+    Attributes:
+        cannot_send: why this node takes no ticket; empty if it does.
+        reason: why this node starts no request, as of the last `tick`.
+        is_busy: a job has been handed out, and is not `done`.
+        is_behind: `read` has not reached the end of the store.
+    """
+
+    def __init__(self, key: str, rule: Rule, context: NodeContext, cannot_send: str) -> None:
+        self.rule = rule
+        self.cannot_send = cannot_send
+        self.reason = Reason.CATCHING_UP
+        self.is_busy = False
+        self.is_behind = True
+        self.backlog = Backlog(rule, context.store, context.checks, context.ttl_ms)
+        self._election = Election(context)
+        self._rate_limit = RateLimit()
+        self._retry = RetryState()
+        self._settling = Settling()
+        self._tests = DeliveryTests(context.node_id)
+        self._log = NotificationLog(key, rule.created, context.admission, self._apply)
+        self._context = context
+        self._seq = 0  # of the last record that was read
+        self._pruned_s = -inf
+
+    # --- deciding ---------------------------------------------------------------------------------------
+
+    def tick(self, cluster: ClusterState, now: Now, *, may_beat: bool) -> Job | None:
+        """Return the request to make now, or None and set `reason`. Heartbeats need `may_beat`."""
+        self._log.flush(now)
+        if now.s >= self._pruned_s + PRUNE_S:
+            self._pruned_s = now.s
+            self.backlog.prune(now.wall_ms)
+            self._election.prune(now.wall_ms)
+        is_caught_up = cluster.is_ready and firing.is_awake(cluster.contacts, now) and not self.is_behind
+        self._stand_in_line(cluster, now, is_caught_up=is_caught_up)
+        decision = self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
+        if isinstance(decision, Reason):
+            self.reason = decision
+            return None
+        self.reason = Reason.SENDING
+        self.is_busy = True
+        return decision
+
+    def _decide(self, cluster: ClusterState, now: Now, *, is_caught_up: bool, may_beat: bool) -> Job | Reason:
+        """Return the next request, or the first reason not to make one.
+
+        This concerns what waits. `Backlog` says which records never do, or no longer.
+        """
+        # Can this node send at all?
+        if self.is_busy:
+            return Reason.SENDING
+        if not is_caught_up:
+            return Reason.CATCHING_UP
+        if self._election.own_ticket is None:
+            return Reason.CANNOT_SEND
+        if self._tests.pending:  # each node in line answers a test, at once
+            return jobs.for_test(self._context, self.rule, self._tests.pending.popleft())
+
+        # Is anything due?
+        heads = self.backlog.heads(now, is_away=cluster.is_away)
+        due = [item for item in heads if self._is_within_rate_limit(item, now)]
+        if reason := self._why_nothing_is_due(heads, due, cluster, now, may_beat=may_beat):
+            self._election.reset_stall()
+            self._settling.reset_comparison_wait()
+            return reason
+
+        # Who sends it?
+        if not self._election.has_turn(now):
+            self._settling.reset_comparison_wait()
+            return Reason.NOT_SENDER
+
+        # When?
+        if not self._settling.is_line_settled(now):
+            return Reason.SETTLING
+        has_other_item = bool(due) and not self.backlog.is_deprioritized(due[0])
+        if self._retry.is_backing_off(now, has_other_item=has_other_item):
+            return Reason.BACKING_OFF
+        if self._settling.waits_for_comparison(cluster.contacts, now):
+            return Reason.COMPARING
+
+        # What?
+        return self._job_for(due, cluster, now)
+
+    def _why_nothing_is_due(
+        self, heads: list[Item], due: list[Item], cluster: ClusterState, now: Now, *, may_beat: bool
+    ) -> Reason | None:
+        """Return why this node would not send even if it were the sender, or None."""
+        if self.rule.every_ms:
+            if now.wall_ms < self._next_heartbeat_ms():
+                return Reason.IDLE
+            if cluster.is_away:
+                return Reason.AWAY
+            if not may_beat:
+                return Reason.OTHER_FAILING
+        elif not self.backlog:
+            return Reason.IDLE
+        elif not heads:
+            return Reason.AWAY if self.backlog.withholds_alarms() else Reason.LATE_RECORD
+        elif not due:
+            return Reason.RATE_LIMITED
+        if self._retry.is_paused_by_service(now):
+            return Reason.RETRY_AFTER
+        return None
+
+    def _is_within_rate_limit(self, item: Item, now: Now) -> bool:
+        return self.rule.is_webhook or self._rate_limit.allowed(item.category, now.wall_ms) > 0
+
+    def _next_heartbeat_ms(self) -> int:
+        return self._retry.last_success_ms + self.rule.every_ms
+
+    def _job_for(self, due: list[Item], cluster: ClusterState, now: Now) -> Job:
+        may_give_way = len(self._election.line) > 1 and not self._retry.own_failures
+        connect_s = jobs.CONNECT_S if may_give_way else jobs.PATIENT_CONNECT_S
+        if self.rule.every_ms:
+            return jobs.for_heartbeat(self._context, self._retry.last_success_ms, connect_s)
+        if self.rule.is_webhook:
+            return jobs.for_webhook(self.backlog, due, connect_s)
+        allowed = self._rate_limit.allowed(due[0].category, now.wall_ms)
+        return jobs.for_person(self.backlog, due[0], allowed, connect_s, now, is_away=cluster.is_away)
+
+    def wait_s(self, now: Now) -> float:
+        """Return how long no `tick` is needed unless a record arrives. 0 asks the caller to poll."""
+        needs_ticket = self._election.own_ticket is None and not self.cannot_send
+        if self.backlog or self._tests.pending or needs_ticket:
+            return 0.0
+        if self.rule.every_ms:
+            return (self._next_heartbeat_ms() - now.wall_ms) / 1000
+        return inf
+
+    # --- writing the log --------------------------------------------------------------------------------
+
+    def done(self, job: Job, failure: Failure | None, now: Now) -> None:
+        """Record the result of a job: receipts after a success, and a new ticket after a failure."""
+        self.is_busy = False
+        if failure is None:
+            self._record_success(job, now)
+        else:
+            self._record_failure(job, failure, now)
+
+    def _record_success(self, job: Job, now: Now) -> None:
+        self._retry.reset_backoff()
+        at = self._retry.success_time_ms(now)
+        bucket = self._rate_limit.after_request(job.category, at) if job.category else LeakyBucket("", at)
+        for receipt, newest_ms in jobs.receipts_for(job, self._context.node_id, bucket):
+            self._log.append(receipt, now, outlives_ms=newest_ms)
+        own = self._election.own_ticket
+        if own is not None and own.error:  # tell the others that this node can send again
+            self._renew_ticket(own, now)
+
+    def _record_failure(self, job: Job, failure: Failure, now: Now) -> None:
+        blames_item = False
+        if job.items and not failure.away:
+            item = min(job.items, key=self.backlog.place_of)
+            self.backlog.note_refusal(item)
+            blames_item = self.backlog.is_deprioritized(item)
+        self._retry.back_off(now, blames_item=blames_item)
+        ticket = replace(self._election.new_ticket(now), test=job.test)
+        self._log.append(self._retry.with_failure(ticket, failure, self.failing_since(), now), now)
+
+    def _stand_in_line(self, cluster: ClusterState, now: Now, *, is_caught_up: bool) -> None:
+        """Take or renew this node's ticket if that is due, and form the line."""
+        election = self._election
+        if election.has_woken(cluster) and election.own_ticket is not None:
+            self._take_ticket(now)  # another node may have taken over meanwhile
+        if is_caught_up and not self.cannot_send:
+            own = election.own_ticket
+            if own is None or election.is_wrong_about_store(own, now):
+                self._take_ticket(now)
+            elif election.needs_renewal(own, now):
+                self._renew_ticket(own, now)
+        if election.has_lost_sender(cluster):
+            self._settling.note_line_change(now)
+        election.update_line(cluster, now, is_caught_up=is_caught_up)
+
+    def _take_ticket(self, now: Now) -> None:
+        self._settling.note_line_change(now)
+        self._log.append(self._election.new_ticket(now), now)
+
+    def _renew_ticket(self, own: Ticket, now: Now) -> None:
+        self._log.append(self._election.renewed(own, now, self._retry.last_success_ms), now)
+
+    # --- reading the store ------------------------------------------------------------------------------
+
+    def read(self, now: Now) -> None:
+        """Pass the store's next arrivals to the backlog and the log."""
+        store = self._context.store
+        arrived = candidates_of(store)(self._seq, now.wall_ms, READ_RECORDS, floor_ms=self.rule.created)
+        for seq, record in arrived:
+            self._seq = seq
+            if is_reserved(record):
+                self._log.read(record, now)
+            elif record.time_stamp >= self.rule.created:
+                self.backlog.apply_record(record, now)
+        self.is_behind = len(arrived) == READ_RECORDS
+        if not self.is_behind:
+            self._seq = store.statistics().seq
+
+    def _apply(self, entry: Entry, time_stamp: int, now: Now) -> None:
+        """Pass an entry of the log to the stages that depend on it."""
+        match entry:
+            case Ticket():
+                self._election.apply_ticket(entry)
+                self._retry.apply_ticket(entry)
+                self._tests.apply_result(entry.test, entry.node, entry.error)
+            case Delivered():
+                self.backlog.apply_receipt(entry, time_stamp, now)
+                self._election.apply_receipt(entry)
+                self._rate_limit.apply_receipt(entry)
+                self._retry.apply_receipt(entry)
+                self._tests.apply_result(entry.test, entry.node, "")
+            case TestRequest():
+                self._tests.apply_request(entry, time_stamp, now)
+
+    # --- for clients and the forwarder ------------------------------------------------------------------
+
+    def failing_since(self) -> int | None:
+        """Return since when the rule has failed or has had no node in line, or None if it is up."""
+        failure = self._retry.last_failure
+        if failure is None or failure.failed_at <= self._retry.last_success_ms:
+            return self._election.empty_since_ms
+        # All nodes send a test at once, and a failure usually takes longer than the successes.
+        if failure.test and any(not ticket.error for ticket in self._election.line):
+            return None
+        return failure.failing_since
+
+    def blocks_alerts_since(self) -> int | None:
+        """Return `failing_since` if the failure holds up alerts, or None.
+
+        While nothing waits, nothing is tried again, so such a failure would never end.
+        """
+        if self.rule.every_ms or (self._election.line and not self.backlog):
+            return None
+        return self.failing_since()
+
+    def status(self) -> SenderStatus:
+        line = self._election.line
+        failure = self._retry.last_failure
+        error = failure.error if failure else ""
+        if self._election.empty_since_ms is not None:
+            error = self.cannot_send or "no node can send it"
+        return SenderStatus(
+            state="up" if self.failing_since() is None else "failing",
+            sender=line[0].name if line else "",
+            nodes=[(ticket.name, ticket.error) for ticket in line],
+            waiting=len(self.backlog),
+            last_success=self._retry.last_success_ms or None,
+            last_error=error,
+            last_error_at=failure.failed_at if failure else None,
+            reason=self.reason,
+        )
+
+    def request_test(self, now: Now) -> str:
+        """Have each node in line send a test. Return the id for `test_results`."""
+        request = self._tests.begin(self._election.line, now)
+        self._log.append(request, now)
+        return request.id
+
+    def test_results(self, id: str) -> dict[str, str | None]:
+        return self._tests.results(id, self._election.tickets)
