@@ -339,8 +339,10 @@ def test_bridges_are_only_clients() -> None:
         "dayfly.bridges.",
         "node.client.",
         "node.delivery.",
+        "node.http_client.",
         "node.inputs.",
         "node.new_id.",
+        "node.schema.",
         "node.settings.values.",
         "node.system.",
         "node.version.",
@@ -354,6 +356,13 @@ def test_bridges_are_only_clients() -> None:
     ours = {name for name in names if name.split(".")[0] in LAYERS.keys() - {"validator"}}
     assert ours
     assert [name for name in ours if not name.startswith(allowed)] == []
+
+
+def test_the_server_does_not_import_the_client() -> None:
+    client = ("node/client/", "node/trio_client.py", "dayfly/")
+    server = [path for path in source_files() if not path.startswith(client)]
+    found = [(path, name) for path in server for name in imported(parsed(path)) if "node.client" in name]
+    assert found == []
 
 
 def test_no_import_cycles() -> None:

@@ -13,13 +13,13 @@ from api.publish import wait_for_registry
 from cluster.protocol.table_messages import VALUE_BYTES_MAX
 from cluster.registry.table import read_value
 from node.checks.schedule import SPAN_MS_MAX
-from node.client.notify_messages import AddedRuleView, NewRule
 from node.inputs.duration import duration_s
 from node.inputs.priority import required_level
 from node.node import Node
 from node.notify.driver import url_error
 from node.notify.message import own_message
 from node.notify.rule import HIGHEST_PRIORITY, RULE, RULES_MAX, Rule
+from node.schema.notify import AddedRuleView, NewRule
 from validator.series import is_notice, name_of
 
 EVERY_S_MIN: Final = 10

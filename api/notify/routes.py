@@ -16,7 +16,9 @@ from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
 from api.publish import wait_for_registry
 from api.routes.catching_up import require_ready
 from api.routes.posting import body_bytes
-from node.client.notify_messages import (
+from node.node import Node
+from node.notify.rule import RULE, Rule
+from node.schema.notify import (
     NAME_PATTERN,
     AddedRuleView,
     NewRule,
@@ -27,8 +29,6 @@ from node.client.notify_messages import (
     WarningsView,
     name_error,
 )
-from node.node import Node
-from node.notify.rule import RULE, Rule
 
 # A node may first have to finish another request. Each ends within 30 s.
 TEST_S_MAX: Final = 65.0

@@ -7,11 +7,11 @@ from msgspec.structs import replace
 from api.access.grant import Grant
 from cluster.engine.contacts import WAKING_S
 from node.checks.state import Status
-from node.client.notify_messages import RuleView, SenderView, WarningView
 from node.members.notices import series_name
 from node.node import Node
 from node.notify.message import priority_in
 from node.notify.rule import MACHINE_DOWN_PRIORITY, Rule
+from node.schema.notify import RuleView, SenderView, WarningView
 
 _NAMED_MAX = 3
 

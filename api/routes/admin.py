@@ -11,7 +11,7 @@ from api.access.policy import ADMIN_PATHS_PREFIX, Exemption, exempt
 from api.errors import Problem
 from api.http.reply import json_response
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
-from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
+from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
 
 _T = TypeVar("_T")
 

@@ -18,8 +18,8 @@ from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
 from cluster.discovery.multicast import own_addresses
 from cluster.status import PeerView
 from cluster.tokens.entry import format_prefix
-from node.client.phone_messages import PhoneCode, PhoneStep, PhoneView
 from node.node import Node
+from node.schema.phone import PhoneCode, PhoneStep, PhoneView
 from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
 from node.settings.config import Config
 from node.settings.exposure import is_local_only, is_local_url, phone_urls
@@ -216,7 +216,7 @@ def _self_signed(pem: bytes) -> Certificate | None:
     from cryptography import x509
     from cryptography.hazmat.primitives.serialization import Encoding
 
-    from node.client.connection import fingerprint_of
+    from node.http_client.connection import fingerprint_of
     from node.settings.self_signed import valid_hosts
 
     try:

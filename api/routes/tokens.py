@@ -16,8 +16,8 @@ from api.routes.misplaced import warned
 from api.routes.posting import body_bytes
 from cluster.tokens.entry import Entry, format_prefix, holds_token, key_of, new_token
 from cluster.tokens.service import Confirmation, TableError
-from node.client.admin_messages import AddedTokenView, ConfirmationView, RevokedView, TokensView, TokenView
 from node.node import Node
+from node.schema.admin import AddedTokenView, ConfirmationView, RevokedView, TokensView, TokenView
 from node.settings.tokens_file import comma_warning, expiry_ms, make_entry
 
 _PATH = f"{ADMIN_PATHS_PREFIX}tokens"

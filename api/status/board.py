@@ -15,11 +15,11 @@ from cluster.registry.table import read_value
 from cluster.status import PeerView
 from node.capacity import is_store_full
 from node.checks import state as check_state
-from node.client.notify_messages import RuleView, WarningView
-from node.client.status import CheckStatus, DestinationStatus, MachineStatus, Status
 from node.json_lines import encode_line
 from node.members.notices import Absence, series_name
 from node.node import Node
+from node.schema.notify import RuleView, WarningView
+from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, Status
 from node.status.rows import bad_first, check_row, machine_row
 from node.status.summary import Condition, summarize
 from validator.series import FAILED_TAG, tags_in

@@ -6,8 +6,8 @@ from api.access.grant import Need, current_grant, needs
 from api.http.reply import not_modified
 from api.openapi.declare import JSON, NOT_MODIFIED, ResponseDoc, operation
 from api.status.board import Board
-from node.client.status import Status
 from node.node import Node
+from node.schema.status import Status
 
 
 def make_blueprint(node: Node) -> Blueprint:

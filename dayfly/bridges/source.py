@@ -9,7 +9,7 @@ import msgspec
 from cluster.pacing import backoff_s
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.progress import RECONNECT_S
-from node.client.request import NDJSON
+from node.http_client.media_types import NDJSON
 
 # The JSON of a post. It has an id, so posting it is idempotent.
 NewRecord = dict[str, Any]

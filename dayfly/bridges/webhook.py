@@ -9,10 +9,11 @@ import msgspec
 
 from dayfly.bridges.sink import BridgeError
 from node.client import BadOption, ReceivedRecord
-from node.client.request import JSON, secret_option
+from node.client.request import secret_option
 from node.delivery.endpoint import Endpoint
 from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
 from node.delivery.signing import signing_key, webhook_headers
+from node.http_client.media_types import JSON
 
 WEBHOOK_TIMEOUT_S = 30.0
 

@@ -15,7 +15,12 @@ from dayfly.cli.peer_words import FORGET_HINT
 from dayfly.cli.reload import choose, own_node_option
 from dayfly.cli.series.plans import delay_option
 from dayfly.cli.table import print_table, time_span, wrapped
-from node.client.notify_messages import (
+from node.client.request import BadOption, NodeResponse, secret_option
+from node.client.series import OLD_NODE, is_from_old_node
+from node.http_client.errors import NodeRefused
+from node.inputs.duration import duration_text
+from node.inputs.priority import PRIORITIES
+from node.schema.notify import (
     AddedRuleView,
     NewRule,
     RemovedRuleView,
@@ -24,10 +29,6 @@ from node.client.notify_messages import (
     TestedRuleView,
     name_error,
 )
-from node.client.request import BadOption, NodeRefused, NodeResponse, secret_option
-from node.client.series import OLD_NODE, is_from_old_node
-from node.inputs.duration import duration_text
-from node.inputs.priority import PRIORITIES
 from node.terminal import EXIT_PARTIAL, EXIT_REFUSED
 
 # The node answers only when its tests have ended.

@@ -13,8 +13,8 @@ import click
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
 from dayfly.cli.table import wrapped
 from node.client import Client, NodeRefused
-from node.client.phone_messages import PhoneCode, PhoneStep, PhoneView
 from node.inputs.names import plain
+from node.schema.phone import PhoneCode, PhoneStep, PhoneView
 from node.terminal import EXIT_REFUSED, end
 
 # Black on white from the colour cube, because themes change the first 16 colours. They are part of the

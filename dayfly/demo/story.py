@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
-from node.client.progress import ReceivedRecord
 from node.inputs.names import plain
+from node.schema.records import ReceivedRecord
 from node.system import CURL, KILL, shell_line
 from node.version import VERSION
 from validator.series import name_in

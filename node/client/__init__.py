@@ -11,15 +11,17 @@ If your program uses trio, use `TrioClient`. It has the same methods as async fu
 """
 
 from node.client.client import Client
-from node.client.progress import ReceivedRecord, RecordPage, WatchState
-from node.client.request import BadOption, NodeRefused, NodeUnreachable
-from node.client.results import Check, CheckResult, Pause, PauseReceipt, Plan, Receipt, Series
-from node.client.status import CheckStatus, DestinationStatus, MachineStatus, Status
+from node.client.progress import WatchState
+from node.client.request import BadOption
 from node.client.transfer import FileProgress
 from node.client.watch import Watch
 from node.files.views import CopyView, FileView, TargetView
+from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.media.views import VideoView
 from node.reach import Reach
+from node.schema.records import ReceivedRecord, RecordPage
+from node.schema.results import Check, CheckResult, Pause, PauseReceipt, Plan, Receipt, Series
+from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, Status
 
 # Aliases that earlier releases exported.
 Record = ReceivedRecord

@@ -8,11 +8,12 @@ from uuid import uuid4
 import msgspec
 
 from node.client.encoding import attribute_headers, record_path, with_query
-from node.client.request import BadOption, NodeRefused, NodeResponse, NodeUnreachable
-from node.client.results import Pause, PauseReceipt, Plan
+from node.client.request import BadOption, NodeResponse
 from node.client.series import OLD_NODE, TEXT, SeriesRequests, is_from_old_node, name_path, span_text
-from node.client.status import Status
+from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.new_id import new_id
+from node.schema.results import Pause, PauseReceipt, Plan
+from node.schema.status import Status
 from validator.series import FAILED_TAG, id_under
 
 FAILURE_POSTED: Final = "failure-posted"

@@ -17,29 +17,21 @@ from node.client.download import destination, save_file, write_file
 from node.client.encoding import decoded_text, record_path, wait_query, with_query, without_none
 from node.client.failover import ask_any
 from node.client.ids import LearnedPrefix
-from node.client.progress import ReceivedRecord, RecordPage, WatchState
-from node.client.request import (
-    JSON,
-    LISTING_LIMIT,
-    NDJSON,
-    OCTETS,
-    RESPONSE_TIMEOUT_S,
-    NodeAddress,
-    NodeRefused,
-    NodeResponse,
-    NodeUnreachable,
-    node_url,
-)
-from node.client.results import Pause, PauseReceipt, Plan, Series
-from node.client.results import Receipt as Receipt
+from node.client.progress import WatchState
+from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S, NodeAddress, NodeResponse, node_url
 from node.client.series import OLD_NODE, SeriesRequests, due_query
-from node.client.status import Status
 from node.client.transfer import FileTransfer, OnFileProgress
 from node.client.watch import Watch
 from node.files.views import FileView
+from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.media_types import JSON, NDJSON, OCTETS
 from node.inputs.text import sniff
 from node.media.views import VideoView, video_path
 from node.new_id import new_id
+from node.schema.records import ReceivedRecord, RecordPage
+from node.schema.results import Pause, PauseReceipt, Plan, Series
+from node.schema.results import Receipt as Receipt
+from node.schema.status import Status
 
 
 class Client:

@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import IO
 from urllib.parse import quote, urlsplit
 
-from node.client.request import NodeAddress, NodeRefused, NodeResponse, NodeUnreachable
+from node.client.request import NodeAddress, NodeResponse
 from node.client.transfer import BLOCK_BYTES, FileProgress, FileTransfer, file_path
 from node.files.views import FileView
+from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.inputs.names import safe_name, windows_name
 from validator.manifest import CHUNK_BYTES
 

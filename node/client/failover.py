@@ -4,17 +4,8 @@ import time
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import closing, contextmanager
 
-from node.client.request import (
-    CATCHING_UP,
-    PAUSE_S,
-    NodeAddress,
-    NodeRefused,
-    NodeResponse,
-    NodeUnreachable,
-    connect,
-    reconnect_as_local,
-    send,
-)
+from node.client.request import PAUSE_S, NodeAddress, NodeResponse, connect, reconnect_as_local, send
+from node.http_client.errors import CATCHING_UP, NodeRefused, NodeUnreachable
 
 
 @contextmanager

@@ -6,7 +6,8 @@ from typing import TypeVar
 
 import msgspec
 
-from node.client.request import NodeRefused, NodeResponse
+from node.client.request import NodeResponse
+from node.http_client.errors import NodeRefused
 
 _T = TypeVar("_T")
 

@@ -1,4 +1,4 @@
-"""One HTTP request to one node, and the client's exceptions."""
+"""One HTTP request to one node."""
 
 import http.client
 import json
@@ -7,8 +7,6 @@ import ssl
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from datetime import UTC
-from email.utils import parsedate_to_datetime
 from itertools import chain
 from pathlib import Path
 from typing import TypeVar
@@ -17,10 +15,11 @@ from urllib.parse import urlsplit
 import msgspec
 
 from cluster.address import is_loopback
-from node.client.connection import basic_auth, http_connection
+from node.http_client.connection import basic_auth, http_connection
+from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.retry_after import asked_pause_s
 from node.settings.certificates import trusting
 from node.settings.values import secret_text
-from node.subcodes import infer_subcode
 
 PORT_DEFAULT = 8080
 NODE_DEFAULT = f"http://127.0.0.1:{PORT_DEFAULT}"
@@ -34,28 +33,7 @@ LISTING_LIMIT = 1000
 # The pause after every node has been tried, before the next round begins.
 PAUSE_S = 0.5
 
-CATCHING_UP = "catching-up"
-
-# The state or the settings of one node cause these error codes. Refusals of the request or of its
-# credentials are left out, and so are `old-peer` and `no-encoder`, which describe the cluster.
-_OF_ONE_NODE = frozenset(
-    (
-        CATCHING_UP,
-        "wrong-clock",
-        "busy",
-        "too-many",
-        "bad-host",
-        "not-durable",
-        "store-full",
-        "no-room",
-        "files-off",
-        "no-source",
-    )
-)
-
 LOCAL_SOURCE = "127.0.0.2"
-
-JSON, NDJSON, OCTETS = "application/json", "application/x-ndjson", "application/octet-stream"
 
 
 def node_url(text: str) -> str:
@@ -71,48 +49,6 @@ def node_url(text: str) -> str:
 
 class BadOption(ValueError):
     """An address, a login or another argument cannot be used. The message never shows a secret."""
-
-
-class NodeRefused(Exception):
-    """A node, or a proxy before it, responded with an error status.
-
-    The change may still have taken effect: with `not-durable`, the node can hold the record but not write it
-    to disk, and a proxy's 5xx tells nothing. It is safe to post again with the same id.
-
-    Attributes:
-        status: int, the HTTP status.
-        code: str, the error code of the HTTP API; empty if the response did not come from a Dayfly node.
-        pause_s: how many seconds the node asks the client to wait; 0 if it does not say.
-        subcode: str, the case of `code`, as in the HTTP API; usually empty.
-    """
-
-    def __init__(
-        self, status: int, code: str = "", detail: str = "", pause_s: float = 0.0, *, subcode: str = ""
-    ) -> None:
-        super().__init__(f"refused ({code}): {detail}" if code else f"refused with HTTP status {status}")
-        self.status = status
-        self.code = code
-        self.pause_s = pause_s
-        self.subcode = subcode or infer_subcode(code, detail)
-
-    @property
-    def is_local_trouble(self) -> bool:
-        """Whether the cause lies with this node alone, which stored nothing. Another node may succeed."""
-        return self.code in _OF_ONE_NODE and not self.is_uncertain
-
-    @property
-    def is_uncertain(self) -> bool:
-        """Whether the node failed midway, and may hold the change. Repeat it only with the same id."""
-        if self.code == "not-durable":
-            return self.subcode != "unchanged"
-        return self.code in ("internal", "timeout") or (not self.code and self.status >= 500)
-
-
-class NodeUnreachable(Exception):
-    """No node answered, or the response was not complete.
-
-    After a post, the node may have stored the record. It is safe to post it again with the same id.
-    """
 
 
 class CertificateChanged(NodeUnreachable):
@@ -301,27 +237,6 @@ def reconnect_as_local(connection: http.client.HTTPConnection) -> bool:
 def _no_answer(address: NodeAddress, error: Exception) -> NodeUnreachable:
     why = getattr(error, "strerror", None) or error
     return NodeUnreachable(f"no node answers at {address.node} ({why}); start one with: dayfly up")
-
-
-def asked_pause_s(response: http.client.HTTPResponse, wall_ms: int = 0) -> float:
-    """Return the seconds that `Retry-After` asks for, as a number or a date: at most an hour, else 0.
-
-    A date counts from the response's `Date`, because the server's clock may differ, or else from `wall_ms`.
-    """
-    text = response.headers.get("retry-after", "").strip()
-    if text.replace(".", "", 1).isdecimal():
-        return min(float(text), 3600.0)
-    until_s, now_s = _date_s(text), _date_s(response.headers.get("date", "")) or wall_ms / 1000
-    return min(max(until_s - now_s, 0.0), 3600.0) if now_s else 0.0
-
-
-def _date_s(text: str) -> float:
-    """Return an HTTP date in Unix seconds, or 0 if it is none."""
-    try:
-        date = parsedate_to_datetime(text)
-        return date.replace(tzinfo=date.tzinfo or UTC).timestamp()
-    except (ValueError, OverflowError):
-        return 0.0
 
 
 def _refusal(response: http.client.HTTPResponse) -> NodeRefused:

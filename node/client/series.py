@@ -10,11 +10,12 @@ from urllib.parse import quote
 import msgspec
 
 from node.client.encoding import attribute_headers, decoded_text, with_query
-from node.client.progress import ReceivedRecord
-from node.client.request import LISTING_LIMIT, BadOption, NodeRefused, NodeResponse
-from node.client.results import Plan, Series
+from node.client.request import LISTING_LIMIT, BadOption, NodeResponse
+from node.http_client.errors import NodeRefused
 from node.inputs.duration import duration_s
 from node.new_id import new_member
+from node.schema.records import ReceivedRecord
+from node.schema.results import Plan, Series
 from validator.series import FAILED_TAG
 
 # The client's own error code for a node without `/v1/series`.

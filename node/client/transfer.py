@@ -11,18 +11,10 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
-from node.client.request import (
-    CATCHING_UP,
-    NDJSON,
-    PAUSE_S,
-    NodeAddress,
-    NodeRefused,
-    NodeResponse,
-    NodeUnreachable,
-    connect,
-    send,
-)
+from node.client.request import PAUSE_S, NodeAddress, NodeResponse, connect, send
 from node.files.views import FileView
+from node.http_client.errors import CATCHING_UP, NodeRefused, NodeUnreachable
+from node.http_client.media_types import NDJSON
 
 BLOCK_BYTES = 256 * 1024
 

@@ -13,14 +13,15 @@ from typing import IO, Any, Literal, Self, TypeVar
 import trio
 
 from node.client.client import Client
-from node.client.progress import Delivery, ReceivedRecord, WatchState
+from node.client.progress import Delivery, WatchState
 from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S
-from node.client.results import Pause, PauseReceipt, Plan, Receipt, Series
-from node.client.status import Status
 from node.client.transfer import FileProgress, OnFileProgress
 from node.client.watch import Watch
 from node.files.views import FileView
 from node.media.views import VideoView
+from node.schema.records import ReceivedRecord
+from node.schema.results import Pause, PauseReceipt, Plan, Receipt, Series
+from node.schema.status import Status
 
 _T = TypeVar("_T")
 

@@ -24,15 +24,16 @@ from node.client.batches import held_line, post_batch, wait_query
 from node.client.encoding import attribute_headers, record_path
 from node.client.ids import default_prefix
 from node.client.local_file import BadFile, LocalFile
-from node.client.progress import ReceivedRecord
-from node.client.request import BadOption, NodeRefused
+from node.client.request import BadOption
 from node.client.series import is_from_old_node, series_path
 from node.client.signing import KeyFileSigner, stored_attributes
 from node.client.transfer import BLOCK_BYTES, STALL_S, FileProgress, FileTransfer, file_path
-from node.client.tus import TusUpload
 from node.files.views import BatchRow, CopyView, FileView
+from node.http_client.errors import NodeRefused
+from node.http_client.tus import TusUpload
 from node.new_id import make_id, new_member
 from node.reach import Reach
+from node.schema.records import ReceivedRecord
 from validator.folder_index import FolderView
 from validator.manifest import FILE_TYPE, Manifest, parse_manifest
 from validator.series import member, name_in

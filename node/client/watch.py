@@ -13,21 +13,20 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from node.client.progress import Delivery, Progress, ReceivedRecord, RecordPage, StreamPosition, WatchState
+from node.client.progress import Delivery, Progress, StreamPosition, WatchState
 from node.client.request import (
-    JSON,
     LISTING_LIMIT,
-    NDJSON,
     RESPONSE_TIMEOUT_S,
     BadOption,
     CertificateChanged,
     NodeAddress,
-    NodeRefused,
-    NodeUnreachable,
     connect,
     lines,
     send,
 )
+from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.media_types import JSON, NDJSON
+from node.schema.records import ReceivedRecord, RecordPage
 
 # After this long without a line, the watch fails over. A healthy node sends a line at least every 15 s.
 SILENCE_S = 35.0

@@ -10,9 +10,9 @@ from urllib.parse import quote, urlsplit
 
 import trio
 
-from node.client.connection import http_connection, url_auth
-from node.client.request import asked_pause_s
 from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
+from node.http_client.connection import http_connection, url_auth
+from node.http_client.retry_after import asked_pause_s
 from node.version import VERSION
 
 _STATUSES = StatusTable(retry={429, *SERVER_ERRORS})

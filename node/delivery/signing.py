@@ -5,7 +5,7 @@ from base64 import b64decode, b64encode
 from contextlib import suppress
 from urllib.parse import quote
 
-from node.client import ReceivedRecord
+from node.schema.records import ReceivedRecord
 
 
 def signing_key(secret: str) -> bytes:

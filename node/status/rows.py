@@ -6,8 +6,8 @@ from typing import Final, TypeVar
 from msgspec.structs import asdict
 
 from node.checks import state as check_state
-from node.client.results import CheckResult
-from node.client.status import CheckStatus, DestinationStatus, MachineStatus
+from node.schema.results import CheckResult
+from node.schema.status import CheckStatus, DestinationStatus, MachineStatus
 from node.status.schedule_words import schedule_text
 
 TEXT_CHARS_MAX: Final = 200

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from node.checks.schedule import Schedule
-    from node.client.results import Check
+    from node.schema.results import Check
 
 
 def schedule_text(schedule: "Schedule | Check") -> str:

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from node.client.status import CheckStatus, DestinationStatus, MachineStatus
+from node.schema.status import CheckStatus, DestinationStatus, MachineStatus
 
 # Longer lists of names are counted instead.
 _NAMES_CHARS_MAX: Final = 24

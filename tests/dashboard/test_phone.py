@@ -11,7 +11,7 @@ from PIL import Image
 from playwright.sync_api import expect
 
 from cluster.keys.cluster_key import ClusterKey
-from node.client.connection import fingerprint_of
+from node.http_client.connection import fingerprint_of
 from node.settings.self_signed import new_private_key, self_signed
 from tests.dashboard.conftest import single
 from tests.dashboard.tab import Tab

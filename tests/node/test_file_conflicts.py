@@ -9,7 +9,7 @@ import pytest
 from node.admission import PostedRecord, is_hidden
 from node.client import Client
 from node.client.transfer import FileTransfer
-from node.client.tus import TusUpload
+from node.http_client.tus import TusUpload
 from storage import StoreLimits
 from tests.files import MIB, noise, put
 from tests.node.admissions import T0, TTL_MS, Replica

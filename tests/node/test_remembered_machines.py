@@ -10,8 +10,8 @@ from cluster.keys.cluster_key import ClusterKey
 from cluster.protocol.engine_io import Now
 from cluster.tokens.entry import Entry, key_of
 from dayfly.cli.running.members import Members
-from node.client.admin_messages import RekeyRequest
 from node.node import Node, system_clock
+from node.schema.admin import RekeyRequest
 from storage import open_store
 from storage.data_dir import replace_file
 from tests.cluster.peer import config, until

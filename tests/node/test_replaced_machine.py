@@ -6,7 +6,7 @@ from cluster.protocol import engine_io as io
 from cluster.protocol.messages import REGISTRY_FEATURE
 from cluster.registry.machines import MemberValue
 from dayfly.cli.running.members import Members
-from node.client.admin_messages import RekeyRequest
+from node.schema.admin import RekeyRequest
 from tests.cluster.peer import until
 from tests.node.test_remembered_machines import listed, start  # noqa: F401 - a fixture
 

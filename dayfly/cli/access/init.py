@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
-from node.client.connection import fingerprint_of
+from node.http_client.connection import fingerprint_of
 from node.inputs.names import plain
 from node.settings.sources import SettingText, read_setting, standing_file
 from node.terminal import EXIT_REFUSED, EXIT_USAGE, end

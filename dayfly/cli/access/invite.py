@@ -8,10 +8,11 @@ import click
 
 from cluster.keys.invitation import INVITATION_S_MAX
 from dayfly.cli.reload import OTHER_USERS, choose
-from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
-from node.client.request import BadOption, NodeUnreachable
+from node.client.request import BadOption
+from node.http_client.errors import NodeUnreachable
 from node.inputs.duration import duration_s
 from node.inputs.names import plain
+from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
 
 if TYPE_CHECKING:

@@ -18,8 +18,8 @@ from dayfly.cli.options import Command, json_option, text_to_send, wants_json
 from dayfly.cli.peer_words import FORGET_HINT
 from dayfly.cli.reload import choose, own_node_option
 from dayfly.cli.table import print_table, wrapped
-from node.client.admin_messages import AddedTokenView, RevokedView, TokensView, TokenView
 from node.client.request import BadOption, secret_option
+from node.schema.admin import AddedTokenView, RevokedView, TokensView, TokenView
 from node.settings.tokens_file import RIGHTS, comma_warning, expiry_ms, format_line, make_entry
 from node.terminal import EXIT_PARTIAL
 

@@ -12,7 +12,8 @@ from cluster.address import WILDCARD_HOSTS, format_address, is_loopback
 from dayfly.cli.connect.local import answers, listed_nodes
 from dayfly.cli.connect.logins import read_logins
 from node.client.failover import ask_any
-from node.client.request import NODE_DEFAULT, NodeAddress, NodeRefused, NodeUnreachable
+from node.client.request import NODE_DEFAULT, NodeAddress
+from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.settings.sources import ConfigError, gather, private_file, read_setting
 from node.terminal import tell
 

@@ -14,14 +14,9 @@ from urllib.parse import urlsplit
 
 from dayfly.cli.connect.local import LocalNode, NotThatNode, listed_nodes, proved_connection
 from dayfly.cli.connect.logins import Login, is_pinned, keep_copy, read_logins
-from node.client.connection import fingerprint_of, http_connection, unverified_context
-from node.client.request import (
-    RESPONSE_TIMEOUT_S,
-    CertificateChanged,
-    NodeAddress,
-    NodeUnreachable,
-    connect,
-)
+from node.client.request import RESPONSE_TIMEOUT_S, CertificateChanged, NodeAddress, connect
+from node.http_client.connection import fingerprint_of, http_connection, unverified_context
+from node.http_client.errors import NodeUnreachable
 
 
 @dataclass(frozen=True, slots=True, repr=False)

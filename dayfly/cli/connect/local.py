@@ -20,8 +20,10 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from node.client.connection import http_connection, unverified_context
-from node.client.request import JSON, NodeAddress, NodeResponse, NodeUnreachable, send
+from node.client.request import NodeAddress, NodeResponse, send
+from node.http_client.connection import http_connection, unverified_context
+from node.http_client.errors import NodeUnreachable
+from node.http_client.media_types import JSON
 from node.settings.folders import state_folder
 from node.settings.key_files import KeyFileError, open_secret
 

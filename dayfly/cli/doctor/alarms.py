@@ -6,8 +6,8 @@ from dayfly.cli.clock import now_ms
 from dayfly.cli.doctor.finding import Finding
 from dayfly.cli.reach_words import listed
 from node.client import Client, NodeRefused, NodeUnreachable
-from node.client.notify_messages import WarningsView
 from node.client.series import SeriesRequests
+from node.schema.notify import WarningsView
 
 
 def alarm_findings(client: Client) -> Iterator[Finding]:

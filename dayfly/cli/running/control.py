@@ -18,8 +18,8 @@ from cluster.address import format_address
 from dayfly.cli.connect.local import VERSION, LocalNode, proof, registered
 from dayfly.cli.health import WILDCARDS
 from dayfly.cli.running.members import Members
-from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.node import Node
+from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.settings.config import Config, is_stream
 from node.settings.folders import ForeignHome
 from node.settings.sources import SettingText, read_setting

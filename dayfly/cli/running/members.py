@@ -41,8 +41,8 @@ from cluster.links.invitations import (
 )
 from cluster.tokens.entry import Entry
 from dayfly.cli.running.kept_rules import removals, rule_names, split_names
-from node.client.admin_messages import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.node import Node
+from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.settings.key_files import KeyFileError, read_key_text
 from storage.data_dir import replace_file
 from validator.signing_keys import KEY_FILE_BYTES_MAX

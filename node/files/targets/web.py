@@ -14,11 +14,11 @@ from itertools import chain
 from urllib.parse import SplitResult
 
 from cluster.system import tune
-from node.client.connection import http_connection, url_auth
-from node.client.request import NodeRefused, NodeUnreachable
-from node.client.tus import TusUpload
 from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
 from node.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFile, UploadBroken
+from node.http_client.connection import http_connection, url_auth
+from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.tus import TusUpload
 from node.version import VERSION
 from validator.manifest import FILE_BYTES_MAX
 

@@ -87,7 +87,7 @@ def _watch_http(failure: Json, connect_s: float, read_s: float) -> None:
             failure.update(error=f"no answer ({type(error).__name__})", status=0)
             raise
         if response.status_code >= 300:
-            from node.client.request import asked_pause_s
+            from node.http_client.retry_after import asked_pause_s
 
             failure.update(status=response.status_code, pause_s=asked_pause_s(response))
         return response

@@ -4,11 +4,11 @@ from hashlib import sha256
 
 import msgspec
 
-from node.client import ReceivedRecord
-from node.client.request import JSON
 from node.delivery.signing import signing_key, webhook_headers
+from node.http_client.media_types import JSON
 from node.notify.message import Message
 from node.notify.rule import Rule
+from node.schema.records import ReceivedRecord
 
 
 def request(rule: Rule, message: Message, ttl_ms: int, wall_ms: int) -> tuple[bytes, dict[str, str]]:

@@ -7,9 +7,9 @@ import pytest
 
 from api.notify import adding, views
 from cluster.engine.contacts import WAKING_S, Contacts
-from node.client.notify_messages import RuleView, SenderView
 from node.notify.context import ClusterState
 from node.notify.rule import RULES_MAX, Rule
+from node.schema.notify import RuleView, SenderView
 from tests.api.access.test_grants import ADMIN, ready, site  # noqa: F401 - a fixture
 
 RULE = {"url": "http://127.0.0.1:1/hook", "test": False}

@@ -11,8 +11,8 @@ from dayfly.cli.doctor import findings
 from dayfly.cli.doctor.node_state import NodeState
 from node.admission import PostedRecord
 from node.checks.schedule import Schedule
-from node.client.notify_messages import RuleView, SenderView
 from node.node import Node
+from node.schema.notify import RuleView, SenderView
 from node.status.schedule_words import schedule_text
 from tests.api.access.test_grants import ADMIN, ready, site  # noqa: F401 - a fixture
 

@@ -18,10 +18,10 @@ from dayfly.cli.access.invite import report_key
 from dayfly.cli.running import members
 from dayfly.cli.running.kept_rules import rule_names
 from dayfly.cli.running.members import Members
-from node.client.admin_messages import RekeyRequest
 from node.data import saved_table
 from node.node import Node
 from node.notify.rule import Rule
+from node.schema.admin import RekeyRequest
 from storage import open_store
 from storage.data_dir import replace_file
 from tests.cluster.peer import config, until

@@ -15,7 +15,7 @@ from standardwebhooks.webhooks import Webhook
 
 from dayfly.bridges.webhook import Webhook as Sender
 from node.client import Client, ReceivedRecord
-from node.client.request import asked_pause_s
+from node.http_client.retry_after import asked_pause_s
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, dayfly
 from tests.processes import NodeProcess, wait_until

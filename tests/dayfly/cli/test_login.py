@@ -12,7 +12,7 @@ from dayfly.cli.connect.known import KnownAddress
 from dayfly.cli.connect.local import LocalNode, registered, running_nodes
 from dayfly.cli.connect.logins import logins_path
 from dayfly.cli.main import cli
-from node.client.request import NodeUnreachable
+from node.http_client.errors import NodeUnreachable
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.test_reload import impostor
 from tests.dayfly.commands import COMMAND, ENVIRONMENT

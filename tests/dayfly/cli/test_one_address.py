@@ -10,7 +10,7 @@ from cryptography import x509
 
 from cluster.links.invitations import VERSION, Guest
 from dayfly.cli.running.members import Members
-from node.client.connection import http_connection
+from node.http_client.connection import http_connection
 from node.node import Node
 from node.settings.config import load
 from node.settings.folders import config_folder

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from dayfly.demo.story import Event, NodeSnapshot, Plan, State, Story
-from node.client.progress import ReceivedRecord
+from node.schema.records import ReceivedRecord
 
 PLAN = Plan(count=2, ttl="24h", cluster="demo-8080", command=("./scripts/dayfly",), logs=Path("logs"))
 AMBER = NodeSnapshot("amber", 8080, 11, State.UP, "again amber", peers=1, records=0, in_sync=True)

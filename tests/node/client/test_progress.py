@@ -15,12 +15,12 @@ from node.client.progress import (
     SAVED_MAX,
     Delivery,
     Progress,
-    ReceivedRecord,
     Seen,
     StreamPosition,
     WatchState,
 )
 from node.client.state_file import STATE_BYTES_MAX
+from node.schema.records import ReceivedRecord
 
 A, B = "http://a", "http://b"
 

@@ -4,8 +4,8 @@ from typing import Literal
 
 import msgspec
 
-from node.client.progress import ReceivedRecord
 from node.reach import Reach
+from node.schema.records import ReceivedRecord
 
 
 class Receipt(msgspec.Struct, frozen=True):

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from email.message import Message
 from urllib.parse import urljoin, urlsplit
 
-from node.client.request import NodeRefused, NodeUnreachable
+from node.http_client.errors import NodeRefused, NodeUnreachable
 
 _VERSION = {"tus-resumable": "1.0.0"}
 

@@ -8,6 +8,8 @@ from contextlib import ExitStack
 from hashlib import sha256
 from urllib.parse import SplitResult, unquote_to_bytes
 
+from cluster.system import tune
+
 # How long one of a name's several addresses may be silent before the next is tried.
 ADDRESS_S = 2.0
 
@@ -20,19 +22,31 @@ def http_connection(
     Without `context`, it trusts the system's certificates. Raises ValueError for an invalid port.
     """
     host = url.hostname or ""
-    connection = (
-        http.client.HTTPSConnection(host, url.port or 443, timeout=timeout_s, context=context)
-        if url.scheme.endswith("https")
-        else http.client.HTTPConnection(host, url.port or 80, timeout=timeout_s)
-    )
-    connection._create_connection = _connect  # type: ignore[attr-defined]
-    return connection
+    if url.scheme.endswith("https"):
+        return _HttpsConnection(host, url.port or 443, timeout=timeout_s, context=context)
+    return _HttpConnection(host, url.port or 80, timeout=timeout_s)
+
+
+class _HttpConnection(http.client.HTTPConnection):
+    """A connection that soon passes over a silent address of its host."""
+
+    timeout: float
+    source_address: tuple[str, int] | None
+
+    def connect(self) -> None:
+        self.sock = _connect((self.host, self.port), self.timeout, self.source_address)
+        tune(self.sock, socket.IPPROTO_TCP, "TCP_NODELAY", 1)
+
+
+class _HttpsConnection(http.client.HTTPSConnection, _HttpConnection):
+    """The same with TLS: `HTTPSConnection.connect` wraps the socket that the next base class has opened."""
 
 
 def _connect(address: tuple[str, int], timeout_s: float, source: tuple[str, int] | None) -> socket.socket:
-    """Like `socket.create_connection`, which would wait all of `timeout_s` for a machine that is off.
+    """Return a socket that is connected to the first of the host's addresses that answers.
 
-    A silent address gets the rest of its time after the others have failed, since it may just be slow.
+    `socket.create_connection` would wait all of `timeout_s` for a machine that is off. Here a silent address
+    gets the rest of its time after the others have failed, since it may just be slow.
     """
     found = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)
     first_s = min(ADDRESS_S, timeout_s) if len(found) > 1 else timeout_s
@@ -60,7 +74,7 @@ def _connect(address: tuple[str, int], timeout_s: float, source: tuple[str, int]
 
 
 def unverified_context() -> ssl.SSLContext:
-    """For a caller that pins the certificate, which then needs neither the host's name nor a known issuer."""
+    """Return a context that checks neither host name nor issuer, for a caller that pins the certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

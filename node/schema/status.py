@@ -2,8 +2,8 @@
 
 import msgspec
 
-from node.client.notify_messages import WarningView
-from node.client.results import Check
+from node.schema.notify import WarningView
+from node.schema.results import Check
 
 
 class CheckStatus(Check, frozen=True):

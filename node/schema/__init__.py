@@ -1,0 +1,1 @@
+"""The bodies of the HTTP API. The node writes them and its clients read them, so they lie below both."""
