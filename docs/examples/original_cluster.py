@@ -4,6 +4,15 @@
 
 This program is a client of Dayfly and a libp2p peer of the original's nodes. It needs an environment with
 Dayfly and py-libp2p; see docs/reference/legacy.md.
+
+If the original receives a record that is older than 24 hours, it keeps and repeats that record for ever. A
+simple bridge would post it to Dayfly again every day. So this one follows four rules:
+
+- A record of the original is posted with its remaining time as `ttl`, rounded up to whole seconds. Its
+  `time_stamp` in Dayfly is the time of that post.
+- It is not posted if it has less than 10 s to live. If it is stamped 10 s or more in the future, it waits.
+- A record of Dayfly is sent with a time stamp 24 hours before its end, so a short `ttl` works on both sides.
+- It is not sent if it has less than a minute to live, because clocks may differ by that much.
 """
 
 # Dayfly does not depend on py-libp2p. Only the functions that need it import it, so the rest works without.

@@ -96,6 +96,13 @@ class Machine:
     def kill(self):
         self.node.close()
 
+    def restart_with(self, setting):
+        """Add a line to `dayfly.toml`, and start the node again."""
+        self.kill()
+        with (self.home / ".config/dayfly/dayfly.toml").open("a") as file:
+            file.write(f"{setting}\n")
+        self.start()
+
     def client(self):
         """Return a client with a new token that may do everything to records."""
         token = self.type("dayfly token add test --read '*' --post '*' --retract '*'").strip()

@@ -1,16 +1,17 @@
 """The examples of the task pages work from the top, in their order, on nodes that `dayfly init` has closed.
 
-Checks, values and the first cluster have files of their own.
+Checks, values, files and the first cluster have files of their own.
 """
 
 import json
+from contextlib import chdir
 
 import pytest
 
 from tests.docs.pages import Machine, closed_cluster, following
 from tests.foreign import need
-from tests.processes import wait_until
-from tests.programs import hook
+from tests.processes import ROOT, cluster, free_port, wait_until
+from tests.programs import hook, running
 
 pytestmark = pytest.mark.heavy
 
@@ -80,3 +81,146 @@ def test_machines(tmp_path):
             assert "desk" not in states()
             page.run("dayfly rekey")
         assert [row["name"] for row in json.loads(nas.type("dayfly status || true"))["machines"]] == ["nas"]
+
+
+def test_broadcast(tmp_path):
+    """`tests/hosts` starts nodes with `--lan`, which needs a network of its own."""
+    text = (ROOT / "docs/broadcast.md").read_text()
+    reader = Machine(tmp_path / "reader")
+    with cluster() as nodes:
+        nodes.start(3)
+        first, _, third = nodes.nodes
+        with following(
+            "docs/broadcast.md",
+            reader,
+            {"127.0.0.1:8080": f"127.0.0.1:{first.port}", ":8082": f":{third.port}"},
+        ) as page:
+            assert f"\n{page.run('/postNewData')}\n```" in text
+            wait_until(lambda: third.records == 1, "the third node has the record")
+            assert f"\n{page.run('/listAllRecentData')}\n```" in text
+            assert f"\n{page.run('md5sum')}```" in text
+            assert page.run("import hashlib") == "{'result': True, 'msg': 'ok'}\n"
+            assert page.run("wrong") == '{"result":false,"msg":"Invalid data"}'
+            assert page.take("dayfly up") == "dayfly up --lan\n"
+
+
+def test_records(nas):
+    need("jq")
+    places = {
+        "nas.local:8080": f"127.0.0.1:{free_port()}",
+        "pi.local": "127.0.0.1",
+        "dayfly watch": "dayfly watch --since all",
+    }
+    with following("docs/records.md", nas, places) as page:
+        assert page.run("dayfly get").endswith("version 1042 is live")
+        assert page.run("jq -r") == "the door is open\n"
+        with nas.in_background(page.take("--prefix alerts/")) as watch:
+            watch.wait_for("the door is open")
+        log = nas.home / "deploys.log"
+        with nas.in_background(page.take("deploys.log")):
+            wait_until(
+                lambda: log.exists() and log.read_text() == "deploys/1042: version 1042 is live\n",
+                "it has run",
+            )
+        assert page.run("curl").count("the disk is full") == 1
+        assert json.loads(page.run("DAYFLY_NODE"))["result"] == "stored"
+
+
+def test_notifications(nas):
+    """`dayfly phone` refuses a node on loopback, unless it has a public address."""
+    nas.restart_with('public_url = "https://nas.example"')
+    (nas.home / "door.jpg").write_bytes(b"\xff\xd8\xff\xe0 a picture")
+    with following("docs/notifications.md", nas, {"curl ": "curl --fail "}) as page:
+        assert '"title":"Disk full"' in page.run("Disk full")
+        assert '"event":"message_delete"' in page.run("alerts/storage")
+        assert '"name":"door.jpg"' in page.run("door.jpg")
+
+
+def test_dashboard(nas):
+    """`tests/dashboard` has what the browser shows."""
+    with following("docs/dashboard.md", nas) as page:
+        assert json.loads(page.run("Markdown"))["content_type"] == "text/markdown"
+
+
+def test_client(nas):
+    (nas.home / "report.pdf").write_text("figures")
+    nas.type("cp .config/dayfly/keys/https.crt nodes.crt")
+    places = {
+        "nas.local:8080": f"127.0.0.1:{free_port()}",
+        "pi.local": "127.0.0.1",
+        'watch(prefix="app/")': 'watch(prefix="app/", since="all")',
+        "print(record.id, record.raw)": "print(record.id, record.raw); break",
+    }
+    with following("docs/client.md", nas, places) as page:
+        assert page.run("import Client") == "Door the door is open\n"
+        assert page.run("reach.ok") == "1 of 1\n"
+        assert page.run("client.watch").endswith(" version 1042 is live\n")
+        assert page.run("client.send") == "['app/report.pdf']\n"
+        assert (nas.home / "copy.pdf").read_text() == "figures"
+        page.run("nodes.crt")
+        with chdir(nas.home):
+            assert page.python_names["client"].post("by the second node").result == "stored"
+        assert page.run("TrioClient") == "hello\n"
+
+
+def test_videos(nas):
+    """`ffprobe` reads the playlist in place of `ffplay`, which needs a screen."""
+    need("ffmpeg", "ffprobe")
+    nas.type("ffmpeg -f lavfi -i testsrc=duration=1:size=160x120:rate=5 -pix_fmt yuv420p holiday.mp4")
+    with following("docs/videos.md", nas, {"ffplay": "ffprobe -show_streams"}) as page:
+        assert json.loads(page.run("dayfly jobs"))["state"] == "ready"
+        *upload, ask, play = page.take("ffprobe").splitlines()
+        nas.type("\n".join(upload))
+        wait_until(lambda: json.loads(nas.type(ask))["state"] == "ready", "the video is encoded")
+        assert "codec_name=h264" in nas.type(play)
+
+
+def test_observability(nas):
+    with following("docs/observability.md", nas) as page:
+        assert page.run("/metrics").startswith("dayfly_members 1.0\n")
+        assert json.loads(page.run("wait=all"))["reach"]["ok"] == 1
+
+
+def test_integrations(tmp_path):
+    """`test_recipes.py` and `test_pings.py` run the examples of other programs, each with the real one."""
+    need("redis-cli", "mosquitto", "mosquitto_pub")
+    redis, broker = free_port(), free_port()
+    with (
+        closed_cluster(tmp_path, "nas") as (nas,),
+        hook() as (url, requests),
+        running("mosquitto", "-p", broker, port=broker),
+    ):
+        nas.restart_with(f"redis = {redis}")
+        nas.add_program("pipx", "true")
+        client = nas.client()
+        client.post("fire", id="alerts/1")
+        places = {
+            "--post https://example.org/hook": f"--since all --post {url}",
+            "redis-cli": f"redis-cli -p {redis}",
+            "mqtt://localhost": f"mqtt://localhost:{broker}",
+        }
+        with following("docs/integrations.md", nas, places) as page:
+            page.take("journalctl")
+            with nas.in_background(page.take("hook.json")):
+                wait_until(lambda: bool(requests), "the webhook has the record")
+            page.run("dayfly expect")
+            for recipe in ("curl", "wget", "runitor"):
+                page.take(recipe)
+
+            export, subscribe, publish = page.take("REDISCLI_AUTH").splitlines()
+            nas.type(export)
+            with nas.in_background(subscribe) as subscriber:
+                subscriber.wait_for("chat/lobby")
+                nas.type(publish)
+                subscriber.wait_for("hello")
+
+            def has_the_message():
+                nas.type(f"mosquitto_pub -p {broker} -t home/door -m open")
+                return any(client.list(prefix="home/door/"))
+
+            with nas.in_background(page.take("dayfly bridge")):
+                wait_until(has_the_message, "the bridge has carried a message")
+            for recipe in ("mosquitto_sub", "TCP-LISTEN", "SLACK_URL", "ntfy.example", "PUB alerts", "DELAY"):
+                page.take(recipe)
+            page.run("hook.secret")
+            assert (nas.home / "hook.secret").read_text().startswith("whsec_")

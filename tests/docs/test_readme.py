@@ -22,11 +22,7 @@ def blocks(language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
 
 
-def commands(beginning: str) -> list[str]:
-    return [line for block in blocks("sh") for line in block.splitlines() if line.startswith(beginning)]
-
-
-@pytest.fixture(scope="module")
+@pytest.fixture
 def nodes() -> Iterator[Cluster]:
     """Start three linked nodes, as `./scripts/launch` does, on free ports."""
     with cluster() as made:
@@ -43,11 +39,12 @@ def run(command: str, nodes: Cluster, installed: Installed) -> str:
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="the README uses curl")
-def test_what_curl_posts_to_one_node_it_reads_from_another(nodes: Cluster, installed: Installed) -> None:
-    post, read = commands("curl")[:2]
-    run(post, nodes, installed)
+def test_the_two_routes_answer_as_printed(nodes: Cluster, installed: Installed) -> None:
+    (block,) = blocks("console")
+    post, posted, read, listed = block.replace("$ ", "").splitlines()
+    assert run(post, nodes, installed) == posted
     wait_until(lambda: nodes.nodes[2].records > 0, "the third node has the record")
-    assert '"hello"' in run(read, nodes, installed)
+    assert run(read, nodes, installed) == listed
 
 
 @pytest.mark.heavy
@@ -61,8 +58,7 @@ def test_the_commands_work_when_typed_twice(nodes: Cluster, installed: Installed
     stored = {record["id"]: record["raw"] for record in nodes.nodes[0].get("/v1/records")["records"]}
     assert "LICENSE" in stored
     waiting = nodes.nodes[0].get("/v1/series?waiting=1")["series"]
-    assert [row["name"] for row in waiting if row["plan"]["expects"]] == ["backups/nightly"]
-    assert "a secret" not in stored.values()
+    assert [row["plan"]["raw"] for row in waiting] == ["put out the bins", "put out the bins"]
 
     with subprocess.Popen(
         [*watch.partition("#")[0].split(), "--since", "all"],

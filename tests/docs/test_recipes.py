@@ -1,4 +1,4 @@
-"""Run each recipe of the two pages `integrations.md` with the real program. Only addresses are replaced."""
+"""Run each recipe of `docs/integrations.md` with the real program. Only addresses are replaced."""
 
 import json
 import re
@@ -12,13 +12,14 @@ import pytest
 
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND
+from tests.docs.pages import examples
 from tests.foreign import need
 from tests.processes import ROOT, NodeProcess, free_port, wait_until
 from tests.programs import Program, hook, running, wait_for_port
 
 pytestmark = pytest.mark.heavy
 
-PAGES = "".join((ROOT / folder / "integrations.md").read_text() for folder in ("docs", "docs/reference"))
+PAGE = (ROOT / "docs/integrations.md").read_text()
 TEXT = 'the "door" is öpen'
 
 
@@ -30,7 +31,7 @@ def node() -> Iterator[NodeProcess]:
 
 
 def recipe(name: str, addresses: dict[str, object]) -> str:
-    text = re.findall(rf"^### {name}\n.*?```\w+\n(.*?)```", PAGES, re.DOTALL | re.MULTILINE)[0]
+    text = re.findall(rf"^### {name}\n.*?```\w+\n(.*?)```", PAGE, re.DOTALL | re.MULTILINE)[0]
     return re.sub("|".join(addresses) or "(?!)", lambda found: str(addresses[found[0]]), str(text))
 
 
@@ -134,3 +135,25 @@ def test_nats(node: NodeProcess) -> None:
             assert f"{TEXT}\n" in lines
             assert "the next\n" in lines
             assert not watch.log.read_text()
+
+
+def test_one_of_two_watchers_acts(installed, tmp_path):
+    """The first watcher may need more than 5 s to start and act, so the test ends the second one's delay."""
+    sleep = 'until [ "$1" = 0 ] || [ -e over ]; do /bin/sleep 0.05; done'
+    for name, line in (("page", "echo $DELAY >> paged"), ("sleep", f'touch "slept-$1"; {sleep}')):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{line}\n")
+        (tmp_path / name).chmod(0o755)
+    (line,) = [example.code for example in examples(PAGE) if "DELAY" in example.code]
+    first = f"cd {tmp_path}; " + line.replace("watch", "watch --since all")
+    with lone_node() as node:
+        node.post("fire", "alerts/1")
+        environment = {"PATH": f"{tmp_path}:{installed.environment['PATH']}", "DAYFLY_NODE": node.url}
+        with (
+            running("sh", "-c", first, port=0, **environment),
+            running("sh", "-c", first.replace("DELAY=0", "DELAY=5"), port=0, **environment) as second,
+        ):
+            wait_until((tmp_path / "slept-5").exists, "the second watcher waits")
+            wait_until(lambda: node.ask("GET", "/v1/records/done/alerts/1").status == 200, "the first acts")
+            (tmp_path / "over").touch()
+            second.wait_for("ok")
+    assert (tmp_path / "paged").read_text() == "0\n"
