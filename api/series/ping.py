@@ -119,7 +119,10 @@ def make_blueprint(node: Node) -> Blueprint:
 
 
 def _parameters() -> tuple[bool, str]:
-    """Return `create` and `rid`. borgmatic makes `NAME?in=1h/fail` of `NAME?in=1h`: a success by its path."""
+    """Return `create` and `rid`, and refuse any other query.
+
+    borgmatic makes `NAME?in=1h/fail` of `NAME?in=1h`, which would be a success by its path.
+    """
     query = Query(request.query_string)
     if b"/" in request.query_string or query.keys() - {"create", "rid", "auth"}:
         raise Problem(
@@ -148,7 +151,9 @@ async def _find(node: Node, targets: list[Target], may_create: bool) -> tuple[Ta
 
     Names that the client may not post are never looked up, so the answer tells nothing about them.
     """
-    grant, checks, registry = current_grant(), node.checks, node.cluster.registry
+    grant = current_grant()
+    checks = node.checks
+    registry = node.cluster.registry
     grant.require_post(targets[0].name)
     allowed = [target for target in targets if grant.may_post(target.name)]
     await await_registry(node)
@@ -167,7 +172,8 @@ async def _find(node: Node, targets: list[Target], may_create: bool) -> tuple[Ta
 
 def _to_create(node: Node, targets: list[Target], may_create: bool) -> Target:
     """Return the reading for a new check, when none of `targets` has one. Raises Problem."""
-    grant, checks = current_grant(), node.checks
+    grant = current_grant()
+    checks = node.checks
     allowed = [target for target in targets if grant.may_post(target.name)]
     new = targets[-1]
     if not may_create and (refusal := _suffix_refusal(new, False, may_create)):

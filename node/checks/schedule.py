@@ -12,7 +12,8 @@ from node.inputs.duration import duration_text
 
 DAY_MS: Final = 86_400_000
 # The bounds of a period, a grace time, the time between reminders and a pause.
-SPAN_MS_MIN, SPAN_MS_MAX = 10_000, 366 * DAY_MS
+SPAN_MS_MIN: Final = 10_000
+SPAN_MS_MAX: Final = 366 * DAY_MS
 GRACE_MS_DEFAULT: Final = 3_600_000
 
 # A sender whose clock is fast may report this long before the time at which its job was to start.
@@ -75,15 +76,18 @@ class Schedule(Struct, frozen=True):
         return span_error("grace", self.grace_ms)
 
     def _next_match_ms(self, report_ms: int) -> int:
+        """Return the start of the next run. A report just before a match counts for that match."""
         matches = self._matches(report_ms)
         first = next(matches)
         if first - report_ms > EARLY_MS:
             return first
         second = next(matches)
-        return second if first - report_ms <= (second - first) // 2 else first
+        if first - report_ms <= (second - first) // 2:
+            return second
+        return first
 
     def _matches(self, after_ms: int) -> Iterator[int]:
-        """Raises ValueError instead of ending."""
+        """Yield the times after `after_ms` that match `cron`. Raises ValueError instead of ending."""
         try:
             from cronsim import CronSim, CronSimError
 
@@ -117,12 +121,12 @@ def _why_invalid(cron: str, error: str) -> str:
 
 
 def span_error(what: str, span_ms: int) -> str:
+    """Return why `what` cannot have this length, or an empty text."""
     if SPAN_MS_MIN <= span_ms <= SPAN_MS_MAX:
         return ""
     allowed = f"choose from {duration_text(SPAN_MS_MIN)} to {duration_text(SPAN_MS_MAX)}"
-    return (
-        f"{what} is too {'short' if span_ms < SPAN_MS_MIN else 'long'}: {duration_text(span_ms)}; {allowed}"
-    )
+    fault = "short" if span_ms < SPAN_MS_MIN else "long"
+    return f"{what} is too {fault}: {duration_text(span_ms)}; {allowed}"
 
 
 def _zone(name: str) -> tzinfo:

@@ -14,7 +14,10 @@ _HALF_YEAR_S = 182 * 86_400
 
 
 def local_zone() -> str:
-    """Raises BadOption if the zone has no name: with a guess, alarms would ring at the wrong hour."""
+    """Return the name of this process's zone.
+
+    Raises BadOption if it has none: with a guess, alarms would ring at the wrong hour.
+    """
     given = os.environ.get("TZ")
     with suppress(LookupError, ValueError, OSError):
         # For a TZ that it cannot name, tzlocal returns the system's zone, which this process does not use.

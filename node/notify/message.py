@@ -11,17 +11,20 @@ from validator import Record
 from validator.manifest import manifest_of
 from validator.series import FAILED_TAG, name_of, tags_in
 
-TEXT_CHARS_MAX, TITLE_CHARS_MAX = 1_000, 200
+TEXT_CHARS_MAX: Final = 1_000
+TITLE_CHARS_MAX: Final = 200
 DEFAULT_PRIORITY: Final = 3
 _LINE_CHARS_MAX: Final = 100
 
 
 class Message(Struct, frozen=True):
-    """Attributes:
-    id: the same in each repeat.
-    priority: 1 to 5.
-    sequence: a later message with the same one replaces this one, where the service can do that.
-    record: None for a summary, a test, a correction or a heartbeat.
+    """One notification, before a destination gives it its own format.
+
+    Attributes:
+        id: the same in each repeat.
+        priority: 1 to 5.
+        sequence: a later message with the same one replaces this one, where the service can do that.
+        record: None for a summary, a test, a correction or a heartbeat.
     """
 
     id: str
@@ -43,8 +46,12 @@ def priority_in(attributes: dict[str, str]) -> int:
 
 
 def message_of(record: Record) -> Message:
-    """Of a file only its message, name and size go out, because its bytes may be on another node."""
-    attributes, manifest = record.attributes, manifest_of(record)
+    """Return the message for a record.
+
+    Of a file only its message, name and size go out, because its bytes may be on another node.
+    """
+    attributes = record.attributes
+    manifest = manifest_of(record)
     text = record.raw
     if manifest is not None:
         text = f"{manifest.message}\n{name_of(record)} ({manifest.size:,} bytes)".lstrip("\n")
@@ -68,17 +75,23 @@ def name_only(message: Message) -> Message:
 
 
 def summary(id: str, messages: Sequence[Message], count: int) -> Message:
-    """`messages` are the most important of `count`, in the order in which to name them."""
-    lines, room = list[str](), TEXT_CHARS_MAX - 30
+    """Return one message that stands for `count`, with a line for each of `messages` that fits.
+
+    `messages` are the most important ones, in the order in which to name them.
+    """
+    lines: list[str] = []
+    room = TEXT_CHARS_MAX - 30  # the rest is for the last line, "and N more"
     for message in messages:
         text = f"{message.title}: {message.text}" if message.title else message.text
         line = _one_line(text, message.tags)
-        if (room := room - len(line) - 1) < 0:
+        room -= len(line) + 1
+        if room < 0:
             break
         lines.append(line)
-    more = [f"and {count - len(lines):,} more"] if count > len(lines) else []
+    if count > len(lines):
+        lines.append(f"and {count - len(lines):,} more")
     priority = max(message.priority for message in messages)
-    return Message(id, f"{count:,} messages", "\n".join(lines + more), priority, sequence=id)
+    return Message(id, f"{count:,} messages", "\n".join(lines), priority, sequence=id)
 
 
 def _one_line(text: str, tags: Sequence[str]) -> str:

@@ -19,13 +19,15 @@ from node.client.checks import CheckRequests
 from node.inputs.names import plain
 from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end, tell
 
-_COMMAND, _MISTAKE = "dayfly.expect.command", "dayfly.expect.mistake"
+# Keys of `Context.meta`: the words after `--`, and the first mistake in the words before it.
+_COMMAND = "dayfly.expect.command"
+_MISTAKE = "dayfly.expect.mistake"
 
 _Callback = Callable[[click.Context, click.Parameter, Any], Any]
 
 
 def _deferred(callback: _Callback, ctx: click.Context, param: click.Parameter, value: Any) -> Any:
-    """A mistake in a value must not keep the command from running, so it is raised afterwards."""
+    """Call `callback`. If there is a command, note a mistake instead of raising it, so that the job runs."""
     try:
         return callback(ctx, param, value)
     except click.BadParameter as error:
@@ -49,7 +51,7 @@ _schedule_option = partial(click.option, multiple=True, callback=_last_given)
 
 
 class _WithCommand(click.Command):
-    """Click drops `--`, and then could not tell TEXT from COMMAND."""
+    """Sets aside the words after `--`. Click would drop the `--`, and then not tell TEXT from COMMAND."""
 
     def __init__(self, *args: Any, **more: Any) -> None:
         super().__init__(*args, **more)
@@ -60,7 +62,8 @@ class _WithCommand(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if "--" in args:
             at = args.index("--")
-            args, ctx.meta[_COMMAND] = args[:at], args[at + 1 :]
+            ctx.meta[_COMMAND] = args[at + 1 :]
+            args = args[:at]
         try:
             return super().parse_args(ctx, args[:])
         except click.BadOptionUsage as error:
@@ -130,13 +133,15 @@ def expect(name: str, words: tuple[str, ...], client: Client, as_json: bool, **d
 def _run_and_report(
     command: list[str], client: Client, name: str, report: Callable[..., Plan], mistake: str | None
 ) -> int:
-    """Return the exit code."""
+    """Run the command, report its outcome, and return the exit code for `dayfly expect`."""
     from dayfly.cli.series.wrapped import run
 
     outcome = run(command)
     if outcome.is_own:
         _tell(outcome.reason)
-    failure = f"{name} failed: {outcome.reason}\n{outcome.tail}".strip() if outcome.reason else None
+    failure = None
+    if outcome.reason:
+        failure = f"{name} failed: {outcome.reason}\n{outcome.tail}".strip()
     try:
         if mistake:
             with CheckRequests(client.ask, now_ms).saving(name, failure):
@@ -145,14 +150,11 @@ def _run_and_report(
     except (BadOption, NodeRefused, NodeUnreachable) as error:
         if isinstance(error, NodeRefused):
             add_token_hint(error, client)
-        what = (
-            "failed, and its report had a problem"
-            if failure
-            else "succeeded, but reporting that did not work"
-        )
-        _tell(f"the command {what}: {error}")
-        own = EXIT_USAGE if isinstance(error, BadOption) else EXIT_REFUSED
-        return outcome.code or (EXIT_UNREACHABLE if isinstance(error, NodeUnreachable) else own)
+        if failure:
+            _tell(f"the command failed, and its report had a problem: {error}")
+        else:
+            _tell(f"the command succeeded, but reporting that did not work: {error}")
+        return outcome.code or _exit_code(error)
     if sys.stderr.isatty():  # cron mails all output
         _tell(f"{name}  {when_due(plan)}")
     if plan.warning:
@@ -160,8 +162,16 @@ def _run_and_report(
     return outcome.code
 
 
+def _exit_code(error: BadOption | NodeRefused | NodeUnreachable) -> int:
+    if isinstance(error, NodeUnreachable):
+        return EXIT_UNREACHABLE
+    if isinstance(error, BadOption):
+        return EXIT_USAGE
+    return EXIT_REFUSED
+
+
 def _is_program(text: str) -> bool:
-    """A bare word such as `missing` or `false` may be meant as a text."""
+    """Return whether the text begins with a program's path. A bare word such as `false` may be a text."""
     first = text.partition(" ")[0]
     return bool(os.path.dirname(first) and shutil.which(first))
 

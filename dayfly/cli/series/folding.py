@@ -12,7 +12,8 @@ READ_RECORDS_MAX = 20_000
 def fold(newest_first: Iterable[ReceivedRecord], rows_max: int) -> tuple[dict[str, ReceivedRecord], bool]:
     """Return the newest record of up to `rows_max` names, oldest first, and whether there are more names."""
     newest: dict[str, ReceivedRecord] = {}
-    deleted, more = 0, False
+    deleted = 0  # how many of `newest` delete their name, and so take no row
+    more = False
     for record in newest_first:
         if ending_in(record.attributes) == "clear":
             continue
@@ -23,7 +24,10 @@ def fold(newest_first: Iterable[ReceivedRecord], rows_max: int) -> tuple[dict[st
             break
         if other is None or _rank(record) > _rank(other):
             newest[name] = record
-            deleted += _deletes(record) - (other is not None and _deletes(other))
+            if _deletes(record):
+                deleted += 1
+            if other is not None and _deletes(other):
+                deleted -= 1
     return {name: record for name, record in reversed(newest.items()) if not _deletes(record)}, more
 
 
@@ -33,4 +37,6 @@ def _deletes(record: ReceivedRecord) -> bool:
 
 def _rank(record: ReceivedRecord) -> tuple[int, str]:
     planned = record.attributes.get("planned", "")
-    return int(planned) if planned.isdecimal() else record.time_stamp, record.digest
+    if planned.isdecimal():
+        return int(planned), record.digest
+    return record.time_stamp, record.digest

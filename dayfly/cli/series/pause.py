@@ -38,11 +38,11 @@ def pause(name: str, duration: str, client: Client, as_json: bool) -> None:
     The exit code is 4 if a node has not confirmed the pause.
     """
     done = client.pause(name, duration)
-    counts = {"check": done.checks, "machine": done.machines}
-    covered = ", ".join(f"{n} {what}{'s' * (n > 1)}" for what, n in counts.items() if n)
-    _print(
-        done, f"paused for {duration}, until {moment(done.until)}" + f" ({covered})" * bool(covered), as_json
-    )
+    what = f"paused for {duration}, until {moment(done.until)}"
+    covered = _covered(done)
+    if covered:
+        what += f" ({covered})"
+    _print(done, what, as_json)
     if not covered:
         tell(f"warning: so far, there is no check and no machine below {name}")
     _end_unconfirmed(done, "alarms may ring there")
@@ -66,10 +66,22 @@ def resume(name: str, client: Client, as_json: bool) -> None:
     _end_unconfirmed(done, "the pause may hold there")
 
 
+def _covered(done: PauseReceipt) -> str:
+    """Return what the pause covers, such as "2 checks, 1 machine", or an empty text."""
+    parts = []
+    for noun, count in (("check", done.checks), ("machine", done.machines)):
+        if count == 1:
+            parts.append(f"1 {noun}")
+        elif count > 1:
+            parts.append(f"{count} {noun}s")
+    return ", ".join(parts)
+
+
 def _print(done: PauseReceipt, what: str, as_json: bool) -> None:
-    click.echo(
-        shown_json(msgspec.json.encode(done)) if wants_json(as_json) else wrapped(f"{done.name}  {what}")
-    )
+    if wants_json(as_json):
+        click.echo(shown_json(msgspec.json.encode(done)))
+    else:
+        click.echo(wrapped(f"{done.name}  {what}"))
 
 
 def _end_unconfirmed(done: PauseReceipt, risk: str) -> None:

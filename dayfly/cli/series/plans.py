@@ -17,7 +17,7 @@ from validator.series import FAILED_TAG, tags_in
 
 
 def delay_option(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
-    """Click callback. The limits are the node's, which depend on its `--ttl`."""
+    """Click callback: reject what is no duration. The node checks the limits, which depend on its `--ttl`."""
     try:
         if value is not None:
             duration_s(value, float("inf"))
@@ -31,11 +31,15 @@ def moment(time_ms: int) -> str:
 
 
 def when_due(plan: Plan) -> str:
-    failed = " a failure" * (FAILED_TAG in tags_in(plan.attributes))
-    what = f"reported{failed}; next report due" if plan.expects else "due"
-    until = plan.check and plan.check.paused_until
-    paused = f"; paused until {moment(until)}" if until else ""
-    return f"{what} {moment(plan.due_at)}, in {time_span(plan.due_at - plan.planned)}{paused}"
+    """Return the words that confirm a report or a message for later."""
+    text = f"due {moment(plan.due_at)}, in {time_span(plan.due_at - plan.planned)}"
+    if plan.expects and FAILED_TAG in tags_in(plan.attributes):
+        text = f"reported a failure; next report {text}"
+    elif plan.expects:
+        text = f"reported; next report {text}"
+    if plan.check and plan.check.paused_until:
+        text += f"; paused until {moment(plan.check.paused_until)}"
+    return text
 
 
 def print_plan(plan: Plan, as_json: bool) -> None:
@@ -63,7 +67,9 @@ def print_waiting(rows: Sequence[Series], pauses: Sequence[Pause], now_ms: int) 
 
 
 def _cells(row: Series, now_ms: int) -> tuple[str, str, str, str]:
-    if (check := row.check) is None:
+    """Return the columns of `print_waiting` after the name."""
+    check = row.check
+    if check is None:
         state, when, text = _plan_cells(row, now_ms)
         return state, when, "", text
     when = f"due in {time_span(check.due_at - now_ms)}"
@@ -72,7 +78,9 @@ def _cells(row: Series, now_ms: int) -> tuple[str, str, str, str]:
         when = f"until {datetime.fromtimestamp(check.paused_until / 1000).strftime(form)}"
     elif check.state == "late":
         when = f"for {time_span(now_ms - check.due_at)}"
-    text = schedule_text(check) + ", values" * check.values
+    text = schedule_text(check)
+    if check.values:
+        text += ", values"
     if check.fault:
         text = check.fault
     elif check.state == "failed" and row.newest and FAILED_TAG in tags_in(row.newest.attributes):
@@ -81,7 +89,7 @@ def _cells(row: Series, now_ms: int) -> tuple[str, str, str, str]:
 
 
 def _plan_cells(row: Series, now_ms: int) -> tuple[str, str, str]:
-    """For a message for later, and for the alarms of a node of an earlier release."""
+    """Return the state, time and text of a message for later, or of an alarm of an earlier release."""
     if row.plan is None or row.late_since is not None:
         message = row.plan or row.newest
         return "late", f"for {time_span(now_ms - (row.late_since or now_ms))}", message.raw if message else ""

@@ -31,7 +31,9 @@ _LINGER_BYTES = 4 << 20
 _POLL_S = 0.05
 
 # As in a POSIX shell.
-EXIT_CANNOT_RUN, EXIT_NOT_FOUND, EXIT_SIGNAL_BASE = 126, 127, 128
+EXIT_CANNOT_RUN = 126
+EXIT_NOT_FOUND = 127
+EXIT_SIGNAL_BASE = 128
 
 _KEYBOARD_SIGNALS = (signal.SIGINT, *QUIT_SIGNALS)
 
@@ -51,6 +53,7 @@ class Outcome(NamedTuple):
 
 
 def run(command: Sequence[str]) -> Outcome:
+    """Run the command to its end, and return how it ended."""
     # By its path, because Windows finds only .exe files by their name, and no .cmd.
     words = [shutil.which(command[0]) or command[0], *command[1:]]
     tail = _Tail()
@@ -71,13 +74,23 @@ def run(command: Sequence[str]) -> Outcome:
         code = child.wait()
     _drain(pumps)
     # Writing to the file itself, the command would have noticed a full disk.
-    if lost := next(filter(None, (pump.error for pump in pumps)), ""):
-        code = code if 0 < code < EXIT_SIGNAL_BASE else EXIT_REFUSED
-        return Outcome(code, f"cannot write the output: {lost}", tail.text(), is_own=True)
+    for pump in pumps:
+        if pump.error:
+            if not 0 < code < EXIT_SIGNAL_BASE:
+                code = EXIT_REFUSED
+            return Outcome(code, f"cannot write the output: {pump.error}", tail.text(), is_own=True)
+    if code == 0:
+        return Outcome(0, "", tail.text())
     if code < 0:
         return Outcome(EXIT_SIGNAL_BASE - code, f"signal {-code} ({signal.strsignal(-code)})", tail.text())
-    # Windows has unsigned exit codes, but `sys.exit` takes a signed one.
-    return Outcome(code - (code >> 31 << 32), f"exit code {code}" if code else "", tail.text())
+    return Outcome(_signed(code), f"exit code {code}", tail.text())
+
+
+def _signed(code: int) -> int:
+    """Return an exit code as `sys.exit` takes it. Those of Windows are unsigned numbers of 32 bits."""
+    if code >= 2**31:
+        return code - 2**32
+    return code
 
 
 def _not_started(program: str, error: OSError) -> Outcome:
@@ -154,7 +167,9 @@ class _Pump(threading.Thread):
 
     def __init__(self, source: IO[bytes], target: IO[str], tail: _Tail) -> None:
         super().__init__(daemon=True)
-        self._source, self._descriptor, self._tail = source, target.fileno(), tail
+        self._source = source
+        self._descriptor = target.fileno()
+        self._tail = tail
         self._is_error = target is sys.stderr
         self.copied = 0
         self.is_writing = False
@@ -186,10 +201,11 @@ class _Pump(threading.Thread):
 
 def _drain(pumps: Sequence[_Pump]) -> None:
     """Wait for the rest of the output. The time that a slow reader takes does not count."""
-    left_s, most = LINGER_S, sum(pump.copied for pump in pumps) + _LINGER_BYTES
+    left_s = LINGER_S
+    copied_max = sum(pump.copied for pump in pumps) + _LINGER_BYTES
     while running := [pump for pump in pumps if pump.is_alive()]:
         if not any(pump.is_writing for pump in running):
             left_s -= _POLL_S
-        if left_s <= 0 or sum(pump.copied for pump in pumps) > most:
+        if left_s <= 0 or sum(pump.copied for pump in pumps) > copied_max:
             return
         running[0].join(_POLL_S)
