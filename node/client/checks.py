@@ -92,7 +92,7 @@ class CheckRequests:
             reason = f"{_OLD.format(' and '.join(ignored))}. It has taken the report, and set a plain alarm"
             raise NodeRefused(400, OLD_NODE, reason, subcode=FAILURE_POSTED if failure else "")
         if when.cron is not None and when.tz is None:
-            return _with_zone_warning(plan, str(query["tz"]))
+            return _with_zone_warning(plan, str(query["tz"]), self._now_ms())
         return plan
 
     @contextmanager
@@ -167,10 +167,10 @@ class CheckRequests:
             raise
 
 
-def _with_zone_warning(plan: Plan, zone: str) -> Plan:
+def _with_zone_warning(plan: Plan, zone: str, now_ms: int) -> Plan:
     from node.client.zone import zone_warning  # slow import
 
-    warnings = [warning for warning in (zone_warning(zone), plan.warning) if warning]
+    warnings = [warning for warning in (zone_warning(zone, now_ms), plan.warning) if warning]
     return msgspec.structs.replace(plan, warning="; ".join(warnings))
 
 

@@ -29,7 +29,7 @@ def local_zone() -> str:
     raise BadOption(f"{whose} has no known name; give one, as in --tz Europe/Berlin")
 
 
-def zone_warning(name: str) -> str:
+def zone_warning(name: str, now_ms: int) -> str:
     """Return why the job may not be started by the zone that `local_zone` has named, or an empty text."""
     cron_zone = os.environ.get("CRON_TZ")
     if cron_zone and cron_zone != name:
@@ -38,7 +38,7 @@ def zone_warning(name: str) -> str:
             f" add --tz {cron_zone} if yours does, and --tz {name} if not"
         )
     zone = _packaged_zone(name)
-    now_s = time.time()
+    now_s = now_ms / 1000
     for time_s in (now_s, now_s + _HALF_YEAR_S):  # two zones may differ only in summer
         own = datetime.fromtimestamp(time_s).astimezone()
         if own.astimezone(zone).utcoffset() != own.utcoffset():

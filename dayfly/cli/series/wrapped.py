@@ -95,8 +95,8 @@ def _signed(code: int) -> int:
 
 def _not_started(program: str, error: OSError) -> Outcome:
     reason = f"cannot run {program!r}: {error.strerror or error}"
-    # `.` is found, but is a folder.
-    if os.name == "posix" and _SHELL_SYNTAX.fullmatch(program) and not os.path.isfile(program):
+    # The path of a real file may have a space in it.
+    if _SHELL_SYNTAX.fullmatch(program) and not os.path.isfile(program):
         reason += "; if this needs a shell, write -- sh -c 'THE WHOLE LINE'"
     code = EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
     return Outcome(code, reason, is_own=True)
