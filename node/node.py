@@ -11,6 +11,7 @@ import socket
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from random import Random
 
 import structlog
 import trio
@@ -31,7 +32,9 @@ from node.data.saved_name import name_of_host, saved_name
 from node.data.saved_peers import SavedPeers
 from node.data.saved_registry import SavedRegistry
 from node.data.saved_tokens import SavedTokens
+from node.files.announcements import Announcements
 from node.files.files import Files, files_mode
+from node.files.snapshots import Lookups
 from node.files.targets.queues import Targets
 from node.files.uploads import UPLOAD_KIND, Uploads
 from node.loop_lag import LoopLag
@@ -246,6 +249,9 @@ class Node(StoreReplica):
         async with trio.open_nursery() as nursery:
             await nursery.start(self.files.run, self.bus, [each for each in found if each[0] != UPLOAD_KIND])
             nursery.start_soon(self.targets.run)
+            lookups = Lookups(self.get, self.tombstone, self.ends_at, self.series)
+            rng = Random(self.cluster.node_id)
+            nursery.start_soon(Announcements(self.uploads, lookups, self.config.ttl_ms, rng).run)
             await self.uploads.run([folder for kind, folder in found if kind == UPLOAD_KIND])
 
     async def _run_monitor(self) -> None:

@@ -359,6 +359,20 @@ def folder(counts: tuple[int, ...], mib: int, **report: Any) -> None:
 
 
 @bench.command()
+@several("--entries", "counts", (10_000, 100_000), click.IntRange(1_000, 100_000))
+@reported
+def folder_index(counts: tuple[int, ...], **report: Any) -> None:
+    """Measure the CPU time of a folder's index, and the slowest /healthz meanwhile.
+
+    There is a version for every ten entries. The largest index has 100,000 entries and 32 MiB.
+    """
+    from scripts.benches.folder_index import measure_index
+
+    cases = [Case(f"{count:,} entries", partial(measure_index, count)) for count in counts]
+    run_cases("folder-index", cases, compared=("cpu_s",), **report)
+
+
+@bench.command()
 @click.option("--records", default=1_000_000, show_default=True, type=click.IntRange(10_000, 2_000_000))
 @reported
 def reconcile(records: int, **report: Any) -> None:

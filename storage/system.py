@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     import ctypes
@@ -187,6 +187,27 @@ def is_hole(fd: int, offset: int, length: int) -> bool:
 def written_bytes(status: os.stat_result) -> int:
     """Return the size of a sparse file without its holes; on Windows, with them."""
     return min(status.st_size, getattr(status, "st_blocks", status.st_size) * 512)
+
+
+class DiskSpace(NamedTuple):
+    """The size of a file system, and what is free for ordinary users. Without inodes, `inodes` is 0."""
+
+    bytes: int = 0
+    free_bytes: int = 0
+    inodes: int = 0
+    free_inodes: int = 0
+    block_bytes: int = 4096
+
+
+def disk_space(path: Path) -> DiskSpace:
+    """Return the space of the file system that holds `path`. Raises OSError."""
+    if sys.platform == "win32":
+        usage = shutil.disk_usage(path)
+        return DiskSpace(usage.total, usage.free)
+    else:  # noqa: RET505 (mypy skips a platform's code only in a branch)
+        disk = os.statvfs(path)
+        block = disk.f_frsize
+        return DiskSpace(disk.f_blocks * block, disk.f_bavail * block, disk.f_files, disk.f_favail, block)
 
 
 def replace(source: Path | str, target: Path | str) -> None:

@@ -90,6 +90,7 @@ class FolderView(msgspec.Struct):
         unfinished: the prefixes of folders whose latest send has not ended.
         partial: those of them that have not been sent whole before.
         unreadable: the prefixes of folders with an index that the node cannot read.
+        emptied: the prefixes of folders whose latest send had no files, and hides earlier ones.
     """
 
     version: Literal[1]
@@ -102,6 +103,7 @@ class FolderView(msgspec.Struct):
     unfinished: list[str] = []
     partial: list[str] = []
     unreadable: list[str] = []
+    emptied: list[str] = []
 
 
 def parse_view(data: bytes, prefix: str) -> FolderView:

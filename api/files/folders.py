@@ -1,5 +1,8 @@
 """`/v1/folders`: the indexes of folders."""
 
+from collections.abc import Callable
+from typing import TypeVar, TypeVarTuple
+
 import msgspec
 import trio
 from msgspec.structs import replace
@@ -15,14 +18,18 @@ from api.routes.catching_up import require_ready
 from api.routes.posting import requested_wait
 from api.series.values import check_name
 from node.admission import OwnRecord
-from node.files.files import File, FileError
-from node.files.folders import Records, Resolver, StoredIndex, needed_until, successor
+from node.files.files import INDEX_PREFIX, File, FileError
+from node.files.folders import Resolver, Snapshot, StoredIndex, needed_until, successor
 from node.files.index_views import IndexReceipt, RetractedIndexes
-from node.files.indexes import INDEX_PREFIX, index_files, read_index, write_index
+from node.files.indexes import index_files, read_index, write_index
+from node.files.snapshots import Lookups, take_snapshot
 from node.node import Node
 from node.reach import Reach
 from validator import Record
 from validator.folder_index import INDEX_BYTES_MAX, BadIndex, FolderIndex, FolderView, parse_index
+
+_Result = TypeVar("_Result")
+_Arguments = TypeVarTuple("_Arguments")
 
 _PREFIX = Parameter("prefix", "path", "The folder, with a slash at its end.", TEXT)
 _PROBLEMS = ("bad-id", "too-large", "catching-up", "files-off")
@@ -53,7 +60,9 @@ _delete = operation(
 
 
 def make_blueprint(receiver: Receiver) -> Blueprint:
-    node, routes, indexes = receiver.node, Blueprint("folders", __name__), _Indexes(receiver)
+    node = receiver.node
+    routes = Blueprint("folders", __name__)
+    indexes = _Indexes(node)
 
     @routes.put("/v1/folders/<any_id:prefix>")
     @needs(Need.POST)
@@ -64,7 +73,8 @@ def make_blueprint(receiver: Receiver) -> Blueprint:
         The index replaces those of the same origin, and lives as long as the files that it concerns."""
         current_grant().require_post(prefix)
         _check_prefix(prefix)
-        wait, index = requested_wait(FILE_TIMEOUT_DEFAULT), await _receive(receiver, prefix)
+        wait = requested_wait(FILE_TIMEOUT_DEFAULT)
+        index = await _receive(receiver, prefix)
         if node.config.validator == "ed25519":
             raise Problem("not-found", "nodes with --validator ed25519 cannot sign an index, and keep none")
         await _require_indexes(node)
@@ -101,63 +111,85 @@ def make_blueprint(receiver: Receiver) -> Blueprint:
 
 
 class _Indexes:
-    """Each change stores the new index before it retracts the old ones, so a crash loses neither."""
+    """Reads and changes the indexes of a node.
 
-    def __init__(self, receiver: Receiver) -> None:
-        self._node = node = receiver.node
-        self._records = Records(node.get, node.tombstone, node.ends_at, node.series)
+    Each change stores the new index before it retracts the old ones, so a crash loses neither.
+    """
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._lookups = Lookups(node.get, node.tombstone, node.ends_at, node.series)
         self._turn = trio.Lock()
 
     async def put(self, prefix: str, index: FolderIndex, ttl: str | None) -> File:
+        """Store an index in place of those of its origin, and return its file."""
         node = self._node
         async with self._turn:
             probe = node.admission.dry_run(OwnRecord("{}", f"{INDEX_PREFIX}-", None, {}, ttl), node.wall_ms())
             ends_ms = node.ends_at(probe if isinstance(probe, Record) else accepted(node, probe)[0])
             own = [f for f in index_files(node.files, prefix, index.origin) if f.manifest.message == prefix]
-            read, lost = await self._read(own)
+            read, _ = await self._read(own)
             earlier = [stored for _, stored in read]
-            new = successor(prefix, index, earlier, self._records, node.wall_ms())
-            if index.coming:  # it holds the folder as it was, for as long as that lives
+            snapshot = Snapshot()
+            if not index.coming:
+                snapshot = await take_snapshot(
+                    self._lookups, [*earlier, StoredIndex(1, prefix, 0, index, {})]
+                )
+            new = await self._in_thread(successor, prefix, index, earlier, snapshot, node.wall_ms())
+            if index.coming:  # It holds the folder as it was, for as long as that lives.
                 ends_ms = max([ends_ms, *(node.ends_at(file.record) for file in own)])
                 outdated = [file for file, stored in read if stored.index.coming]
             else:
-                ends_ms, outdated = needed_until(new, self._records, ends_ms), [f for f, _ in read] + lost
+                ends_ms = await self._in_thread(needed_until, new, snapshot, ends_ms)
+                outdated = own
             is_repeated = len(own) == len(read) == 1 and replace(earlier[0], sent_ms=new.sent_ms) == new
             if is_repeated and node.ends_at(own[0].record) >= ends_ms:
                 await wait_until_saved(node, own[0].record)
                 return own[0]
             file = await self._write(new, ends_ms)
+            if index.coming:  # Only a node that holds it can renew it, and this one may die.
+                node.files.ask_everywhere(file)
             await self._retract(outdated)
             return file
 
     async def view(self, prefix: str) -> FolderView:
-        files, grant = self._node.files, current_grant()
+        """Return what the indexes say about a folder, as far as the current client may read it."""
+        files = self._node.files
+        grant = current_grant()
         while True:
             found = [f for f in index_files(files, prefix) if grant.narrow([f.manifest.message])]
             read, lost = await self._read(found)
             if all(files.get(file.record.id) for file in lost):  # or a new index has replaced it meanwhile
                 break
-        view = Resolver(prefix, self._records, grant.may_read).resolve(stored for _, stored in read)
+        indexes = [stored for _, stored in read]
+        resolver = Resolver(prefix, await take_snapshot(self._lookups, indexes), grant.may_read)
+        view = await self._in_thread(resolver.resolve, indexes)
         view.unreadable = sorted({file.manifest.message for file in lost})
         return view
 
     async def forget(self, prefix: str) -> list[Record]:
-        """Return the tombstones."""
-        node, outdated = self._node, list[File]()
+        """Remove a folder from all indexes. Return the tombstones of those that were retracted."""
+        node = self._node
+        outdated = list[File]()
         async with self._turn:
             for file in index_files(node.files, prefix):
                 if not file.manifest.message.startswith(prefix):  # that of a parent
                     stored = await read_index(node.files, file)
-                    if (rest := stored.without(prefix)) == stored:
+                    rest = await self._in_thread(stored.without, prefix)
+                    if rest == stored:
                         continue
                     if rest.index.coming or not stored.index.coming:
                         node.files.ask_everywhere(await self._write(rest, node.ends_at(file.record)))
                 outdated.append(file)
             return await self._retract(outdated)
 
+    async def _in_thread(self, rule: Callable[[*_Arguments], _Result], *arguments: *_Arguments) -> _Result:
+        return await trio.to_thread.run_sync(rule, *arguments, limiter=self._node.files.index_thread)
+
     async def _read(self, files: list[File]) -> tuple[list[tuple[File, StoredIndex]], list[File]]:
         """Return the indexes, and the files that cannot be read."""
-        read, lost = list[tuple[File, StoredIndex]](), list[File]()
+        read = list[tuple[File, StoredIndex]]()
+        lost = list[File]()
         for file in files:
             self._node.files.fetch(file)
         for file in files:
@@ -169,11 +201,11 @@ class _Indexes:
 
     async def _write(self, stored: StoredIndex, ends_ms: int) -> File:
         node = self._node
-        life_ms = min(ends_ms - node.wall_ms(), node.config.ttl_ms // 1000 * 1000)
-        submission = await write_index(node.uploads, stored, life_ms, lambda r: node.submit_many((r,))[0])
+        submission = await write_index(node.uploads, stored, ends_ms, node.config.ttl_ms)
         record, _ = accepted(node, submission)
         await wait_until_saved(node, record)
-        if (file := node.files.get(record.id)) is None:
+        file = node.files.get(record.id)
+        if file is None:
             raise Problem("busy", "the index was retracted while it was stored; send the folder again")
         return file
 
@@ -189,7 +221,7 @@ class _Indexes:
 
 
 async def _require_indexes(node: Node) -> None:
-    """A node is ready before it has scanned its files. Until then it would find no index."""
+    """Wait until the node has scanned its files. It is ready before that, but would find no index."""
     await require_ready(node)
     await node.uploads.opened.wait()
 
@@ -212,11 +244,13 @@ async def _receive(receiver: Receiver, prefix: str) -> FolderIndex:
             if len(data) > INDEX_BYTES_MAX:
                 raise too_large
         try:
-            index = await trio.to_thread.run_sync(parse_index, bytes(data), prefix)
+            limiter = receiver.node.files.index_thread
+            index = await trio.to_thread.run_sync(parse_index, bytes(data), prefix, limiter=limiter)
         except BadIndex as error:
             raise Problem("bad-request", f"the index is refused: {error}") from None
+    grant = current_grant()
     for file in index.files:
-        current_grant().require_post(file.id)
+        grant.require_post(file.id)
     return index
 
 

@@ -112,8 +112,10 @@ class Batch:
             item.copy = found[item.digest] if found.get(item.digest) in intact else None
 
     async def _write(self, items: Sequence[Item]) -> None:
+        digests = {item.digest for item in items}
         try:
-            self._reserve(sum(size for size, _ in {item.digest for item in items}))
+            with disk_errors():
+                self._copies.grant(self._reservation, sum(size for size, _ in digests), len(digests))
         except FileError:
             self._reserve_each(items)
         new = {item.digest: item.data or b"" for item in _open(items)}
@@ -130,11 +132,7 @@ class Batch:
             return
         self._written = folders
         self._heads |= {digest: data[:HEAD_BYTES] for digest, data in new.items()}
-        self._copies.blob_store.count(self._reservation, self._reservation.size, self._reservation.size)
-
-    def _reserve(self, more: int) -> None:
-        with disk_errors():
-            self._copies.grant(self._reservation, self._reservation.size + more)
+        self._copies.blob_store.count(self._reservation, self._reservation.size, self._reservation.size, 0)
 
     def _reserve_each(self, items: Sequence[Item]) -> None:
         """Refuse the files that do not fit, each with its own size in the error."""
@@ -150,7 +148,7 @@ class Batch:
                     item.result = error
         for reservation in reserved.values():
             self._copies.blob_store.release(reservation)
-        self._copies.blob_store.count(self._reservation, sum(size for size, _ in reserved), 0)
+        self._copies.blob_store.count(self._reservation, sum(size for size, _ in reserved), 0, len(reserved))
 
     def _groups(self, items: Sequence[Item]) -> Iterator[list[Item]]:
         """Yield the files that can be posted at once: a version depends on the one before it."""

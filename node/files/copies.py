@@ -239,7 +239,7 @@ class Copies:
     def _new_blob(self, content: Content) -> Blob:
         return Blob(self.blob_store.new_folder(content.availability.content.hex()), content.manifest)
 
-    def grant(self, reservation: Reservation, size: int) -> None:
+    def grant(self, reservation: Reservation, size: int, blobs: int = 1) -> None:
         """Resize a reservation, evicting on-demand copies, least recently used first. Raises NoSpace."""
         if not self._keep_all:
             lack = self.blob_store.bytes + size - reservation.size - self.blob_store.bytes_max
@@ -248,7 +248,7 @@ class Copies:
                 self._spare = sorted(spare, key=lambda entry: entry[0], reverse=True)
                 self._evict(lack, reservation)
         try:
-            self.blob_store.grant(reservation, size)
+            self.blob_store.grant(reservation, size, blobs)
         except NoSpace as error:
             if not self.kept.size:
                 raise

@@ -38,6 +38,9 @@ FILES_MAX = 50_000
 
 TOO_MANY_FILES = f"this node has {FILES_MAX} files, which is the maximum; try again when some have expired"
 
+# The ids of the indexes of folders, with the version of their format.
+INDEX_PREFIX = ".later/folder-v1/"
+
 SPACE_RETRY_S = 5.0
 
 # Handled before other tasks get a turn.
@@ -76,6 +79,10 @@ class Files:
     Attributes:
         mode: `all`, `on-demand` or `off`.
         readers: how many tasks are inside `using`.
+        indexes: the tracked files that are indexes of folders, by id. Some may have just expired.
+        index_added: notified when `indexes` grows.
+        index_thread: lets one thread at a time work on indexes. Each more would compete with the event loop
+            for the GIL.
         on_record: called for a new record that is a file, replaces one, or belongs to an encoding job.
         on_whole: called when a local copy becomes complete, or stops being so.
     """
@@ -110,6 +117,9 @@ class Files:
         self._first_key: bytes | None = None  # no tracked record expires before this key
         self._first_file = trio.Event()
         self.readers = 0
+        self.indexes: dict[str, File] = {}
+        self.index_added = Wakeup()
+        self.index_thread = trio.CapacityLimiter(1)
         self._new_ids: dict[str, None] = {}  # ids of new records that `_follow` has yet to process
         self._new_ids_wakeup = Wakeup()
 
@@ -125,6 +135,8 @@ class Files:
         file = None if record is None or manifest is None else File(record, manifest)
         if old is not None and record is not None:  # it has lost its id, and its version needs the bytes
             self.get(as_version(old.record)[0])
+            if record.is_tombstone and record.time_stamp < old.record.time_stamp:
+                _log.warning("an earlier retraction of its id has removed a file; send it again", id=id)
         # The winner of a conflict may have the same bytes as the loser. Then they stay.
         if content is not None and (manifest is None or manifest.content != content.availability.content):
             self._forget(id)
@@ -144,12 +156,16 @@ class Files:
             self._unproven[id] = None
             self._first_key = min(self._first_key or file.record.key, file.record.key)
             self._first_file.set()
+            if id.startswith(INDEX_PREFIX):
+                self.indexes[id] = file
+                self.index_added.notify()
 
     def _is_saved(self, content: bytes) -> bool:
         return self._durability is not None and self._durability.writer.names_file(content)
 
     def _forget(self, id: str) -> None:
         self._unproven.pop(id, None)
+        self.indexes.pop(id, None)
         self.copies.remove(id, self._followed.pop(id)[1])
 
     def living(self) -> list[File]:
@@ -220,7 +236,9 @@ class Files:
         )
         totals = self._cluster.data_connections.totals | {"damaged_chunks": self.copies.damaged_total}
         usage, barriers = (blob_store.bytes, blob_store.bytes_max), self.replica_map.barriers(availabilities)
-        return FilesView(self.mode, self._error, states, no_source, *usage, totals, barriers)
+        uses_disk = self.mode != "off" or self._durability is not None
+        shortage = blob_store.shortage() if uses_disk else ""
+        return FilesView(self.mode, self._error, states, no_source, *usage, totals, barriers, shortage)
 
     # --- using a file -----------------------------------------------------------------------------------
 

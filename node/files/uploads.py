@@ -234,6 +234,8 @@ class Upload:
         return manifest
 
     async def _finish(self, manifest: Manifest) -> None:
+        if self.length is None and not self.offset:  # An empty file also takes inodes.
+            self._reserve(0)
         with disk_errors():
             await self._copies.on_disk(
                 self._spool.finish, self._copies.blob_store.new_folder(manifest.content.hex())

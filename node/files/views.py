@@ -167,6 +167,7 @@ class FilesView(msgspec.Struct, frozen=True):
         bytes_max: the limit for `bytes`.
         totals: counters since the start.
         barriers: the nodes in the middle that do not pass files on.
+        disk_shortage: says if the node's disk is short of bytes or inodes; empty if it has enough of both.
     """
 
     mode: str
@@ -177,3 +178,4 @@ class FilesView(msgspec.Struct, frozen=True):
     bytes_max: int
     totals: dict[str, int]
     barriers: list[BarrierView] = []
+    disk_shortage: str = ""

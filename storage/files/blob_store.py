@@ -2,11 +2,12 @@
 
 Each has a folder `KIND-RANDOM`, where KIND is a blob's content hash. Paths never contain a name that a client
 chose, and are never reused.
+
+The quota counts the sizes of files. The disk's reserve counts what they spend: also blocks and inodes.
 """
 
 import os
 import secrets
-import shutil
 import tempfile
 from contextlib import suppress
 from dataclasses import dataclass
@@ -24,6 +25,12 @@ BLOB_STORE_BYTES_MAX = 16 * GIB
 # The default quota without a data directory.
 TEMPORARY_BYTES_MAX = GIB
 
+# The most that a blob spends beyond its bytes: a folder, and three files, of which two end inside a block.
+_BLOB_INODES = 4
+_BLOB_BLOCKS = 3
+
+_KEPT_INODES_MAX = 10_000
+
 _TEMPORARY_PREFIX = "dayfly-files-"
 _LOCKED_NAME = "locked"
 
@@ -34,10 +41,17 @@ class NoSpace(Exception):
 
 @dataclass(slots=True)
 class Reservation:
-    """The disk space reserved for one file: `size` bytes, of which `empty` are not written yet."""
+    """The disk space reserved for one file, or for a batch.
+
+    Attributes:
+        size: how many bytes are reserved.
+        empty: how many of them are not written yet.
+        new_blobs: how many blobs have yet to take their blocks and inodes.
+    """
 
     size: int = 0
     empty: int = 0
+    new_blobs: int = 0
 
 
 class BlobStore:
@@ -58,13 +72,14 @@ class BlobStore:
         self._lock: int | None = None
         self._bytes_max = bytes_max or (TEMPORARY_BYTES_MAX if data_dir is None else None)
         self._empty = 0
+        self._new_blobs = 0
         self.bytes = 0
         can_write = os.access(self._parent, os.W_OK | os.X_OK)
         self.error = "" if can_write else f"cannot write to {self._parent}; set --data-dir or TMPDIR"
 
     @property
     def bytes_max(self) -> int:
-        return self._bytes_max or self._default_quota(self._disk()[0])
+        return self._bytes_max or self._default_quota(self._disk().free_bytes)
 
     def _default_quota(self, free: int) -> int:
         return min((free + self.bytes - self._empty) // 4, BLOB_STORE_BYTES_MAX)
@@ -72,18 +87,29 @@ class BlobStore:
     @property
     def free_bytes(self) -> int:
         """Free on the disk and not reserved."""
-        return self._disk()[0] - self._empty
+        return self._disk().free_bytes - self._empty
 
     @property
     def kept_free_bytes(self) -> int:
         """How much of the disk stays free for the journal and for other programs."""
-        return _kept_free(self._disk()[1])
+        return _kept_bytes(self._disk())
 
-    def grant(self, reservation: Reservation, size: int) -> None:
-        """Resize a reservation. Raises NoSpace if that exceeds a limit."""
+    def shortage(self) -> str:
+        """Say what the disk lacks for one more file. Return "" if it lacks nothing, or cannot be asked."""
+        disk = self._disk()
+        if not disk.bytes:
+            return ""
+        if disk.free_bytes - _BLOB_BLOCKS * disk.block_bytes < _kept_bytes(disk):
+            return f"the disk is short of bytes: {disk.free_bytes:,} of {disk.bytes:,} are free"
+        if disk.inodes and disk.free_inodes - _BLOB_INODES < _kept_inodes(disk):
+            return f"the disk is short of inodes: {disk.free_inodes:,} of {disk.inodes:,} are free"
+        return ""
+
+    def grant(self, reservation: Reservation, size: int, blobs: int = 1) -> None:
+        """Resize a reservation for this many blobs. Raises NoSpace if that exceeds a limit."""
         more, what = size - reservation.size, f"a file of size {size} does not fit"
-        free, total = self._disk()  # only once, because a folder brings thousands of files
-        bytes_max = self._bytes_max or self._default_quota(free)
+        disk = self._disk()  # only once, because a folder brings thousands of files
+        bytes_max = self._bytes_max or self._default_quota(disk.free_bytes)
         if more > 0 and self.bytes + more > bytes_max:
             used = self.bytes - reservation.size
             raise NoSpace(
@@ -91,19 +117,30 @@ class BlobStore:
             )
         if size > FILE_BYTES_MAX:
             raise NoSpace(f"{what}: a file can have at most {FILE_BYTES_MAX} bytes")
-        if free - self._empty - more < (kept_free := _kept_free(total)):
-            raise NoSpace(f"{what}: the disk is nearly full, and {kept_free} bytes must stay free")
-        self.count(reservation, size, reservation.size - reservation.empty)
+        new_blobs = self._new_blobs - reservation.new_blobs + blobs
+        needed = self._empty + more + new_blobs * _BLOB_BLOCKS * disk.block_bytes
+        if disk.free_bytes - needed < _kept_bytes(disk):
+            raise NoSpace(f"{what}: the disk is nearly full, and {_kept_bytes(disk)} bytes must stay free")
+        if disk.inodes and disk.free_inodes - new_blobs * _BLOB_INODES < _kept_inodes(disk):
+            raise NoSpace(f"{what}: the disk is nearly full, and {_kept_inodes(disk)} inodes must stay free")
+        self.count(reservation, size, reservation.size - reservation.empty, blobs)
 
-    def count(self, reservation: Reservation, size: int, written: int) -> None:
-        """Set a reservation's size and progress, without checking the limits."""
+    def count(self, reservation: Reservation, size: int, written: int, new_blobs: int | None = None) -> None:
+        """Set a reservation's size and progress, without checking the limits.
+
+        By default its blobs count as new until something is written. From then on the disk counts them.
+        """
+        if new_blobs is None:
+            new_blobs = 0 if written else reservation.new_blobs
+        self._new_blobs += new_blobs - reservation.new_blobs
+        reservation.new_blobs = new_blobs
         empty = max(size - written, 0)
         self.bytes += size - reservation.size
         self._empty += empty - reservation.empty
         reservation.size, reservation.empty = size, empty
 
     def release(self, reservation: Reservation) -> None:
-        self.count(reservation, 0, 0)
+        self.count(reservation, 0, 0, 0)
 
     def new_folder(self, kind: str) -> Path:
         """Return a fresh path, which the caller creates. Raises OSError if its temporary parent cannot be
@@ -137,14 +174,16 @@ class BlobStore:
             system.remove_folder(self._folder)
             self._folder = self._lock = None
 
-    def _disk(self) -> tuple[int, int]:
-        """Return the free and the total bytes of the disk."""
+    def _disk(self) -> system.DiskSpace:
         for path in (self._folder or self._parent, self._parent):  # `files` may be a volume of its own
             with suppress(OSError):
-                usage = shutil.disk_usage(path)
-                return usage.free, usage.total
-        return 0, 0
+                return system.disk_space(path)
+        return system.DiskSpace()
 
 
-def _kept_free(total: int) -> int:
-    return min(total // 20, GIB)
+def _kept_bytes(disk: system.DiskSpace) -> int:
+    return min(disk.bytes // 20, GIB)
+
+
+def _kept_inodes(disk: system.DiskSpace) -> int:
+    return min(disk.inodes // 20, _KEPT_INODES_MAX)

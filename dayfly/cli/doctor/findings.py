@@ -399,6 +399,9 @@ def _journal(node: NodeState) -> Finding:
 
 
 def _files(files: FilesView) -> Iterator[Finding]:
+    if files.disk_shortage:
+        fix = "delete what other programs have put on the node's disk, or retract files"
+        yield Finding("disk", "warning", files.disk_shortage, fix)
     if files.trouble:
         found = f"the node keeps no files: {files.trouble}"
         yield Finding("files", "warning", found, "give the node a folder, or start it with --files off")
