@@ -40,9 +40,12 @@ from node.client.local_file import BadFile, LocalFile, read_file, sent_name
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import FileTransfer, OnFileProgress
 from node.client.upload import FileMetadata, FileSender, UploadLocations, is_same_file, is_stale, needs_upload
+from node.inputs.duration import DAY_S, duration_s
 from node.inputs.names import plain
 from node.reach import Reach
+from node.terminal import tell
 from validator.folder_index import PATH_CHARS_MAX, FolderIndex, IndexedFile
+from validator.label import TTL_S_MIN
 from validator.manifest import CHUNK_BYTES, Manifest
 
 Result = Literal["sent", "renewed", "unchanged"]
@@ -90,6 +93,8 @@ class FolderSender:
         self._read: dict[str, tuple[Manifest, tuple[int, ...]]] = {}
         self._known: dict[str, ReceivedRecord] = {}
         self._plans: dict[str, Result] = {}
+        self._coming: list[str] = []
+        self._announce_again_ms = 0.0
         self._may_read = True
         self._has_batches = options["key_file"] is None
         self._waits = FolderWait(client, "", 1, None)
@@ -100,6 +105,8 @@ class FolderSender:
         outcome.prefix = self._prefix()
         self._waits = FolderWait(self._client, outcome.prefix, options["wait"], options["wait_s"])
         tree = self._tree = walk(self._root, outcome.prefix, options.get("excluded", ()))
+        for warning in tree.warnings:  # before the first upload, while Ctrl-C can still keep a file back
+            tell(f"warning: {warning}")
         outcome.count = len(tree.files)
         node = self._describe_node()
         self._check_count(node, outcome.count)  # before the hours that it takes to hash a whole disk
@@ -248,11 +255,25 @@ class FolderSender:
                 self._outcome.files[name] = plan, file
             elif firsts.setdefault(self._read[name][0].sha256, name) != name:
                 copies.append(name)
-        if coming := [self._tree.files[name].path for name in (*firsts.values(), *copies)]:
-            index = FolderIndex(origin=self._origin(), coming=coming)
-            put_index(self._client, self._outcome.prefix, index, ttl=self._options["ttl"])
+        self._coming = [self._tree.files[name].path for name in (*firsts.values(), *copies)]
+        self._announce()
         self._upload([*firsts.values()], draw)
         self._upload(copies, None)  # by now the node holds their bytes
+
+    def _announce(self) -> None:
+        """Announce the uploads, and again after half of the TTL.
+
+        Nodes keep an announcement for the files that have arrived, but one upload can outlast a short TTL.
+        """
+        if not self._coming or now_ms() < self._announce_again_ms:
+            return
+        ttl = self._options["ttl"]
+        index = FolderIndex(origin=self._origin(), coming=self._coming)
+        put_index(self._client, self._outcome.prefix, index, ttl=ttl)
+        life_s = DAY_S
+        with suppress(ValueError):  # The node judges the TTL.
+            life_s = max(round(duration_s(ttl or "")), TTL_S_MIN)
+        self._announce_again_ms = now_ms() + life_s * 1000 / 2
 
     def _held(self, id: str, listed: Mapping[str, FileView]) -> FileView | None:
         """None if the file has to be uploaded again."""
@@ -279,7 +300,12 @@ class FolderSender:
                 return self._store_group(groups[first])
             return {first: self._store_one(first, move)}
 
-        for first, results in Batch("upload", sizes, draw).run(work):
+        def tick(progress: FileProgress) -> None:
+            self._announce()
+            if draw is not None:
+                draw(progress)
+
+        for first, results in Batch("upload", sizes, tick).run(work):
             stored = {first: results} if isinstance(results, Exception) else results
             refused += [name for name in groups[first] if name not in stored]
             # A failure may end the command, which then says how many files are stored.

@@ -6,10 +6,10 @@ import stat
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from fnmatch import fnmatch
 from pathlib import Path
 from typing import IO, NamedTuple
 
+from dayfly.cli.folders.exclusions import Exclusions
 from dayfly.cli.folders.paths import PATH_BYTES_MAX, name_for, portable_parts
 from dayfly.cli.folders.saving import id_parts, is_link
 from node.client.local_file import mode_and_time
@@ -33,17 +33,27 @@ class Found(NamedTuple):
 
 @dataclass
 class Tree:
-    """`files` is by the name on the nodes. `empty` has folders, and `left_out` reasons."""
+    """What a walk has found.
+
+    Attributes:
+        files: by the name on the nodes.
+        empty: the folders without entries.
+        left_out: why an entry cannot be sent.
+        warnings: about patterns that were probably meant otherwise.
+    """
 
     files: dict[str, Found] = field(default_factory=dict[str, Found])
     folders: list[IndexedFolder] = field(default_factory=list[IndexedFolder])
     empty: list[Found] = field(default_factory=list[Found])
     left_out: dict[Found, str] = field(default_factory=dict[Found, str])
+    warnings: list[str] = field(default_factory=list[str])
 
 
 def walk(root: Path, prefix: str, excluded: Sequence[str] = ()) -> Tree:
-    """A file's name is `prefix` and its path below `root`. Only `root` itself may be a link."""
-    tree, folders = Tree(), [(Found(str(root), ""), "")]
+    """Return what is below `root`, which alone may be a link. A file's name is `prefix` and its path."""
+    tree = Tree()
+    exclusions = Exclusions(excluded)
+    folders = [(Found(str(root), ""), "")]
     while folders:
         folder, typed = folders.pop()
         try:
@@ -54,14 +64,16 @@ def walk(root: Path, prefix: str, excluded: Sequence[str] = ()) -> Tree:
             continue
         if not entries:
             tree.empty.append(folder)
-        head, base = folder.path and f"{folder.path}/", os.path.join(folder.source, "")
+        head = f"{folder.path}/" if folder.path else ""
+        base = os.path.join(folder.source, "")
         for entry, part in entries.items():
             source, path = base + entry, head + part
-            if _matches(excluded, typed + entry, is_folder=False):
+            if exclusions.match(typed + entry, is_folder=False):
                 continue
             try:
-                is_folder = stat.S_ISDIR((status := os.lstat(source)).st_mode) and not is_link(status)
-                if is_folder and _matches(excluded, typed + entry, is_folder=True):
+                status = os.lstat(source)
+                is_folder = stat.S_ISDIR(status.st_mode) and not is_link(status)
+                if is_folder and exclusions.match(typed + entry, is_folder=True):
                     continue
                 check_name(prefix + path)
                 if is_folder:
@@ -71,6 +83,7 @@ def walk(root: Path, prefix: str, excluded: Sequence[str] = ()) -> Tree:
                     _add(tree, prefix, Found(source, path, status.st_size))
             except OSError as error:
                 tree.left_out[Found(source, path)] = error.strerror or str(error)
+    tree.warnings = exclusions.warnings(root)
     return tree
 
 
@@ -80,17 +93,6 @@ def _add(tree: Tree, prefix: str, file: Found) -> None:
         raise OSError(errno.EINVAL, "the folder's name leaves no room for its own; shorten that with --name")
     if (other := tree.files.setdefault(name, file)) is not file:
         raise OSError(errno.EINVAL, f"{other.source} has the same id")
-
-
-def _matches(patterns: Sequence[str], path: str, *, is_folder: bool) -> bool:
-    """As in rsync, a slash at the end means folders only. One elsewhere ties the pattern to the root."""
-    for pattern in patterns:
-        if is_folder or not pattern.endswith("/"):
-            bare = pattern.rstrip("/")
-            subject = path if "/" in bare else path.rpartition("/")[2]
-            if fnmatch(subject, bare.removeprefix("./").lstrip("/")):
-                return True
-    return False
 
 
 def check_name(name: str) -> None:

@@ -25,6 +25,36 @@ def test_patterns_exclude_names_paths_and_folders(tmp_path):
     assert sorted(folder.path for folder in tree.folders) == ["", "b", "b/build", "build"]
 
 
+@pytest.mark.parametrize(
+    ("pattern", "left_out"),
+    [
+        ("**/.env", [".env", "a/.env", "a/b/.env"]),
+        ("./**/.env", [".env", "a/.env", "a/b/.env"]),
+        ("**/@*/", ["@top/x", "a/@sub/x"]),
+        ("a/**/.env", ["a/.env", "a/b/.env"]),
+        ("**/a/**/.env", ["a/.env", "a/b/.env"]),
+        ("*/.env", ["a/.env", "a/b/.env"]),
+        ("a**/.env", ["a/.env", "a/b/.env"]),
+        ("a/**/", ["a/@sub/x", "a/b/.env"]),
+    ],
+)
+def test_two_stars_between_slashes_also_match_no_folder(tmp_path, pattern, left_out):
+    paths = [".env", "a.env", "@file", "@top/x", "a/.env", "a/@sub/x", "a/b/.env"]
+    write(tmp_path, dict.fromkeys(paths, b""))
+    assert sorted(set(paths) - set(walk(tmp_path, "", [pattern]).files)) == left_out
+
+
+def test_a_pattern_that_begins_with_the_folder_and_matches_nothing_gets_a_warning(tmp_path):
+    write(tmp_path / "ex", {"keep/a": b"a", "ex/inner": b"i"})
+    patterns = ["ex/keep", "./ex/keep/", f"{tmp_path}/ex/keep/a", "ex/inner", "*.tmp"]
+    with lone_node() as node:
+        options = [f"--exclude={pattern}" for pattern in patterns]
+        sent = dayfly("send", "ex", *options, "--node", node.wait_ready().url, cwd=tmp_path)
+    assert sent.code == 0
+    advice = [line.rpartition(" write ")[2] for line in sent.err.splitlines()]
+    assert advice == ["--exclude /keep", "--exclude /keep/", "--exclude /keep/a"]
+
+
 def test_a_peer_that_has_left_counts_once():
     own = CopyView("amber", "", "complete", 1, 0)
     file = FileView("a", "a", 1, "a/b", "", 0, 0, 1, 1, nodes=[own], nodes_unlisted=1)
