@@ -4,6 +4,7 @@ import errno
 import hashlib
 import io
 import os
+import time
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -20,6 +21,9 @@ from validator.manifest import CHUNK_BYTES
 
 # Proxies allow a request line of about 8 KB.
 _IDS_CHARS_MAX = 6000
+
+# If a redirect fails after this long without a byte, the other files of a folder do not try that node.
+_SILENT_S = 2.0
 
 
 def destination(to: str | Path, name: str) -> Path:
@@ -212,15 +216,29 @@ class _Download:
                 self._receive(response)
                 return
             url = urlsplit(response.headers.get("location", ""))
+        self._follow_redirect(f"{url.scheme}://{url.netloc}")
+
+    def _follow_redirect(self, other: str) -> None:
+        asked = self._transfer.address
+        silent_nodes = self._transfer.outages.silent_nodes
+        if other in silent_nodes:
+            raise NodeUnreachable(self._why_elsewhere(asked.node, other, silent_nodes[other]))
+        began_s = time.monotonic()
+        done_before = self.done
         # The user did not name the other node, so it gets no credentials.
-        asked, other = self._transfer.address, f"{url.scheme}://{url.netloc}"
         self._transfer.address = NodeAddress(other, ca=asked.ca)
         try:
             self._attempt(may_move=False)
-        except (NodeRefused, NodeUnreachable) as error:
-            if isinstance(error, NodeRefused) and error.status not in (401, 403):
+        except NodeRefused as error:
+            if error.status not in (401, 403):
                 raise
             raise NodeUnreachable(self._why_elsewhere(asked.node, other, error)) from None
+        except NodeUnreachable as error:
+            if self.done == done_before and time.monotonic() - began_s >= _SILENT_S:
+                silent_nodes[other] = error
+            raise NodeUnreachable(self._why_elsewhere(asked.node, other, error)) from None
+        finally:
+            self._transfer.address = asked  # Only an outage of this one is worth a wait.
 
     def _why_elsewhere(self, asked: str, other: str, error: Exception) -> str:
         own = [node for node in self._file.nodes[:1] if node.http == asked.rstrip("/")]

@@ -89,6 +89,21 @@ class ConnectionPool:
                 self._idle[address].append(connection)
 
 
+class Outages:
+    """What the downloads of one folder have waited for in vain, so that they wait only once.
+
+    Threads may share it.
+
+    Attributes:
+        on_wait: called with the reason when a transfer begins to wait for a node or a file.
+        silent_nodes: the nodes to which a redirect has led and that did not answer, with the error.
+    """
+
+    def __init__(self, on_wait: Callable[[Exception], None]) -> None:
+        self.on_wait = on_wait
+        self.silent_nodes: dict[str, NodeUnreachable] = {}
+
+
 class FileTransfer:
     """The requests of one upload or download. `address` is the current node.
 
@@ -103,8 +118,11 @@ class FileTransfer:
         pool: ConnectionPool | None = None,
         *,
         is_under_way: bool = False,
+        outages: Outages | None = None,
     ) -> None:
-        self._pool, self._is_under_way = pool, is_under_way
+        self._pool = pool
+        self._is_under_way = is_under_way
+        self.outages = outages or Outages(lambda error: None)
         self.address = addresses[0]
         self._addresses = addresses
         self.timeout_s = timeout_s
@@ -178,12 +196,18 @@ class FileTransfer:
                 busy or (refusals[0].code == CATCHING_UP if refusals else self._is_gone())
             ):
                 deadline_s = time.monotonic() + STALL_S
+            failure = refusals[0] if refusals else NodeUnreachable("; ".join(map(str, errors)))
             if time.monotonic() >= deadline_s or not any(map(_is_transient, errors)):
-                raise refusals[0] if refusals else NodeUnreachable("; ".join(map(str, errors)))
+                raise failure
+            if not busy:
+                self.outages.on_wait(failure)
             time.sleep(PAUSE_S)
 
     def _is_gone(self) -> bool:
-        """A living node also breaks off a response, if it lacks the bytes. That is not worth a wait."""
+        """Return whether the current node has stopped during work that is under way.
+
+        A living node also breaks off a response, if it lacks the bytes. That is not worth a wait.
+        """
         if not self._is_under_way:
             return False
         try:

@@ -9,6 +9,8 @@ from node.client import Client, NodeRefused, ReceivedRecord
 from node.client.folders import read_folder
 from validator.folder_index import KEPT_BYTES, FolderView, IndexedFile, IndexedFolder
 
+_MISSING = "it has expired, has not arrived, or was lost to an earlier retraction; send the folder again"
+
 
 @dataclass
 class Contents:
@@ -69,7 +71,12 @@ def combine(prefix: str, records: dict[str, ReceivedRecord], view: FolderView) -
         contents.warnings.append(f"{prefix}{path} is a link, device, pipe or socket, and was not sent")
     for path in view.missing:
         if path not in files:
-            contents.problems[path] = "it has expired, or has not arrived; send the folder again"
+            contents.problems[path] = _MISSING
+    for other in view.emptied:
+        contents.warnings.append(
+            f"the latest send of {other} had no files, and hides earlier ones that the nodes still hold;"
+            " if its disk was not mounted, send it again, or find them with dayfly list --files"
+        )
     for other in view.unreadable:
         contents.problems[""] = (
             f"no linked node has the index of {other}, so files may be missing or outdated"

@@ -5,10 +5,9 @@ import os
 import stat
 import threading
 from collections import Counter
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Generator, Iterable
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 
 from dayfly.cli.folders.batch import Batch
@@ -17,17 +16,27 @@ from dayfly.cli.folders.saving import BadPath, folded, has_content, is_link, obs
 from node.client import Client, FileView, NodeRefused, NodeUnreachable
 from node.client.download import read_small, set_time, small_batches
 from node.client.request import RESPONSE_TIMEOUT_S
-from node.client.transfer import ConnectionPool, FileTransfer, OnFileProgress
+from node.client.transfer import STALL_S, ConnectionPool, FileTransfer, OnFileProgress, Outages
+from node.terminal import tell
 from validator.folder_index import IndexedFile, IndexedFolder
 
 
 @dataclass
 class Saved:
-    """`problems` says why a name was not saved, and `stop` is the error that ended the work early."""
+    """What became of a folder.
+
+    Attributes:
+        results: how many files are `saved` and `unchanged`.
+        size: the bytes of the saved ones.
+        problems: why a name was not saved.
+        told: the names among them that were reported at once.
+        stop: the error that ended the work early.
+    """
 
     results: Counter[str] = field(default_factory=Counter[str])
     size: int = 0
     problems: dict[str, str] = field(default_factory=dict[str, str])
+    told: set[str] = field(default_factory=set[str])
     stop: BaseException | None = None
 
 
@@ -35,7 +44,8 @@ class _SmallFiles:
     """Downloads small files ahead of their turn, a group at a time. Threads may share it."""
 
     def __init__(self, transfer: FileTransfer, files: dict[str, IndexedFile], root: Path) -> None:
-        self._transfer, self._root = transfer, root
+        self._transfer = transfer
+        self._root = root
         self._lock = threading.Lock()
         self._data: dict[str, bytes] = {}
         # By name, the group that has not been asked for yet.
@@ -44,7 +54,7 @@ class _SmallFiles:
         }
 
     def take(self, name: str) -> bytes | None:
-        """Return None if the file has to be downloaded on its own."""
+        """Return the bytes of a file, or None if it has to be downloaded on its own."""
         with self._lock:
             if group := self._groups.get(name):
                 for file in group:
@@ -66,54 +76,153 @@ def _view(file: IndexedFile) -> FileView:
     return FileView(file.id, file.path, file.size, "", file.sha256, 0, 0, 0, 0)
 
 
+class _Downloads:
+    """Saves the files of one folder. Threads may share it."""
+
+    def __init__(self, client: Client, contents: Contents, root: Path, force: bool) -> None:
+        self._client = client
+        self._contents = contents
+        self._root = root
+        self._force = force
+        self._done = {name: threading.Event() for name in contents.files}
+        self._twins = _twins(contents.files)
+        self.pool = ConnectionPool()
+        self._small = _SmallFiles(self._transfer(), contents.files, root)
+        self._outages = Outages(self._tell_wait)
+        self._wait_told = threading.Lock()  # taken once, and never released
+        self._lacks_source = False
+
+    def save(self, name: str, move: OnFileProgress) -> str:
+        """Save one file, and return `saved` or `unchanged`."""
+        file = self._contents.files[name]
+        try:
+            path = path_under(self._root, name)
+            self._check_twins(name, path)
+            if has_content(path, file.size, file.sha256):
+                _describe(path, _allowed_mode(path, file.mode, self._force), file.mtime_ms)
+                return "unchanged"
+            self._download(name, file, move)
+            return "saved"
+        finally:
+            self._done[name].set()
+
+    def _transfer(self) -> FileTransfer:
+        return FileTransfer(self._client.addresses, RESPONSE_TIMEOUT_S, None, self.pool)
+
+    def _check_twins(self, name: str, path: Path) -> None:
+        """Raise BadPath if this disk takes the name for an earlier one."""
+        twin = self._twins.get(name)
+        while twin is not None:
+            self._done[twin].wait()  # It has begun, because a batch keeps the order.
+            if _is_same(path, self._root / twin):
+                raise BadPath(f"this disk takes it for {self._contents.prefix}{twin}")
+            twin = self._twins.get(twin)
+
+    def _download(self, name: str, file: IndexedFile, move: OnFileProgress) -> None:
+        data = self._small.take(name)
+        if data is None and self._lacks_source:
+            self._check_source(file)
+        try:
+            save_under(
+                self._client,
+                _view(file),
+                self._root,
+                name,
+                force=self._force,
+                on_progress=move,
+                mode=file.mode,
+                mtime_ms=file.mtime_ms,
+                pool=self.pool,
+                data=data,
+                outages=self._outages,
+            )
+        except NodeRefused as refused:
+            if refused.code == "no-source":
+                self._lacks_source = True
+            raise
+
+    def _check_source(self, file: IndexedFile) -> None:
+        """Raise NodeRefused if every node that answers says that the file has no source.
+
+        A download would wait some seconds for one, and an earlier file has done that in vain.
+        """
+        transfer = self._transfer()
+        is_lost = False
+        for address in self._client.addresses:
+            transfer.address = address
+            try:
+                view = transfer.availability(file.id)
+            except (NodeRefused, NodeUnreachable):
+                continue
+            # In a large cluster, a node behind the peers may have the file without anybody saying so.
+            if not view.chunks_lost or (view.nodes_unlisted and len(view.nodes) > 1):
+                return
+            is_lost = True
+        if is_lost:
+            raise NodeRefused(503, "no-source", "parts of this file are on no linked node")
+
+    def _tell_wait(self, error: Exception) -> None:
+        if self._wait_told.acquire(blocking=False):
+            tell(f"trying again for up to {STALL_S:.0f} s: {error}")
+
+
 def save_contents(
     client: Client, contents: Contents, root: Path, force: bool, draw: OnFileProgress | None
 ) -> Saved:
     """Save `contents` in the folder `root`. Raises OSError if that cannot be made."""
-    files, saved = contents.files, Saved()
+    saved = Saved()
     problems = dict(contents.problems)
-    modes = _make_folders(root, contents.folders, force, problems)
-    done = {name: threading.Event() for name in files}
-    twins, pool = _twins(files), ConnectionPool()
-    download = partial(save_under, client, force=force, pool=pool, is_under_way=True)
-    small = _SmallFiles(FileTransfer(client.addresses, RESPONSE_TIMEOUT_S, None, pool), files, root)
-
-    def save(name: str, move: OnFileProgress) -> str:
-        file = files[name]
+    downloads = _Downloads(client, contents, root, force)
+    sizes = {name: file.size for name, file in contents.files.items()}
+    with _writable(root, contents.folders):
+        modes = _make_folders(root, contents.folders, force, problems)
         try:
-            path, twin = path_under(root, name), name
-            while twin := twins.get(twin, ""):
-                done[twin].wait()  # it has begun, because a batch keeps the order
-                if _is_same(path, root / twin):
-                    raise BadPath(f"this disk takes it for {contents.prefix}{twin}")
-            if has_content(path, file.size, file.sha256):
-                _describe(path, _allowed_mode(path, file.mode, force), file.mtime_ms)
-                return "unchanged"
-            data = small.take(name)
-            download(
-                _view(file), root, name, on_progress=move, mode=file.mode, mtime_ms=file.mtime_ms, data=data
-            )
-            return "saved"
-        finally:
-            done[name].set()
-
-    try:
-        for name, result in Batch("download", {n: file.size for n, file in files.items()}, draw).run(save):
-            if isinstance(result, Exception):
-                problems[name] = _reason(client, result)
-            else:
+            for name, result in Batch("download", sizes, draw).run(downloads.save):
+                if isinstance(result, Exception):
+                    problems[name] = _reason(client, result)
+                    if not isinstance(result, OSError):  # Such a failure may have taken long.
+                        tell(f"left out {contents.prefix}{name}: {problems[name]}")
+                        saved.told.add(contents.prefix + name)
+                    continue
                 saved.results[result] += 1
-                saved.size += files[name].size * (result == "saved")
-        # Saving a file changes its folder's time, and a folder's mode may shut out those below it.
-        for folder in reversed([folder for folder in contents.folders if folder.path in modes]):
+                if result == "saved":
+                    saved.size += sizes[name]
+            _finish_folders(root, contents.folders, modes)
+        except BaseException as error:
+            saved.stop = error
+    downloads.pool.close()
+    saved.problems = {contents.prefix + name: why for name, why in problems.items()}
+    return saved
+
+
+@contextmanager
+def _writable(root: Path, folders: list[IndexedFolder]) -> Generator[None]:
+    """Lend the owner the right to write to an existing `root`, which an earlier `get` may have taken."""
+    mode = None
+    if any(not folder.path and folder.mode is not None for folder in folders):
+        with suppress(OSError):
+            status = root.stat()
+            if stat.S_ISDIR(status.st_mode) and status.st_mode & 0o700 != 0o700:
+                root.chmod(stat.S_IMODE(status.st_mode) | 0o700)
+                mode = stat.S_IMODE(status.st_mode)
+    try:
+        yield
+    finally:
+        if mode is not None:
+            with suppress(OSError):
+                root.chmod(mode)
+
+
+def _finish_folders(root: Path, folders: list[IndexedFolder], modes: dict[str, int | None]) -> None:
+    """Set the modes and times of the folders, the deepest first.
+
+    Saving a file changes its folder's time, and a folder's mode may shut out those below it.
+    """
+    for folder in reversed(folders):
+        if folder.path in modes:
             with suppress(OSError):
                 path = path_under(root, folder.path) if folder.path else root.resolve()
                 _describe(path, modes[folder.path], folder.mtime_ms)
-    except BaseException as error:
-        saved.stop = error
-    pool.close()
-    saved.problems = {contents.prefix + name: why for name, why in problems.items()}
-    return saved
 
 
 def _make_folders(

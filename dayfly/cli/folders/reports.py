@@ -66,7 +66,8 @@ def print_sent(outcome: Outcome, as_json: bool) -> None:
 
 def print_saved(saved: Saved, root: Path, count: int, on_terminal: bool) -> None:
     for name, why in sorted(saved.problems.items()):
-        tell(f"left out {name}: {why}")
+        if name not in saved.told:
+            tell(f"left out {name}: {why}")
     if saved.stop is not None:
         tell(
             f"stopped after {saved.results.total():,} of {count_files(count)}; the same command gets the rest"

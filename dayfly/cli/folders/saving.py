@@ -12,7 +12,7 @@ from pathlib import Path
 from node.client import Client, FileView
 from node.client.download import part_path, save_file
 from node.client.request import RESPONSE_TIMEOUT_S
-from node.client.transfer import ConnectionPool, FileTransfer, OnFileProgress
+from node.client.transfer import ConnectionPool, FileTransfer, OnFileProgress, Outages
 from node.inputs.names import NAME_BYTES_MAX, UNSAFE, windows_name
 
 # In `st_reparse_tag` on Windows: the entry stands for another one, as a junction does.
@@ -115,12 +115,13 @@ def save_under(
     sync: bool = True,
     pool: ConnectionPool | None = None,
     data: bytes | None = None,
-    is_under_way: bool = False,
+    outages: Outages | None = None,
 ) -> Path:
     """Download exactly `file` to the path `name` below the existing folder `root`, and return its path.
 
     The file appears once it is whole and verified. If the nodes fail, its `.part` file stays for the next
-    call. If the disk fails, nothing stays. `save_file` and `FileTransfer` explain the other options.
+    call. If the disk fails, nothing stays. `outages` is for a file of a folder, which
+    waits for a node that restarts. `save_file` explains the other options.
 
     Raises:
         BadPath, OSError: `strerror` is the reason. FileExistsError unless `force` is set.
@@ -138,7 +139,12 @@ def save_under(
                     made.append(folder)
             path_under(root, name)
         transfer = FileTransfer(
-            client.addresses, RESPONSE_TIMEOUT_S, on_progress, pool, is_under_way=is_under_way
+            client.addresses,
+            RESPONSE_TIMEOUT_S,
+            on_progress,
+            pool,
+            is_under_way=outages is not None,
+            outages=outages,
         )
         save_file(transfer, file, path, force, mode=mode, mtime_ms=mtime_ms, sync=sync, data=data)
     except BaseException as error:
