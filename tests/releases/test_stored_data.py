@@ -148,7 +148,7 @@ def test_the_home_of_a_release_opens_whole(release, tmp_path):
         )
         assert "posted with a login" in client.run("get", "a/kept")
         for kind, rows in noted.get("watched", {}).items():
-            found = write_data.watched(owner)[kind]
+            found = write_data.watched(owner, noted.get("status_code", 0))[kind]
             assert [{name: new[name] for name in old} for new, old in zip(found, rows, strict=True)] == rows
 
         # Only the comments in the key file still know the removed node and the retired key.

@@ -14,3 +14,13 @@ def test_nothing_public_of_a_release_is_gone():
     today = surface(ROOT)
     gone = [f"{name}: {line}" for name, lines in listings.items() for line in lines if line not in today]
     assert not gone, "programs can rely on these, and they are gone:\n" + "\n".join(gone)
+
+
+def test_every_import_that_a_release_has_shown_still_works():
+    gone = []
+    for line in Path(__file__).with_name("imports.txt").read_text().splitlines():
+        try:
+            exec(line, {})  # noqa: S102 - our own file
+        except ImportError:
+            gone.append(line)
+    assert gone == []

@@ -221,7 +221,7 @@ class Home:
         self.environment = {k: v for k, v in os.environ.items() if not k.startswith(("DAYFLY_", "XDG_"))}
         self.environment |= {"HOME": str(folder), "PYTHONPATH": str(code), "PYTHONDONTWRITEBYTECODE": "1"}
 
-    def run(self, *arguments):
+    def run(self, *arguments, code=0):
         done = subprocess.run(
             [*self.command, *arguments],
             cwd=self.code,
@@ -232,7 +232,7 @@ class Home:
             timeout=120,
             check=False,
         )
-        assert done.returncode == 0, done.stderr
+        assert done.returncode == code, done.stderr
         return done.stdout
 
     @contextmanager
@@ -250,19 +250,21 @@ class Home:
                 stop(process)
 
 
-def watched(owner):
+def watched(owner, code=0):
     """Return the checks and the destinations, as `status` lists them."""
-    status = json.loads(owner.run("status", "--json"))
+    status = json.loads(owner.run("status", "--json", code=code))
     return {kind: status[kind] for kind in ("checks", "destinations")}
 
 
 def write_checks_and_a_rule(owner):
     owner.run("expect", "backups/weekly", "--within", "8d")
     owner.run("expect", "backups/yearly", "--cron", "0 3 1 1 *", "--tz", "UTC", "--grace", "1h")
+    owner.run("expect", "scrub/weekly", "--within", "8d")
+    owner.run("expect", "scrub/weekly", "--within", "8d", "--", "sh", "-c", "echo 3 errors; exit 2", code=2)
     owner.run("pause", "backups/yearly", "--for", "2d")
     # No record has this prefix, so nothing is ever sent.
     owner.run("notify", "add", "hook", "https://hook.invalid/secret", "--prefix", "never/", "--no-test")
-    return watched(owner)
+    return watched(owner, code=1)
 
 
 def write_home(code, release, folder):
@@ -285,6 +287,7 @@ def write_home(code, release, folder):
         c.close()
         if (code / "node" / "status").exists():
             noted["watched"] = write_checks_and_a_rule(owner)
+            noted["status_code"] = 1
         token = re.search(r"tk_\w+", owner.run("token", "add", "laptop", "--read", "a/", "--post", "a/"))[0]
         pin = ssl.PEM_cert_to_DER_cert(key_file.with_name("https.crt").read_text())
         client.run("login", f"127.0.0.1:{port}", "--token", token, "--fingerprint", fingerprint_of(pin))

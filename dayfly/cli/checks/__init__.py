@@ -1,0 +1,1 @@
+"""The name of `dayfly.cli.doctor` in earlier releases."""
