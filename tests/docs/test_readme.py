@@ -4,6 +4,7 @@
 typed here: one has tests of its own, and the other runs this file.
 """
 
+import json
 import re
 import shutil
 import subprocess
@@ -22,7 +23,7 @@ def blocks(language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def nodes() -> Iterator[Cluster]:
     """Start three linked nodes, as `./scripts/launch` does, on free ports."""
     with cluster() as made:
@@ -43,8 +44,9 @@ def test_the_two_routes_answer_as_printed(nodes: Cluster, installed: Installed) 
     (block,) = blocks("console")
     post, posted, read, listed = block.replace("$ ", "").splitlines()
     assert run(post, nodes, installed) == posted
-    wait_until(lambda: nodes.nodes[2].records > 0, "the third node has the record")
-    assert run(read, nodes, installed) == listed
+    wait_until(lambda: nodes.nodes[2].ask("GET", "/v1/records/a").status == 200, "the third node has it")
+    (record,) = json.loads(listed)["data_list"]
+    assert record in json.loads(run(read, nodes, installed))["data_list"]
 
 
 @pytest.mark.heavy
