@@ -184,6 +184,21 @@ async def report(
     return await _plan(node, lambda: node.plans.report(name, check, failure, run), wait)
 
 
+async def create_check(node: Node, name: str, check: Check) -> None:
+    """Define a new check without a report, and return when that may be acknowledged. Raises Problem."""
+    grant = CURRENT_GRANT.get(None)
+    if grant is not None:
+        grant.require_post(name)
+    key = node.plans.create(name, check)
+    if isinstance(key, Submission):
+        accepted(node, key)
+        raise AssertionError("a check was refused without a reason; this is a bug")
+    await wait_for_registry(node)
+    if node.cluster.has_healthy_peer:
+        with trio.move_on_after(PLAN_COPY_S):
+            await node.cluster.registry.confirm([key])
+
+
 async def wait_for_registry(node: Node) -> None:
     """Wait until a change of the registry may be acknowledged. Raises Problem."""
     if error := await node.cluster.registry.wait_until_saved():

@@ -18,7 +18,7 @@ from api.access.topics import credentials_in
 from api.errors import Problem
 from api.http.params import Query
 from api.openapi.declare import BYTES, EXTENDED_RECORD, PLAIN, TEXT, Parameter, ResponseDoc, operation
-from api.publish import report
+from api.publish import create_check, report
 from api.routes.catching_up import await_registry
 from api.routes.posting import body_bytes
 from api.routes.records import ID
@@ -95,7 +95,7 @@ def make_blueprint(node: Node) -> Blueprint:
 
         The name alone, or with `/0`, is a success. `/fail` and `/1` to `/255` are failures, and post the end
         of the body. So do other numbers and the names of signals, such as `/TERM`, but they get an error with
-        the subcode `failure-posted`. `/start` and `/log` change nothing. A check that has the whole path as
+        the subcode `failure-posted`. `/start` and `/log` report nothing. A check that has the whole path as
         its name wins."""
         may_create, run = _parameters()
         body = await body_bytes()
@@ -105,8 +105,10 @@ def make_blueprint(node: Node) -> Blueprint:
         failure = _failure(target, body)
         if refusal is not None and not failure:
             raise refusal
-        if known is None or target.suffix not in ("start", "log"):
+        if target.suffix not in ("start", "log"):
             await report(node, target.name, known or _new_check(target.name), failure, run)
+        elif known is None:
+            await create_check(node, target.name, _new_check(target.name))
         if refusal is not None:
             refusal.detail += f". The failure of {target.name!r} was recorded all the same"
             refusal.subcode = "failure-posted"

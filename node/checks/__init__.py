@@ -7,7 +7,8 @@ A report is a plan with `expects` (`node.plans`). Plans expire, so the registry 
     rung/NAME    the last alert, written by the node that stores it. An alert is an alarm or a reminder.
     pause/NAME   the end of a pause, also for a prefix
 
-These facts race, so each has a key of its own: no report can undo a pause or a retraction.
+These facts race, so each has a key of its own: no report can undo a pause or a retraction. A check that has
+not reported yet has only its definition, and is due as after a report at that entry's version.
 
 Invariants:
 

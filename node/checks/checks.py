@@ -182,6 +182,16 @@ class Checks:
             self._write([definition] if report is None else [report, definition])
         return warning
 
+    def create(self, name: str, check: Check, at_ms: int) -> str:
+        """Write the definition of a new check, without a report. Return its key.
+
+        The check has no results, and is due as after a report at `at_ms`. Each node derives that from the
+        entry's version (`_report`), so no plan is needed.
+        """
+        definition = self._table.edit(f"{CHECK}/{name}", check, at_ms)
+        self._write([definition])
+        return definition.key
+
     def end(self, name: str, wall_ms: int) -> list[str]:
         """Write the tombstones of a check, and return their keys."""
         kinds = [REPORT, LAST_ALERT]

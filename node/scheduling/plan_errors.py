@@ -3,6 +3,7 @@
 from typing import Final
 
 from node.admission import PostedRecord
+from node.checks.entries import ENTRIES_MAX
 from node.checks.schedule import Schedule
 from node.inputs.duration import duration_text
 from node.plans.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, LIFE_MS_MIN, TEXT_BYTES_MAX
@@ -22,6 +23,10 @@ UNSIGNED: Final = Verdict(
     "unsigned",
     "a message for later is signed by the nodes, which cannot sign with --validator ed25519; "
     "post it when it is due, or use --validator hmac-sha256",
+)
+
+TOO_MANY_CHECKS: Final = Verdict(
+    Outcome.REJECT, "bad-request", f"the cluster has {ENTRIES_MAX} checks; retract some checks"
 )
 
 

@@ -199,6 +199,28 @@ class Planner:
         report_id = id if run and failure else None
         return self.schedule(name, posted, due_ms, check.back, failure, report_id, check.schedule)
 
+    def create(self, name: str, check: Check) -> str | Submission:
+        """Define a new check, and report nothing. Return the key that was written, or the refusal.
+
+        Whatever would refuse a report refuses this too, so that the check can both ring and be reported to.
+        """
+        wall_ms = self._wall_ms()
+        verdict = (
+            plan_errors.of_name(name)
+            or plan_errors.of_schedule(check.schedule, wall_ms)
+            or self._order_error(name, wall_ms)
+        )
+        if verdict is None and not self._checks.has_room(name):
+            verdict = plan_errors.TOO_MANY_CHECKS
+        if verdict is not None:
+            return self._admission.refuse(verdict)
+        at_ms = self._rank(name, wall_ms)
+        alarm = PostedRecord(check.raw, attributes=check.attributes)
+        plan = self._make(name, alarm, at_ms, check.schedule.due_ms(at_ms), wall_ms, expects=True)
+        if isinstance(plan, Submission):
+            return plan
+        return self._checks.create(name, check, at_ms)
+
     def end_check(self, name: str) -> list[str]:
         """End the check of this name, if any, and return the keys that were written. Then call `cancel`."""
         wall_ms = self._wall_ms()

@@ -85,7 +85,8 @@ def _cells(row: Series, now_ms: int) -> tuple[str, str, str, str]:
         text = check.fault
     elif check.state == "failed" and row.newest and FAILED_TAG in tags_in(row.newest.attributes):
         text += "; " + row.newest.raw.partition("\n")[0].removeprefix(f"{row.name} failed: ")
-    return check.state, when, f"{time_span(now_ms - check.last_report)} ago", text
+    last = f"{time_span(now_ms - check.last_report)} ago" if check.results else "never"
+    return check.state, when, last, text
 
 
 def _plan_cells(row: Series, now_ms: int) -> tuple[str, str, str]:

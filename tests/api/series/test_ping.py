@@ -110,6 +110,43 @@ async def test_only_a_name_that_never_had_a_check_is_created():
         assert it.node.plans.names() == []
 
 
+async def test_start_and_log_create_a_check_that_is_due_and_has_no_result():
+    async with private_node() as it:
+        for suffix in ("start", "log"):
+            assert await ping(it, f"jobs/{suffix}s/{suffix}?create=1") == 201
+            made = status(it, f"jobs/{suffix}s")
+            assert made.report.results == []
+            assert made.report.due_at == made.report.planned + 25 * 3_600_000
+            assert await ping(it, f"jobs/{suffix}s/log?create=1") == 200
+            assert status(it, f"jobs/{suffix}s") == made
+        assert await ping(it, "jobs/starts") == 200
+        assert [result for _, result in status(it, "jobs/starts").report.results] == ["ok"]
+        assert posted(it) == []
+        assert (await it.json("DELETE /v1/series/jobs/logs", ADMIN))["cancelled"]
+        assert status(it, "jobs/logs") is None
+
+
+async def test_a_check_that_has_only_started_rings_and_recovers(monkeypatch):
+    monkeypatch.setattr("api.series.ping.CREATED_WITHIN_MS", 10_000)
+    async with private_node() as it:
+        assert await ping(it, "a/start?create=1") == 201
+        due_ms = status(it, "a").report.due_at
+        it.node.plans.scheduler.alarms.fire_due(due_ms, it.node.wall_ms(), 1)
+        assert status(it, "a").state == "late"
+        assert posted(it) == [status(it, "a").check.raw]
+        assert await ping(it, "a") == 200
+        assert posted(it)[-1] == "a reports again"
+
+
+async def test_start_is_refused_if_the_check_cannot_be_made(monkeypatch):
+    monkeypatch.setattr("node.checks.checks.ENTRIES_MAX", 0)
+    async with private_node() as it:
+        answer = await it.ask("POST /v1/ping/a/start?create=1", ADMIN)
+        assert answer.status == 400
+        assert b"retract some checks" in answer.body
+        assert status(it, "a") is None
+
+
 async def test_an_alarm_without_a_definition_is_known_but_only_a_ready_node_says_so(monkeypatch):
     async with private_node() as it:
         await define(it, "a")
@@ -262,7 +299,7 @@ async def test_runitor_starts_fails_retries_and_succeeds():
         answers = [await ping(it, f"jobs/a{rest}", body, *headers, token="") for rest, body in requests]
         assert answers == [201, 200, 200, 200, 200]
         assert posted(it) == ["jobs/a failed: exit code 2\n\ufffd disk full", "jobs/a reports again"]
-        assert results(it, "jobs/a") == ["failed", "ok"]
+        assert [result for _, result in status(it, "jobs/a").report.results] == ["failed", "ok"]
 
 
 async def test_refusals_are_logged_rarely_and_without_a_token(monkeypatch):

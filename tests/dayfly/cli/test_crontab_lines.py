@@ -9,7 +9,7 @@ import pytest
 from dayfly import Client
 from dayfly.cli.series import wrapped
 from tests.api.nodes import lone_node
-from tests.dayfly.commands import dayfly
+from tests.dayfly.commands import dayfly, on_terminal
 
 
 @pytest.fixture(scope="module")
@@ -86,3 +86,9 @@ def test_a_zone_whose_name_disagrees_with_the_clock_is_warned_of(node, mount_zon
 def test_a_zone_that_agrees_with_the_clock_is_not(node, mount_zone):
     mount_zone("Etc/UTC")
     assert "--tz" not in Client(node.url).expect("z/m", cron="30 4 * * *").warning
+
+
+def test_a_check_that_has_only_started_is_listed_without_a_last_report(node):
+    assert node.ask("POST", "/v1/ping/new/job/start?create=1").status == 201
+    shown = on_terminal("list", "--waiting", "--prefix", "new/", "--node", node.url)
+    assert " ".join(shown.splitlines()[1].split()) == "new/job up due in 25h never every 25 h"
