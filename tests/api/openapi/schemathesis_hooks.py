@@ -1,4 +1,4 @@
-"""Hooks that schemathesis loads, in its own environment (docs/testing.md)."""
+"""Hooks that schemathesis loads, in its own environment (see test_schemathesis.py)."""
 
 import re
 

@@ -1,4 +1,10 @@
-"""Test a node with generated requests and compare its answers with its OpenAPI document (docs/testing.md)."""
+"""Test a node with generated requests and compare its answers with its OpenAPI document.
+
+schemathesis makes valid and invalid requests for every operation, from a fixed seed: boundary values, and
+`EXAMPLES` random ones. A request that fits the schema can still be refused where JSON Schema cannot express
+the rule: an id may have 256 bytes, and a signature must fit its text. `schemathesis_hooks.py` lists these
+refusals with their reasons. Any other fails the test.
+"""
 
 import os
 import subprocess
