@@ -23,6 +23,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, chdir, suppress
 from functools import cache
+from importlib import import_module
 from multiprocessing.connection import Connection, wait
 from pathlib import Path
 from typing import IO, Any
@@ -53,7 +54,8 @@ class Forked:
     """A process that runs `dayfly`. Use it like `subprocess.Popen` with open files for its streams.
 
     `take_terminal` makes `stdin` its controlling terminal.
-    `alone_grace_s` replaces the time for which a starting node waits for peers.
+    `constants` replaces intervals and limits of the product, by their dotted names. A module that has
+    imported one by its name keeps the old value.
     `prepare` is pickled, and called in the new process before the command.
     """
 
@@ -71,7 +73,7 @@ class Forked:
         cwd: Path = ROOT,
         process_group: int | None = None,
         take_terminal: bool = False,
-        alone_grace_s: float | None = None,
+        constants: dict[str, object] | None = None,
         prepare: Callable[[], None] | None = None,
     ) -> None:
         with _STATUS, Path(os.devnull).open("rb") as nothing, ExitStack() as copies:
@@ -81,7 +83,7 @@ class Forked:
             streams = [copies.enter_context(Connection(os.dup(file.fileno()))) for file in files]
             job = ([os.fspath(a) for a in arguments], os.path.abspath(cwd), env, streams)
             self._process = _SERVER.Process(
-                target=_run, args=(*job, process_group, take_terminal, alone_grace_s, prepare), daemon=True
+                target=_run, args=(*job, process_group, take_terminal, constants or {}, prepare), daemon=True
             )
             self._process.start()
         assert self._process.pid is not None
@@ -149,7 +151,7 @@ def _run(
     streams: list[Connection],
     process_group: int | None,
     take_terminal: bool,
-    alone_grace_s: float | None,
+    constants: dict[str, object],
     prepare: Callable[[], None] | None,
 ) -> None:
     gc.freeze()  # a collection would write to every object of the server, and so copy all its memory
@@ -170,10 +172,10 @@ def _run(
     os.environ.update(environment)
     time.tzset()
     tempfile.tempdir = None
-    if alone_grace_s is not None:
-        from cluster.engine import readiness
-
-        readiness.ALONE_GRACE_S = alone_grace_s
+    for path, value in constants.items():
+        module, _, name = path.rpartition(".")
+        assert hasattr(import_module(module), name), f"there is no {path}"
+        setattr(import_module(module), name, value)
     # At the lowest priority, ffmpeg needs many seconds even to start while other tests run.
     Worker.priority = "normal"
     if prepare is not None:

@@ -44,5 +44,7 @@ def install(folder: Path) -> Installed:
         (packages,) = folder.glob("environment/lib/python*/site-packages")
         (packages / "others.pth").write_text(sysconfig.get_path("purelib"))
         pip = [sys.executable, "-m", "pip", "--python", str(installed.programs / "python"), "install"]
-        installed.run(*pip, "--no-index", "--no-deps", "--no-build-isolation", ROOT, folder=folder)
+        installed.run(
+            *pip, "--no-index", "--no-compile", "--no-deps", "--no-build-isolation", ROOT, folder=folder
+        )
     return installed

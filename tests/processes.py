@@ -159,7 +159,7 @@ class NodeProcess:
     `alone` tells at each start whether the node has no peer to wait for. A copy is then ready at once. All
     other nodes wait as long as in production, because tests rely on a ready node having met its peers.
 
-    A copy calls `prepare` before it starts the node.
+    `constants` and `prepare` are for a copy, as in `Forked`.
     """
 
     arguments: list[str]
@@ -170,6 +170,7 @@ class NodeProcess:
     log: Path = field(default_factory=_log_file)
     forked: bool = field(default_factory=lambda: "pytest" in sys.modules and "PYTEST_VERSION" in os.environ)
     alone: Callable[[], bool] = lambda: False
+    constants: dict[str, object] = field(default_factory=dict)
     prepare: Callable[[], None] | None = None
 
     @property
@@ -193,14 +194,16 @@ class NodeProcess:
         environment = {k: v for k, v in os.environ.items() if not k.startswith("DAYFLY_")}
         environment["PYTHONPATH"] = str(self.code)
         if self.starts_as_copy:
-            grace_s = ALONE_GRACE_S if self.alone() else None
+            constants = dict(self.constants)
+            if self.alone():
+                constants["cluster.engine.readiness.ALONE_GRACE_S"] = ALONE_GRACE_S
             with self.log.open("ab") as log:
                 self.process = Forked(
                     ["up", *self.arguments],
                     env=environment,
                     stdout=log,
                     stderr=log,
-                    alone_grace_s=grace_s,
+                    constants=constants,
                     prepare=self.prepare,
                 )
             return self
@@ -307,6 +310,7 @@ class Cluster:
     """A few nodes that find each other by multicast on this machine. Each cluster has its own name.
 
     `code` is the folder with the code that new nodes run. Change it to add nodes of another release.
+    `constants` replaces intervals in new nodes of this checkout, as in `Forked`.
     """
 
     def __init__(self, *options: str) -> None:
@@ -314,6 +318,7 @@ class Cluster:
         self.group = f"239.255.77.78:{free_port(socket.SOCK_DGRAM)}"
         self.options = options
         self.code = ROOT
+        self.constants: dict[str, object] = {}
         self.nodes: list[NodeProcess] = []
 
     def add(self, *options: str, multicast: bool = True) -> NodeProcess:
@@ -321,7 +326,7 @@ class Cluster:
         port = free_port()
         arguments = ["--http", f"127.0.0.1:{port}", "--cluster", self.name, "--log-format", "json"]
         arguments += ["--multicast", self.group if multicast else "off", *self.options, *options]
-        node = NodeProcess(arguments, port, code=self.code)
+        node = NodeProcess(arguments, port, code=self.code, constants=dict(self.constants))
         # These flags name nodes that may be outside this object.
         apart = {"--join", "--cluster", "--multicast"}.isdisjoint([*self.options, *options])
         node.alone = lambda: apart and all(other is node for other in self.nodes)

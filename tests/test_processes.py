@@ -32,7 +32,8 @@ def test_free_port_raises_an_error_when_no_file_can_be_opened() -> None:
 def test_only_a_node_without_possible_peers_skips_the_wait_for_them(monkeypatch) -> None:
     """Any other node could report ready before it has met its peers, and tests would fail by chance."""
     graces = []
-    monkeypatch.setattr(processes, "Forked", lambda *_, alone_grace_s, **__: graces.append(alone_grace_s))
+    grace = "cluster.engine.readiness.ALONE_GRACE_S"
+    monkeypatch.setattr(processes, "Forked", lambda *_, constants, **__: graces.append(constants.get(grace)))
     with cluster() as c:
         first = c.add().start()
         assert graces == [processes.ALONE_GRACE_S] * 2

@@ -6,7 +6,7 @@ from cluster.files.swarm import Swarm
 from tests.planted.bug import Bug, case
 from tests.sim import test_swarm
 
-SWARM_SEEDS = case(test_swarm.test_all_nodes_get_all_chunks_that_survive)
+SWARM_SEEDS = case(test_swarm.test_all_nodes_get_all_chunks_that_survive, test_swarm.SEEDS)
 
 
 def served_chunks_stay_unsent(patch: pytest.MonkeyPatch) -> None:

@@ -37,9 +37,12 @@ def test_every_promise_holds_whatever_the_seed_draws(first: int) -> None:
     check([seeds(seed) for seed in range(first, first + CHUNK)])
 
 
-def test_every_promise_holds_in_small_clusters() -> None:
+@pytest.mark.parametrize(
+    "numbers", [range(3), pytest.param(range(3, CHUNK), marks=pytest.mark.heavy)], ids=["first", "more"]
+)
+def test_every_promise_holds_in_small_clusters(numbers) -> None:
     """Small clusters have the same faults, and take a fraction of the time."""
-    check([run_seed(seed, Options(nodes=6)) for seed in range(CHUNK)])
+    check([run_seed(seed, Options(nodes=6)) for seed in numbers])
 
 
 def check(reports: list[Report]) -> None:

@@ -11,12 +11,13 @@ from pathlib import Path
 import pytest
 
 from cluster.files.routes import SETTLE_S
-from node.media.jobs import CLAIM_GRACE_S
 from tests.clips import clip, needs_ffmpeg
 from tests.dayfly.commands import Result, dayfly
 from tests.files import MIB, copy_on, noise, put, wait_state
 from tests.processes import Cluster, NodeProcess, cluster, free_port, wait_until
 from tests.videos import Gate, job_events, wait_video
+
+CLAIM_GRACE_S = 8.0
 
 
 def hub(c: Cluster, server: tuple[str, ...], **homes: tuple[str, ...]) -> list[NodeProcess]:
@@ -156,6 +157,7 @@ def test_a_long_video_is_encoded_once_by_a_home_that_can(tmp_path: Path) -> None
     gate, unable = Gate(tmp_path), ("--encoders", "0")
     gate.hold.touch()
     with cluster() as c:
+        c.constants["node.media.jobs.CLAIM_GRACE_S"] = CLAIM_GRACE_S
         server, a, b, laptop = hub(c, unable, a=unable, b=gate.options, laptop=gate.options)
         put(a, "film.mp4", clip("plain.mp4"))
         wait_video(a, "film.mp4", "encoding")

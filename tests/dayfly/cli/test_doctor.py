@@ -90,7 +90,12 @@ def test_multicast_is_tested_where_the_node_uses_it() -> None:
         node = c.add().wait_ready()
         found = dayfly("doctor", "--node", node.url, "--multicast", c.group).lines
         (multicast,) = [line["found"] for line in found if line["check"] == "multicast"]
-        assert [on for on in node.get("/v1/node")["announced_on"] if on not in multicast] == []
+        announced_on = node.get("/v1/node")["announced_on"]
+        if announced_on == ["127.0.0.1"]:
+            # This machine has no network. Doctor finds that worth a word only for a node with `--lan`.
+            assert "multicast reaches only loopback" in multicast
+        else:
+            assert [on for on in announced_on if on not in multicast] == []
 
 
 @pytest.mark.heavy
