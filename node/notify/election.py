@@ -18,6 +18,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.protocol.engine_io import Now
+from node.capacity import is_store_full
 from node.notify.context import ClusterState, NodeContext
 from node.notify.notification_log import Delivered, Ticket
 
@@ -85,7 +86,7 @@ class Election:
         also sends when the nodes before it have stalled, and this call starts the timer for that.
         """
         place = [ticket.node for ticket in self.line].index(self._context.node_id)
-        if place == 0 or not self._may_lack_records():
+        if place == 0 or not self._is_full():
             self.reset_stall()
             return place == 0
         self._stalled_s = min(self._stalled_s, now.s)
@@ -109,8 +110,8 @@ class Election:
     def is_wrong_about_store(self, own: Ticket, now: Now) -> bool:
         """Return whether the store has become full since `own` was taken, or has room again."""
         if own.is_full:
-            return not self._may_lack_records() and now.wall_ms > own.issued + FULL_TICKET_MS_MIN
-        return self._may_lack_records()
+            return not self._is_full() and now.wall_ms > own.issued + FULL_TICKET_MS_MIN
+        return self._is_full()
 
     def needs_renewal(self, own: Ticket, now: Now) -> bool:
         return now.wall_ms >= own.issued + self._context.ttl_ms // 2
@@ -119,7 +120,7 @@ class Election:
         """Return a ticket behind all others, also behind those of nodes whose clocks are ahead."""
         at = max([now.wall_ms, *(ticket.issued + 1 for ticket in self.tickets.values())])
         context = self._context
-        return Ticket(context.node_id, context.name, taken=at, issued=at, is_full=self._may_lack_records())
+        return Ticket(context.node_id, context.name, taken=at, issued=at, is_full=self._is_full())
 
     def renewed(self, own: Ticket, now: Now, last_success_ms: int) -> Ticket:
         """Return a ticket with the same place as `own`, and a new lifetime.
@@ -131,7 +132,6 @@ class Election:
             return replace(ticket, error="", test="")
         return ticket
 
-    def _may_lack_records(self) -> bool:
-        """Return whether the store is so near its limits that it may have refused a record from a peer."""
+    def _is_full(self) -> bool:
         held = self._context.store.statistics()
-        return held.records >= held.records_max or held.bytes >= held.bytes_max - held.bytes_max // 256
+        return is_store_full(held.records, held.records_max, held.bytes, held.bytes_max)
