@@ -21,7 +21,7 @@ class Reason(Enum):
     LATE_RECORD = "late-record", "a record arrived late, and another node may have sent it already"
     RATE_LIMITED = "rate-limited", "many messages were sent lately, so the next one follows after a gap"
     RETRY_AFTER = "retry-after", "the service has asked for a pause"
-    NOT_SENDER = "not-sender", "another node is the sender; run this there to see why it waits"
+    NOT_SENDER = "not-sender", "another node is the sender, and knows why it waits"
     SETTLING = "settling", "the sender has just changed, and waits to hear what the last one sent"
     BACKING_OFF = "backing-off", "the last request failed, and this node waits before it tries again"
     COMPARING = "comparing", "a link has changed, and this node first compares its records with its peers"

@@ -27,7 +27,7 @@ class MachineStatus(msgspec.Struct, frozen=True):
 
 
 class DestinationStatus(msgspec.Struct, frozen=True):
-    """A notification rule, whose `state` is `up` or `failing`. `url` has the scheme and the host, and is
+    """A destination, whose `state` is `up` or `failing`. `url` has the scheme and the host, and is
     empty unless the administrator asks. `waiting` counts the records that are not sent yet."""
 
     name: str

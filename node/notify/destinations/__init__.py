@@ -102,19 +102,22 @@ async def send(
 async def _post(
     rule: Rule, message: Message, cluster: str, ttl_ms: int, wall_ms: Callable[[], int], connect_s: float
 ) -> Failure | None:
+    """Send a message to a URL with one of `_OWN_SCHEMES`."""
+    # In `ntfy+https://…`, the service is `ntfy`. A webhook has none.
     scheme = _scheme(rule.url)
-    is_ntfy = scheme.startswith("ntfy+")
-    url = rule.url
-    if is_ntfy:
-        url = url[len("ntfy+") :]
+    service, _, protocol = scheme.rpartition("+")
+    url = protocol + rule.url[len(scheme) :]
+    read_bytes = 0
+    if service == "ntfy":
         # Each heartbeat must replace the one that waits. Two clusters may share a topic.
         series = f"\n{rule.name}" if rule.every_ms else message.sequence or message.id
         body, headers = ntfy.request(urlsplit(url), message, f"{cluster}\n{series}")
+        read_bytes = 16  # enough to tell a web page from ntfy's JSON
     else:
         body, headers = webhook.request(rule, message, ttl_ms, wall_ms())
     # Each endpoint has threads of its own, so a receiver that hangs holds up no other.
-    endpoint = Endpoint(url, READ_TIMEOUT_S, 1, wall_ms, _tls() if scheme.endswith("https") else None)
-    answer = await endpoint.post(body, headers, read_bytes=16 if is_ntfy else 0, connect_s=connect_s)
+    endpoint = Endpoint(url, READ_TIMEOUT_S, 1, wall_ms, _tls() if protocol == "https" else None)
+    answer = await endpoint.post(body, headers, read_bytes=read_bytes, connect_s=connect_s)
     if not answer.is_success:
         return _failure_of(rule, answer)
     if answer.body.lstrip().startswith(b"<"):

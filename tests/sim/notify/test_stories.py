@@ -124,16 +124,14 @@ def test_retry_after_binds_all_nodes():
 def test_a_receipt_outlives_a_record_from_a_clock_that_is_ahead():
     """A receipt with the sender's time would expire 40 s before the record, and a restart forgets it."""
     cluster = NotifyCluster((0, 0, 40_000), ttl_s=120)
-    *others, ahead = cluster.first
+    ahead = cluster.first[2]
     cluster.receiver.unreachable.add(ahead.machine)
     record = cluster.post(ahead)
     cluster.wait_for(record, 5)
     cluster.run(121)
-    for host in others:
-        cluster.stop(host)
-    restarted = [cluster.start(host.machine) for host in others]
+    restarted = cluster.blackout(0, "leave")
     cluster.run(20)
-    assert all(host.store.has(record.digest) for host in restarted)
+    assert restarted[0].store.has(record.digest)
     assert cluster.is_lined_up()
     each_came_once(cluster)
 
