@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from scripts.check_javascript import STATIC, TOOLS, UNCHECKED, check
+from scripts.check_javascript import STATIC, TOOLS, check
 from tests.foreign import need
 from tests.processes import ROOT
 
@@ -18,16 +18,15 @@ pytestmark = pytest.mark.heavy  # only .ci/install installs the tools
         ("new.js", 'export { Fead } from "./feed.js";', "TS2305"),
         ("sub/new.mjs", "export const title = document.titel;", "TS2551"),
         ("new.js", "export const same = (a, b) => a == b;", "eqeqeq"),
-        ("theme.js", "export const rewritten = true;", "theme.js is new, rewritten or gone"),
+        ("theme.js", "export const  spaced = true;", "Code style issues"),
     ],
 )
-def test_new_and_rewritten_modules_are_checked(tmp_path, capfd, name, code, fault):
-    need(TOOLS / "oxlint", TOOLS / "tsc")
-    for folder in ("api/dashboard", ".ci"):
-        shutil.copytree(ROOT / folder, tmp_path / folder)
-    (tmp_path / UNCHECKED).write_text((ROOT / UNCHECKED).read_text() + "theme.js\n")
+def test_every_module_is_checked(tmp_path, capfd, name, code, fault):
+    need(TOOLS / "prettier", TOOLS / "oxlint", TOOLS / "tsc")
+    shutil.copytree(ROOT / "api/dashboard", tmp_path / "api/dashboard")
     (tmp_path / STATIC / "sub").mkdir()
-    (tmp_path / STATIC / name).write_text(code)
-    passed, output = check(tmp_path), capfd.readouterr().out
+    (tmp_path / STATIC / name).write_text(code + "\n")
+    passed = check(tmp_path)
+    output = "".join(capfd.readouterr())
     assert passed == (fault is None), output
     assert (fault or "checked") in output

@@ -13,11 +13,22 @@ export function showPanels() {
   $("posting").hidden = $("files").hidden = !offers("post");
   $("cluster-nodes").hidden = $("cluster-switch").hidden = $("facts").hidden = !readsEverything();
   $("cluster-title").textContent = readsEverything() ? "Cluster" : "Node";
-  $("feed").hidden = $("topics").hidden = document.querySelector(".skip").hidden = isAccount || !session.read.length;
+  $("feed").hidden =
+    $("topics").hidden =
+    document.querySelector(".skip").hidden =
+      isAccount || !session.read.length;
   const [first] = session.post;
-  $("post-id").placeholder = first ? `Begins with ${visible(first)}, or is empty` : "The node makes one if this is empty";
-  const rights = [["read", "read"], ["post", "post"], ["retract", "retract"]].filter(([right]) => session[right].length);
-  $("access-own").textContent = session.kind ? `You may ${rights.map(([right, verb]) => `${verb} ${prefixWords(session[right])}`).join("; ") || "do nothing"}.` : "";
+  $("post-id").placeholder = first
+    ? `Begins with ${visible(first)}, or is empty`
+    : "The node makes one if this is empty";
+  const rights = [
+    ["read", "read"],
+    ["post", "post"],
+    ["retract", "retract"],
+  ].filter(([right]) => session[right].length);
+  $("access-own").textContent = session.kind
+    ? `You may ${rights.map(([right, verb]) => `${verb} ${prefixWords(session[right])}`).join("; ") || "do nothing"}.`
+    : "";
 }
 
 /** @param {object} access as in `/v1/node` */
@@ -31,7 +42,13 @@ export function showAccess(access) {
 }
 
 /** Return a sentence about this node, and a warning about the others. Pure. */
-export function accessWords({ reading, writing, open_peers: open = [], unknown_peers: unknown = [], anonymous = {} }) {
+export function accessWords({
+  reading,
+  writing,
+  open_peers: open = [],
+  unknown_peers: unknown = [],
+  anonymous = {},
+}) {
   const node = {
     "open open": "Anybody who reaches this node may read and post.",
     "open protected": "Anybody who reaches this node may read. Posting needs a token or password.",
@@ -39,7 +56,10 @@ export function accessWords({ reading, writing, open_peers: open = [], unknown_p
     "protected protected": "Reading and posting need a token on this node.",
   }[`${reading} ${writing}`];
   const names = (list) => list.map(visible).join(", ");
-  const warnings = [open.length && `Open without a token: ${names(open)}.`, unknown.length && `Not known to be closed: ${names(unknown)}.`];
+  const warnings = [
+    open.length && `Open without a token: ${names(open)}.`,
+    unknown.length && `Not known to be closed: ${names(unknown)}.`,
+  ];
   const shared = Object.entries(anonymous).filter(([, prefixes]) => prefixes.length);
   const except = shared.map(([right, prefixes]) => ` Anybody may ${right} ${names(prefixes)}.`).join("");
   return [(node ?? "") + except, warnings.filter(Boolean).join(" ")];

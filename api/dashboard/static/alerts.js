@@ -7,7 +7,13 @@ import { PRIORITIES, count, plural, priorityName, visible } from "./format.js";
 import { nameOf } from "./series.js";
 
 /** The lowest priority that alerts the user. */
-const CHOICES = { off: "Off", max: "Only priority max", high: "Priority high or max", default: "Priority default or higher", min: "All records" };
+const CHOICES = {
+  off: "Off",
+  max: "Only priority max",
+  high: "Priority high or max",
+  default: "Priority default or higher",
+  min: "All records",
+};
 const KEY = "dayfly.alerts";
 /** Many records at once cause one notification and one sound. */
 const GATHER_MS = 500;
@@ -32,7 +38,10 @@ export class Alerts {
     this.gathered = [];
     [this.notify, this.sound] = [$("alerts-notify"), $("alerts-sound")];
     const saved = load();
-    for (const [select, value] of [[this.notify, permitted() ? saved.notify : "off"], [this.sound, saved.sound]]) {
+    for (const [select, value] of [
+      [this.notify, permitted() ? saved.notify : "off"],
+      [this.sound, saved.sound],
+    ]) {
       select.append(...Object.entries(CHOICES).map(([choice, words]) => new Option(words, choice)));
       select.value = Object.hasOwn(CHOICES, value) ? value : "off";
     }
@@ -71,7 +80,13 @@ export class Alerts {
       const { raw, attributes: { title = nameOf(record), priority: sent } = {} } = record;
       const priority = priorityName(sent) ?? "default";
       if (![this.notify, this.sound].some((select) => wants(select, priority))) continue;
-      this.gathered.push({ priority, title: visible(emojiOf(record.attributes?.tags) + title), text: visible((manifestIn(record)?.message || (manifestIn(record)?.name ?? raw)).slice(0, TEXT_CHARS)) });
+      this.gathered.push({
+        priority,
+        title: visible(emojiOf(record.attributes?.tags) + title),
+        text: visible(
+          (manifestIn(record)?.message || (manifestIn(record)?.name ?? raw)).slice(0, TEXT_CHARS),
+        ),
+      });
       this.timer ??= setTimeout(() => this.#tell(), GATHER_MS);
     }
     this.#title();
@@ -82,8 +97,17 @@ export class Alerts {
     const gathered = this.gathered.splice(0);
     const shown = gathered.filter(({ priority }) => wants(this.notify, priority));
     if (shown.length === 1) show(shown[0].title, shown[0].text);
-    else if (shown.length) show(plural(shown.length, "new record"), shown.slice(-3).map(({ title }) => title).join("\n"));
-    const heard = gathered.filter(({ priority }) => wants(this.sound, priority)).map(({ priority }) => rank(priority));
+    else if (shown.length)
+      show(
+        plural(shown.length, "new record"),
+        shown
+          .slice(-3)
+          .map(({ title }) => title)
+          .join("\n"),
+      );
+    const heard = gathered
+      .filter(({ priority }) => wants(this.sound, priority))
+      .map(({ priority }) => rank(priority));
     if (heard.length) play(PRIORITIES[heard.reduce((a, b) => Math.max(a, b))]);
   }
 
@@ -91,7 +115,9 @@ export class Alerts {
   async #permit() {
     if (this.notify.value === "off") return;
     if (!obstacle()) await Notification.requestPermission();
-    const why = permitted() ? show("Dayfly", "New records will be announced like this.") : obstacle() || "You have not allowed notifications.";
+    const why = permitted()
+      ? show("Dayfly", "New records will be announced like this.")
+      : obstacle() || "You have not allowed notifications.";
     $("alerts-why").textContent = why;
     if (why) this.notify.value = "off";
     this.#button();
@@ -114,9 +140,11 @@ const permitted = () => isSecureContext && globalThis.Notification?.permission =
 
 /** Return why the browser does not even ask the user, or an empty text. */
 function obstacle() {
-  if (!isSecureContext) return "Your browser forbids notifications here, because this page came from another computer without HTTPS. Start the node with --http-cert.";
+  if (!isSecureContext)
+    return "Your browser forbids notifications here, because this page came from another computer without HTTPS. Start the node with --http-cert.";
   if (!("Notification" in globalThis)) return "This browser has no notifications for web pages.";
-  if (Notification.permission === "denied") return "Notifications from this page are blocked. Allow them in the settings of your browser.";
+  if (Notification.permission === "denied")
+    return "Notifications from this page are blocked. Allow them in the settings of your browser.";
   return "";
 }
 
@@ -129,7 +157,8 @@ function show(title, body) {
       shown.close();
     };
     return "";
-  } catch { // Chrome on Android
+  } catch {
+    // Chrome on Android
     return "This browser shows notifications only for installed apps.";
   }
 }
@@ -140,7 +169,11 @@ function play(priority) {
   if (!navigator.userActivation?.hasBeenActive) return; // browsers allow sound only after a click or a key
   audio ??= new AudioContext();
   TONES[priority].forEach((pitch, number) => {
-    const [tone, volume, start] = [audio.createOscillator(), audio.createGain(), audio.currentTime + number * TONE_S];
+    const [tone, volume, start] = [
+      audio.createOscillator(),
+      audio.createGain(),
+      audio.currentTime + number * TONE_S,
+    ];
     tone.frequency.value = pitch;
     volume.gain.setValueAtTime(0.2, start);
     volume.gain.exponentialRampToValueAtTime(0.001, start + TONE_S);
@@ -153,7 +186,8 @@ function play(priority) {
 function load() {
   try {
     return JSON.parse(localStorage.getItem(KEY)) ?? {};
-  } catch { /* nothing is stored, or this browser stores nothing */
+  } catch {
+    /* nothing is stored, or this browser stores nothing */
     return {};
   }
 }
@@ -161,5 +195,7 @@ function load() {
 function save(choices) {
   try {
     localStorage.setItem(KEY, JSON.stringify(choices));
-  } catch { /* then the choice is lost on reload */ }
+  } catch {
+    /* then the choice is lost on reload */
+  }
 }

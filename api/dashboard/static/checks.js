@@ -2,19 +2,40 @@
 
 import { clock, visible } from "./format.js";
 import { put, refocus } from "./list.js";
-import { element } from "./login.js";
+import { element } from "./dom.js";
 import { offers, send } from "./session.js";
 
 const RESULTS = 10;
-const LENGTHS = { "1h": "1 hour", "4h": "4 hours", "12h": "12 hours", "1d": "1 day", "3d": "3 days", "7d": "1 week", "30d": "30 days" };
+const LENGTHS = {
+  "1h": "1 hour",
+  "4h": "4 hours",
+  "12h": "12 hours",
+  "1d": "1 day",
+  "3d": "3 days",
+  "7d": "1 week",
+  "30d": "30 days",
+};
 /** The node itself waits some seconds for the other nodes. */
 const TIMEOUT_MS = 20_000;
 
 /** `risk` is what a node may do that has not confirmed. An action without `about` needs no confirmation. */
 const ACTIONS = {
-  Pause: { method: "PUT", route: "pauses", done: "Paused", risk: "ring", about: "No node rings for it meanwhile. Reports still count." },
+  Pause: {
+    method: "PUT",
+    route: "pauses",
+    done: "Paused",
+    risk: "ring",
+    about: "No node rings for it meanwhile. Reports still count.",
+  },
   Resume: { method: "DELETE", route: "pauses", done: "Resumed", risk: "hold back its alarms", about: "" },
-  End: { method: "DELETE", route: "series", done: "Ended", risk: "ring", about: "All nodes delete the check, its results and the values of this name. A job that still runs “dayfly expect” defines it again." },
+  End: {
+    method: "DELETE",
+    route: "series",
+    done: "Ended",
+    risk: "ring",
+    about:
+      "All nodes delete the check, its results and the values of this name. A job that still runs “dayfly expect” defines it again.",
+  },
 };
 
 /** Return the `extend` of the list in `panel`. `refresh` is called after each request. */
@@ -22,14 +43,26 @@ export function checkControls(panel, refresh) {
   const dialog = new ActionDialog(panel, refresh);
   return (row, check, now) => {
     if (!row.querySelector(".strip")) {
-      const button = () => element("button", { type: "button", className: "quiet", onclick: ({ target }) => dialog.open(target.textContent, check.name) });
-      row.append(element("span", { className: "strip", role: "img" }), element("span", { className: "actions" }, button(), button()));
+      const button = () =>
+        element("button", {
+          type: "button",
+          className: "quiet",
+          onclick: ({ target }) => dialog.open(target.textContent, check.name),
+        });
+      row.append(
+        element("span", { className: "strip", role: "img" }),
+        element("span", { className: "actions" }, button(), button()),
+      );
     }
     drawStrip(row.querySelector(".strip"), check.results, now);
     const actions = row.lastChild;
     actions.hidden = !offers("retract", check.name);
     [check.state === "paused" ? "Resume" : "Pause", "End"].forEach((verb, at) => {
-      if (actions.children[at].textContent !== verb) Object.assign(actions.children[at], { textContent: verb, ariaLabel: `${verb} ${visible(check.name)}` });
+      if (actions.children[at].textContent !== verb)
+        Object.assign(actions.children[at], {
+          textContent: verb,
+          ariaLabel: `${verb} ${visible(check.name)}`,
+        });
     });
   };
 }
@@ -40,7 +73,12 @@ function drawStrip(strip, results, now) {
   strip.dataset.key = key;
   strip.ariaLabel = `Last results, oldest first: ${results.map(({ result }) => result).join(", ") || "none"}`;
   const unused = Array.from({ length: RESULTS - results.length }, () => element("i"));
-  strip.replaceChildren(...unused, ...results.map(({ result, time_stamp: at }) => element("i", { className: result, title: `${result}, ${clock(at, now)}` })));
+  strip.replaceChildren(
+    ...unused,
+    ...results.map(({ result, time_stamp: at }) =>
+      element("i", { className: result, title: `${result}, ${clock(at, now)}` }),
+    ),
+  );
 }
 
 /** A refusal or a missing confirmation stays in the dialog until the user closes it, because the row may be gone by then. */
@@ -51,13 +89,30 @@ class ActionDialog {
     this.title = element("h2", { id: "check-action-title" });
     this.name = element("p", { id: "check-action-name" });
     this.about = element("p", { id: "check-action-about" });
-    this.length = element("select", {}, ...Object.entries(LENGTHS).map(([value, words]) => new Option(words, value)));
+    this.length = element(
+      "select",
+      {},
+      ...Object.entries(LENGTHS).map(([value, words]) => new Option(words, value)),
+    );
     this.label = element("label", {}, "For", this.length);
     this.result = element("p", { className: "result", role: "alert" });
-    this.cancel = element("button", { type: "button", className: "quiet", onclick: () => this.dialog.close() });
+    this.cancel = element("button", {
+      type: "button",
+      className: "quiet",
+      onclick: () => this.dialog.close(),
+    });
     this.confirm = element("button", { className: "strong" });
     this.says = element("p", { className: "hidden", role: "status" });
-    const form = element("form", { method: "dialog" }, this.title, this.name, this.about, this.label, this.result, element("div", { className: "line" }, this.cancel, this.confirm));
+    const form = element(
+      "form",
+      { method: "dialog" },
+      this.title,
+      this.name,
+      this.about,
+      this.label,
+      this.result,
+      element("div", { className: "line" }, this.cancel, this.confirm),
+    );
     form.addEventListener("submit", (event) => {
       event.preventDefault();
       this.#run(this.job);
@@ -65,7 +120,10 @@ class ActionDialog {
     this.dialog = element("dialog", { id: "check-action" }, form);
     this.dialog.setAttribute("aria-labelledby", this.title.id);
     this.dialog.setAttribute("aria-describedby", `${this.name.id} ${this.about.id}`);
-    this.dialog.addEventListener("close", () => panel.contains(document.activeElement) || this.dialog.open || refocus(panel));
+    this.dialog.addEventListener(
+      "close",
+      () => panel.contains(document.activeElement) || this.dialog.open || refocus(panel),
+    );
     document.body.append(this.dialog, this.says);
   }
 
@@ -78,7 +136,10 @@ class ActionDialog {
 
   /** With a `kind`, the dialog shows an outcome, and can only be closed. */
   #show({ verb, name }, kind = "", outcome = "") {
-    const prefix = verb === "Pause" && name.endsWith("/") ? " This name is a prefix, so the pause covers all names under it." : "";
+    const prefix =
+      verb === "Pause" && name.endsWith("/")
+        ? " This name is a prefix, so the pause covers all names under it."
+        : "";
     put(this.title, kind ? `${verb} a check` : `${verb} this check?`);
     put(this.name, visible(name));
     put(this.about, ACTIONS[verb].about + prefix);
@@ -111,7 +172,8 @@ class ActionDialog {
 async function request(verb, name, length) {
   const { method, route, done, risk } = ACTIONS[verb];
   // A browser resolves these two in a path, even if they are percent-encoded.
-  if (name === "." || name === "..") return ["bad", "A browser cannot send this name. Use the dayfly command."];
+  if (name === "." || name === "..")
+    return ["bad", "A browser cannot send this name. Use the dayfly command."];
   const path = `/v1/${route}/${encodeURIComponent(name)}${verb === "Pause" ? `?for=${length}` : ""}`;
   const limit = new AbortController();
   const timer = setTimeout(() => limit.abort(), TIMEOUT_MS);
@@ -121,7 +183,10 @@ async function request(verb, name, length) {
     const { answer, receipt } = sent;
     if (!answer.ok) return ["bad", `Refused: ${receipt.detail ?? `status ${answer.status}`}`];
     if (!receipt.unconfirmed?.length) return ["good", `${done} ${name}`];
-    return ["partial", `${done} here, but not confirmed by ${receipt.unconfirmed.join(", ")}, which may still ${risk}.`];
+    return [
+      "partial",
+      `${done} here, but not confirmed by ${receipt.unconfirmed.join(", ")}, which may still ${risk}.`,
+    ];
   } catch {
     return ["bad", "The node did not answer, so the check may or may not have changed. Try again."];
   }

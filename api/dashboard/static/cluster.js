@@ -7,19 +7,32 @@ import { stateWords } from "./states.js";
 const $ = (id) => document.getElementById(id);
 const ms = (value) => (value === null || value === undefined ? "–" : `${value.toFixed(1)} ms`);
 const same = (value) => (value === true ? "yes" : value === false ? "no" : "–");
-const watched = ({ member, down_after_s: s }) => (member && s ? `yes, down after ${duration(s * 1000)}` : member ? "no" : "");
+const watched = ({ member, down_after_s: s }) =>
+  member && s ? `yes, down after ${duration(s * 1000)}` : member ? "no" : "";
 
 /** The command that forgets a departed node. Its id stands in for a name that a shell or the command would misread. */
 function forget({ state, id, name }) {
-  return id && (state === "lost" || state === "stopped") ? `dayfly forget ${/^\w[\w.-]*$/.test(name) ? name : id}` : "";
+  return id && (state === "lost" || state === "stopped")
+    ? `dayfly forget ${/^\w[\w.-]*$/.test(name) ? name : id}`
+    : "";
 }
 
 const COLUMNS = [
   { title: "Node", of: (node) => node.name, text: (node) => node.name },
   { title: "State", of: (node) => node.state, text: (node) => stateWords(node) },
   { title: "Round trip", of: (node) => node.rtt_ms ?? -1, text: (node) => ms(node.rtt_ms), number: true },
-  { title: "Clock", of: (node) => node.offset_ms ?? 0, text: (node) => (node.offset_ms == null ? "–" : `${node.offset_ms} ms`), number: true },
-  { title: "Stored", of: (node) => node.records ?? -1, text: (node) => (node.records == null ? "–" : count(node.records)), number: true },
+  {
+    title: "Clock",
+    of: (node) => node.offset_ms ?? 0,
+    text: (node) => (node.offset_ms == null ? "–" : `${node.offset_ms} ms`),
+    number: true,
+  },
+  {
+    title: "Stored",
+    of: (node) => node.records ?? -1,
+    text: (node) => (node.records == null ? "–" : count(node.records)),
+    number: true,
+  },
   { title: "In sync", of: (node) => same(node.in_sync), text: (node) => same(node.in_sync) },
   { title: "Address", of: (node) => node.address, text: (node) => node.address },
 ];
@@ -45,7 +58,9 @@ export class Cluster {
 
   /** Show the addresses of nodes on this network that this node cannot join. */
   others(addresses) {
-    const text = addresses.length ? `Also on this network, but with another key or cluster name: ${addresses.join(", ")}` : "";
+    const text = addresses.length
+      ? `Also on this network, but with another key or cluster name: ${addresses.join(", ")}`
+      : "";
     if ($("other-clusters").textContent !== text) $("other-clusters").textContent = text;
   }
 
@@ -77,7 +92,10 @@ export class Cluster {
       ["Address for nodes", node.address],
       ["Address for clients", node.http],
       ["Round trip", node.rtt_ms == null ? "" : ms(node.rtt_ms)],
-      ["Clock difference", node.offset_ms == null ? "" : `${node.offset_ms > 0 ? "+" : ""}${node.offset_ms} ms`],
+      [
+        "Clock difference",
+        node.offset_ms == null ? "" : `${node.offset_ms > 0 ? "+" : ""}${node.offset_ms} ms`,
+      ],
       ["Stored", node.records == null ? "" : `${count(node.records)}, with older values and hidden records`],
       ["Same records as here", node.state === "self" || node.in_sync == null ? "" : same(node.in_sync)],
       ["Last in sync", node.synced_s == null ? "" : `${measured(node.synced_s * 1000)} ago`],
@@ -125,11 +143,13 @@ export class Cluster {
       ...nodes.map((node) => {
         const row = element("tr", "");
         row.dataset.state = node.state;
-        row.append(...COLUMNS.map(({ text, number }) => {
-          const cell = element("td", text(node));
-          cell.classList.toggle("number", Boolean(number));
-          return cell;
-        }));
+        row.append(
+          ...COLUMNS.map(({ text, number }) => {
+            const cell = element("td", text(node));
+            cell.classList.toggle("number", Boolean(number));
+            return cell;
+          }),
+        );
         return row;
       }),
     );

@@ -46,7 +46,10 @@ export function textToCopy(record, file) {
 }
 
 async function fetchText({ id, digest }) {
-  const answer = await fetch(`/v1/records/${encodeURIComponent(id)}`, { headers: PAGE, signal: AbortSignal.timeout(FETCH_MS) });
+  const answer = await fetch(`/v1/records/${encodeURIComponent(id)}`, {
+    headers: PAGE,
+    signal: AbortSignal.timeout(FETCH_MS),
+  });
   const record = await answer.json();
   if (!answer.ok || record.digest !== digest) throw new Error("the record is gone");
   return record.raw;
@@ -64,7 +67,11 @@ async function write(text, button) {
 function writeByCommand(text, button) {
   const focused = document.activeElement;
   // Safari copies only if something is selected. The field stands beside the button, because a dialog makes the rest inert.
-  const field = Object.assign(document.createElement("textarea"), { className: "copy-field", readOnly: true, value: " " });
+  const field = Object.assign(document.createElement("textarea"), {
+    className: "copy-field",
+    readOnly: true,
+    value: " ",
+  });
   let isWritten = false;
   const fill = (event) => {
     event.clipboardData.setData("text/plain", text); // the field's own value would lose carriage returns

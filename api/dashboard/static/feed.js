@@ -161,7 +161,8 @@ export class Feed {
 
   #forget(entry) {
     this.byDigest.delete(entry.record.digest);
-    for (const entries of [this.newest, this.shown]) if (entries.get(entry.name) === entry) entries.delete(entry.name);
+    for (const entries of [this.newest, this.shown])
+      if (entries.get(entry.name) === entry) entries.delete(entry.name);
   }
 
   /** Empty the list, and load the newest records that match. */
@@ -187,7 +188,13 @@ export class Feed {
     this.#count();
     let why = "";
     try {
-      const query = new URLSearchParams({ before: this.older, limit: PAGE, prefix: this.prefix, search: this.search, newest: this.search ? 0 : 1 });
+      const query = new URLSearchParams({
+        before: this.older,
+        limit: PAGE,
+        prefix: this.prefix,
+        search: this.search,
+        newest: this.search ? 0 : 1,
+      });
       const answer = await fetch(`/v1/records?${query}`, { headers: FROM_PAGE, signal: request.signal });
       const page = await answer.json();
       if (this.request !== request) return; // the list was loaded again meanwhile
@@ -201,7 +208,9 @@ export class Feed {
     $("feed-end").textContent = why;
     if (why) return;
     this.loaded = true;
-    if (first && (this.prefix || this.search)) $("feed-says").textContent = `${this.older ? "More than " : ""}${plural(this.entries.length, "record")} found`;
+    if (first && (this.prefix || this.search))
+      $("feed-says").textContent =
+        `${this.older ? "More than " : ""}${plural(this.entries.length, "record")} found`;
     this.#watchEnd();
   }
 
@@ -211,12 +220,16 @@ export class Feed {
     this.onRecords(values);
     const now = this.node.now();
     for (const record of values) {
-      const known = this.byDigest.has(record.digest) || this.gone.has(record.digest) || this.gone.has(record.id);
-      if (!known && record.expires_at > now && !this.#isOutdated(record)) this.#insert(this.#entry(record, null), this.entries.length);
+      const known =
+        this.byDigest.has(record.digest) || this.gone.has(record.digest) || this.gone.has(record.id);
+      if (!known && record.expires_at > now && !this.#isOutdated(record))
+        this.#insert(this.#entry(record, null), this.entries.length);
     }
     const full = this.entries.length >= SCROLLED_ROWS_MAX;
     this.older = more && !full ? next : null;
-    return more && full ? `The list shows ${count(SCROLLED_ROWS_MAX)} records at most. Search to find older ones.` : "";
+    return more && full
+      ? `The list shows ${count(SCROLLED_ROWS_MAX)} records at most. Search to find older ones.`
+      : "";
   }
 
   /** Load older records if the end of the list is on the screen, and whenever it comes there. */
@@ -317,7 +330,10 @@ export class Feed {
     const searching = Boolean(this.request) && !shown;
     $("feed-count").textContent = searching ? "Searching …" : `${count(shown)} shown`;
     $("feed-empty").hidden = searching || shown > 0;
-    $("feed-empty").textContent = this.search || this.prefix ? "No record matches." : "No records yet. Post one, and it appears on every node.";
+    $("feed-empty").textContent =
+      this.search || this.prefix
+        ? "No record matches."
+        : "No records yet. Post one, and it appears on every node.";
     $("feed-older").hidden = this.older === null || this.older === "now";
     $("feed-new").hidden = held === 0;
     $("feed-new").textContent = `${held > ROWS_MAX ? `${ROWS_MAX}+` : count(held)} new`;

@@ -16,8 +16,11 @@ export function manifestIn({ raw, attributes }) {
   try {
     const { name, size, type, message, markdown } = JSON.parse(raw);
     const text = typeof message === "string" ? message : "";
-    return typeof name === "string" && typeof type === "string" && Number.isInteger(size) ? { name, size, type, message: text, markdown: markdown === true } : null;
-  } catch { // anybody can give a record this type
+    return typeof name === "string" && typeof type === "string" && Number.isInteger(size)
+      ? { name, size, type, message: text, markdown: markdown === true }
+      : null;
+  } catch {
+    // anybody can give a record this type
     return null;
   }
 }
@@ -28,9 +31,15 @@ export function fileView(id, file) {
     make("a", { href: filePath(id), download: "", textContent: visible(file.name) }),
     make("span", { className: "muted", textContent: ` · ${bytes(file.size)} · ${visible(file.type)}` }),
   );
-  if (file.type.startsWith("video/")) view.append(" · ", make("a", { href: `/play/${encodeURIComponent(id)}?exact=1`, textContent: "Open the player" }));
+  if (file.type.startsWith("video/"))
+    view.append(
+      " · ",
+      make("a", { href: `/play/${encodeURIComponent(id)}?exact=1`, textContent: "Open the player" }),
+    );
   const shown = preview(filePath(id), file);
-  shown?.addEventListener("error", () => shown.replaceWith(make("p", { className: "muted", textContent: "This file cannot be shown here." })));
+  shown?.addEventListener("error", () =>
+    shown.replaceWith(make("p", { className: "muted", textContent: "This file cannot be shown here." })),
+  );
   if (shown) view.append(shown);
   return view;
 }
@@ -39,15 +48,20 @@ export function fileView(id, file) {
 export function linkView({ attach = "", filename = "" } = {}) {
   if (!/^https?:\/\//i.test(attach)) return null;
   const view = make("div", { className: "file" });
-  view.append(make("a", { href: attach, target: "_blank", rel: "noopener noreferrer", textContent: visible(attach) }));
+  view.append(
+    make("a", { href: attach, target: "_blank", rel: "noopener noreferrer", textContent: visible(attach) }),
+  );
   if (filename) view.append(make("span", { className: "muted", textContent: ` · ${visible(filename)}` }));
   return view;
 }
 
 function preview(src, { name, size, type }) {
-  if (PICTURES.test(type) && size <= PICTURE_BYTES_MAX) return make("img", { loading: "lazy", draggable: false, alt: `Preview of ${visible(name)}`, src });
+  if (PICTURES.test(type) && size <= PICTURE_BYTES_MAX)
+    return make("img", { loading: "lazy", draggable: false, alt: `Preview of ${visible(name)}`, src });
   const [kind] = type.split("/");
-  return kind === "audio" || kind === "video" ? make(kind, { controls: true, preload: "none", ariaLabel: visible(name), src }) : null;
+  return kind === "audio" || kind === "video"
+    ? make(kind, { controls: true, preload: "none", ariaLabel: visible(name), src })
+    : null;
 }
 
 const make = (name, properties) => Object.assign(document.createElement(name), properties);

@@ -12,7 +12,8 @@ const FILE_COST_BYTES = 256 * 1024;
 const REASONS_MAX = 200;
 /** Mirrors `path_parts` in dayfly/cli/folders/saving.py. */
 const UNSAVABLE = /^[A-Za-z]:|[\p{Cc}\p{Bidi_Control}\u2028\u2029]/u;
-const LINKS = "Browsers may leave out or follow symbolic links without saying so. “dayfly send” reports them.";
+const LINKS =
+  "Browsers may leave out or follow symbolic links without saying so. “dayfly send” reports them.";
 
 const make = (name, properties) => Object.assign(document.createElement(name), properties);
 const weight = (entries) => entries.reduce((sum, { file }) => sum + file.size + FILE_COST_BYTES, 0);
@@ -39,7 +40,12 @@ export class FolderView extends TransferView {
     this.#list(left);
     if (!sent.length) {
       this.bars([]);
-      this.say("bad", files.length ? `None of ${plural(files.length, "file")} was sent.` : "The folder has no files that can be sent.");
+      this.say(
+        "bad",
+        files.length
+          ? `None of ${plural(files.length, "file")} was sent.`
+          : "The folder has no files that can be sent.",
+      );
     } else {
       this.#report(sent, files.length, left.length);
     }
@@ -57,14 +63,24 @@ export class FolderView extends TransferView {
     let [done, ended] = [0, ""];
     for (const entry of files) {
       if (signal.aborted) ended = "Cancelled.";
-      entry.why = ended || (UNSAVABLE.test(entry.path) ? "A path with a control character or a drive cannot be saved elsewhere." : "");
+      entry.why =
+        ended ||
+        (UNSAVABLE.test(entry.path)
+          ? "A path with a control character or a drive cannot be saved elsewhere."
+          : "");
       if (entry.why) continue;
       try {
-        entry.id = await upload(entry.file, () => this.#nameOf(entry.path), signal, (sent) => this.progress((done + sent) / all));
+        entry.id = await upload(
+          entry.file,
+          () => this.#nameOf(entry.path),
+          signal,
+          (sent) => this.progress((done + sent) / all),
+        );
         this.progress((done += weight([entry])) / all);
       } catch (error) {
         if (error instanceof Refusal) entry.why = error.message;
-        else entry.why = `${signal.aborted ? "Cancelled" : "The node did not answer"}, so this may or may not be stored.`;
+        else
+          entry.why = `${signal.aborted ? "Cancelled" : "The node did not answer"}, so this may or may not be stored.`;
         if (error.cause === NO_LOGIN) ended = error.message;
         else if (!(error instanceof Refusal)) ended = "The node did not answer. Send the folder again.";
       }
@@ -77,16 +93,22 @@ export class FolderView extends TransferView {
 
   async #report(sent, files, left) {
     const place = this.#nameOf("");
-    const amount = sent.length < files ? `${count(sent.length)} of ${plural(files, "file")}` : plural(files, "file");
+    const amount =
+      sent.length < files ? `${count(sent.length)} of ${plural(files, "file")}` : plural(files, "file");
     const what = `${amount} (${bytes(sent.reduce((sum, { file }) => sum + file.size, 0))})${place === `${this.folder.name}/` ? "" : ` under ${place}`}`;
-    const say = (kind, where) => this.say(left ? "partial" : kind, `${what} ${where}.${left ? ` ${count(left)} not sent:` : ""}`);
+    const say = (kind, where) =>
+      this.say(left ? "partial" : kind, `${what} ${where}.${left ? ` ${count(left)} not sent:` : ""}`);
     if (this.stop.signal.aborted || !may("read", place)) return say("good", "stored on this node");
     say("", "stored on this node, and on the way to the others");
     let least = Infinity;
     for (const { id, path } of sent) {
       const end = await this.follow(id, ({ ok, of, isStuck }) => {
         if (ok === of) least = Math.min(least, of);
-        else if (isStuck) say("partial", `stored on this node. ${path} is on only ${ok}/${plural(of, "node")}: a node has no room, or is blocked`);
+        else if (isStuck)
+          say(
+            "partial",
+            `stored on this node. ${path} is on only ${ok}/${plural(of, "node")}: a node has no room, or is blocked`,
+          );
       });
       if (end === "gone") say("partial", `sent, but ${path} has expired, or was retracted`);
       if (end !== "everywhere") return;
@@ -102,8 +124,15 @@ export class FolderView extends TransferView {
       reasons.get(reason).push(visible(path).replaceAll("\n", "\u240a"));
     }
     const list = make("dl");
-    for (const [why, paths] of reasons) list.append(make("dt", { textContent: visible(why) }), make("dd", { textContent: paths.join("\n") }));
-    const box = make("div", { className: "left-out", tabIndex: 0, role: "group", ariaLabel: `Not sent from ${this.name}`, hidden: !left.length });
+    for (const [why, paths] of reasons)
+      list.append(make("dt", { textContent: visible(why) }), make("dd", { textContent: paths.join("\n") }));
+    const box = make("div", {
+      className: "left-out",
+      tabIndex: 0,
+      role: "group",
+      ariaLabel: `Not sent from ${this.name}`,
+      hidden: !left.length,
+    });
     box.append(list);
     this.element.append(box, make("p", { className: "muted note", textContent: LINKS }));
   }

@@ -4,7 +4,8 @@
 export function duration(ms) {
   const s = Math.max(0, Math.ceil(ms / 1000));
   if (s < 60) return `${s} s`;
-  if (s < 3600) return s < 600 && s % 60 ? `${Math.floor(s / 60)} min ${s % 60} s` : `${Math.floor(s / 60)} min`;
+  if (s < 3600)
+    return s < 600 && s % 60 ? `${Math.floor(s / 60)} min ${s % 60} s` : `${Math.floor(s / 60)} min`;
   if (s >= 2 * 86_400) return `${Math.floor(s / 86_400)} d ${Math.floor((s % 86_400) / 3600)} h`;
   const minutes = Math.floor((s % 3600) / 60);
   return minutes ? `${Math.floor(s / 3600)} h ${minutes} min` : `${Math.floor(s / 3600)} h`;
@@ -31,7 +32,9 @@ export const PRIORITIES = ["min", "low", "default", "high", "max"];
 /** Return one of PRIORITIES for a priority as it was sent, or undefined. Mirrors node/inputs/priority.py. */
 export function priorityName(sent = "default") {
   const word = sent.trim().toLowerCase();
-  return word === "urgent" ? "max" : PRIORITIES.find((name, index) => word === name || word === String(index + 1));
+  return word === "urgent"
+    ? "max"
+    : PRIORITIES.find((name, index) => word === name || word === String(index + 1));
 }
 
 export const count = (n) => n.toLocaleString("en");
@@ -41,8 +44,15 @@ export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
 
 /** What the numbers of a receipt leave out, as sentences to append. `risk` is what a lost node may do. */
 export function caveats({ ok, of, isolated, lost = [] }, risk) {
-  const later = isolated ? " This node should have peers and has none." : ok < of ? " The other nodes will follow." : "";
-  return later + (lost.length ? ` ${visible(lost.join(", "))} ${lost.length === 1 ? "is" : "are"} lost, and ${risk}.` : "");
+  const later = isolated
+    ? " This node should have peers and has none."
+    : ok < of
+      ? " The other nodes will follow."
+      : "";
+  return (
+    later +
+    (lost.length ? ` ${visible(lost.join(", "))} ${lost.length === 1 ? "is" : "are"} lost, and ${risk}.` : "")
+  );
 }
 
 export function bytes(n) {
@@ -74,7 +84,9 @@ export function payload(raw, form) {
     try {
       JSON.parse(raw);
       return visible(indented(raw));
-    } catch { /* this is not JSON: show it as text */ }
+    } catch {
+      /* this is not JSON: show it as text */
+    }
   }
   return visible(raw);
 }
@@ -105,7 +117,9 @@ function hexDump(raw) {
   for (let at = 0; at < data.length; at += 16) {
     const part = data.subarray(at, at + 16);
     const hex = Array.from(part, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
-    const text = Array.from(part, (byte) => (byte > 31 && byte < 127 ? String.fromCharCode(byte) : "·")).join("");
+    const text = Array.from(part, (byte) => (byte > 31 && byte < 127 ? String.fromCharCode(byte) : "·")).join(
+      "",
+    );
     lines.push(`${at.toString(16).padStart(6, "0")}  ${hex.padEnd(47)}  ${text}`);
   }
   return lines.join("\n");

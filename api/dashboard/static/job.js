@@ -11,7 +11,9 @@ export function jobWords({ state, node = "", left_s: leftS, qualities = [], deta
   const words = {
     waiting: "Waiting for a node to encode it.",
     encoding: `Encoding on ${visible(node)}${leftS ? `, about ${duration(leftS * 1000)} left` : ""}.`,
-    ready: qualities.length ? `Ready: ${qualities.map(qualityName).join(" and ")}.` : "Ready. It has only sound.",
+    ready: qualities.length
+      ? `Ready: ${qualities.map(qualityName).join(" and ")}.`
+      : "Ready. It has only sound.",
     dead: "Encoding has failed.",
     cancelled: "Encoding was cancelled.",
     off: "This cluster encodes no videos.",

@@ -11,7 +11,13 @@ const PAGE = 1000;
 const NAMES_MAX = 10_000;
 
 function describe({ plan }, now) {
-  return [plan.due_at <= now ? `due since ${clock(plan.due_at, now)}` : `will be posted in ${duration(plan.due_at - now)}`, "", plan.raw];
+  return [
+    plan.due_at <= now
+      ? `due since ${clock(plan.due_at, now)}`
+      : `will be posted in ${duration(plan.due_at - now)}`,
+    "",
+    plan.raw,
+  ];
 }
 
 export class Later {
@@ -35,14 +41,18 @@ export class Later {
     try {
       let page;
       do {
-        page = await ask(`/v1/series?${new URLSearchParams({ waiting: "1", brief: "1", limit: String(PAGE), after: all.at(-1)?.name ?? "" })}`);
+        page = await ask(
+          `/v1/series?${new URLSearchParams({ waiting: "1", brief: "1", limit: String(PAGE), after: all.at(-1)?.name ?? "" })}`,
+        );
         all.push(...page.series);
       } while (page.more && page.series.length && all.length < NAMES_MAX);
       this.entries = all
         .filter((entry) => !entry.check && entry.plan)
         .map(({ name, plan }) => ({ name, plan, state: "waiting" }))
         .sort((a, b) => a.plan.due_at - b.plan.due_at);
-      this.doubt = page.more ? `Only the first ${count(all.length)} names are listed: dayfly list --waiting` : "";
+      this.doubt = page.more
+        ? `Only the first ${count(all.length)} names are listed: dayfly list --waiting`
+        : "";
     } catch {
       this.doubt = "No answer from this node, so this list may be out of date.";
     }

@@ -17,7 +17,10 @@ const $ = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 
 /** Return the state for an answer of `/v1/status`. It names a mark in index.html. Pure. */
 function stateOf({ ok, checks, machines, destinations }) {
-  if (!ok) return [...checks, ...machines, ...destinations].some(({ state }) => WRONG.includes(state)) ? "lost" : "suspect";
+  if (!ok)
+    return [...checks, ...machines, ...destinations].some(({ state }) => WRONG.includes(state))
+      ? "lost"
+      : "suspect";
   return checks.length || destinations.length || machines.length > 1 ? "up" : "member";
 }
 
@@ -39,8 +42,11 @@ export class Line {
     this.watchesNothing = false;
     this.hasRecords = true;
     // A line that is run as it stands must not send alarms to a topic that others read.
-    $("step-topic").textContent = `dayfly-${Array.from(crypto.getRandomValues(new Uint8Array(10)), (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
-    document.addEventListener("dayfly-status", (event) => this.#answered(/** @type {CustomEvent} */ (event).detail));
+    $("step-topic").textContent =
+      `dayfly-${Array.from(crypto.getRandomValues(new Uint8Array(10)), (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+    document.addEventListener("dayfly-status", (event) =>
+      this.#answered(/** @type {CustomEvent} */ (event).detail),
+    );
   }
 
   named(name) {
@@ -81,11 +87,14 @@ export class Line {
   #warn(warnings) {
     if (this.warned === JSON.stringify(warnings)) return;
     this.warned = JSON.stringify(warnings);
-    const span = (className, text) => Object.assign(document.createElement("span"), { className, textContent: visible(text) });
-    $("warnings").replaceChildren(...warnings.map(({ found, fix }) => {
-      const row = document.createElement("li");
-      row.append(span("warning", `Warning: ${found}`), " ", span("muted", fix ? `Fix: ${fix}` : ""));
-      return row;
-    }));
+    const span = (className, text) =>
+      Object.assign(document.createElement("span"), { className, textContent: visible(text) });
+    $("warnings").replaceChildren(
+      ...warnings.map(({ found, fix }) => {
+        const row = document.createElement("li");
+        row.append(span("warning", `Warning: ${found}`), " ", span("muted", fix ? `Fix: ${fix}` : ""));
+        return row;
+      }),
+    );
   }
 }

@@ -23,7 +23,13 @@ export function safeUrl(address) {
   }
 }
 
-export const linkTo = ({ href }) => Object.assign(document.createElement("a"), { href, title: href, target: "_blank", rel: "noopener noreferrer" });
+export const linkTo = ({ href }) =>
+  Object.assign(document.createElement("a"), {
+    href,
+    title: href,
+    target: "_blank",
+    rel: "noopener noreferrer",
+  });
 
 /** Drop the last word of a text that was cut: half an address would lead elsewhere. */
 export function wholeWords(text) {
@@ -41,7 +47,8 @@ export function linked(text, end, whole) {
   const searched = whole && read === text ? read : wholeWords(read);
   const parts = [];
   let at = 0;
-  for (const { index, lastIndex, raw } of (/:\/\/|mailto:/i.test(searched) && linkify.match(searched)) || []) {
+  for (const { index, lastIndex, raw } of (/:\/\/|mailto:/i.test(searched) && linkify.match(searched)) ||
+    []) {
     if (index >= end || parts.length >= 2 * LINKS_MAX) break;
     const url = !MISLEADING.test(text[lastIndex]?.trim() ?? "") && safeUrl(raw);
     if (!url) continue;

@@ -2,13 +2,21 @@
 // that has the focus is never moved or cut off, so a refresh disturbs neither the keyboard nor a selection.
 
 import { count, visible } from "./format.js";
-import { element } from "./login.js";
+import { element } from "./dom.js";
 
 /** Until the user asks for all, a list has its bad rows and a few others, within these bounds. */
 const ROWS = { least: 6, others: 3, most: 100 };
 export const WRONG = ["late", "failed", "down", "failing"];
 /** The symbols in index.html. Other states get a dashed ring. */
-const MARKS = { up: "up", late: "suspect", failed: "lost", down: "lost", failing: "lost", away: "member", waiting: "member" };
+const MARKS = {
+  up: "up",
+  late: "suspect",
+  failed: "lost",
+  down: "lost",
+  failing: "lost",
+  away: "member",
+  waiting: "member",
+};
 const SVG = "http://www.w3.org/2000/svg";
 
 /** Setting the same text again would end a selection, and make screen readers repeat it. */
@@ -43,7 +51,11 @@ export class List {
     this.list = element("ol", { className: "plain" });
     this.more = element("button", { type: "button", className: "more-rows", onclick: () => this.#toggle() });
     const heading = element("h2", { id: `${panel.id}-title` }, title);
-    const scroller = element("div", { className: "scroller", role: "group", ariaLabel: `${title}: the list`, tabIndex: 0 }, this.list);
+    const scroller = element(
+      "div",
+      { className: "scroller", role: "group", ariaLabel: `${title}: the list`, tabIndex: 0 },
+      this.list,
+    );
     panel.append(element("div", { className: "line" }, heading, this.counts), this.note, scroller, this.more);
     panel.classList.add("states");
     panel.setAttribute("aria-labelledby", heading.id);
@@ -64,7 +76,8 @@ export class List {
       seen.set(entry.name, (seen.get(entry.name) ?? 0) + 1); // Two machines can have one name.
       const key = `${seen.get(entry.name)} ${entry.name}`;
       const row = this.rows.get(key);
-      if (this.all || at < few || (row && row === this.held)) rows.set(key, this.#draw(row ?? newRow(), entry, state));
+      if (this.all || at < few || (row && row === this.held))
+        rows.set(key, this.#draw(row ?? newRow(), entry, state));
     });
     this.rows = rows;
     arrange(this.list, [...rows.values()]);
@@ -102,9 +115,19 @@ export class List {
 
 function newRow() {
   const mark = document.createElementNS(SVG, "svg");
-  for (const [name, value] of [["class", "mark"], ["viewBox", "0 0 16 16"], ["aria-hidden", "true"]]) mark.setAttribute(name, value);
+  for (const [name, value] of [
+    ["class", "mark"],
+    ["viewBox", "0 0 16 16"],
+    ["aria-hidden", "true"],
+  ])
+    mark.setAttribute(name, value);
   mark.append(document.createElementNS(SVG, "use"));
-  return element("li", {}, mark, ...["name", "state", "about", "text"].map((className) => element("span", { className })));
+  return element(
+    "li",
+    {},
+    mark,
+    ...["name", "state", "about", "text"].map((className) => element("span", { className })),
+  );
 }
 
 /** Moving an element takes the focus from it, so the others move around the focused row. */

@@ -1,17 +1,12 @@
 // The login dialog. It is built here because three pages need it.
 
+import { element } from "./dom.js";
 import { sentence } from "./job.js";
 
 /** Lines break only between these parts. */
 const COMMAND = ["dayfly token add browser", "--read '*'", "--post '*'"];
 
 let pending = null;
-
-export function element(name, properties = {}, ...children) {
-  const made = Object.assign(document.createElement(name), properties);
-  made.append(...children);
-  return made;
-}
 
 /**
  * Ask until the node accepts the login. Resolves to the session, or to null if the user cancels.
@@ -26,15 +21,36 @@ export function askLogin(options, submit) {
 function show({ why, required, namedTokens }, submit, resolve) {
   const muted = (text) => element("span", { className: "muted" }, text);
   const words = element("p", { id: "sign-in-why", role: "alert" }, why);
-  const secret = element("input", { id: "sign-in-secret", type: "password", autocomplete: "current-password", required: true, autofocus: true });
-  const user = element("input", { id: "sign-in-user", type: "text", autocomplete: "username", autocapitalize: "none", spellcheck: false });
+  const secret = element("input", {
+    id: "sign-in-secret",
+    type: "password",
+    autocomplete: "current-password",
+    required: true,
+    autofocus: true,
+  });
+  const user = element("input", {
+    id: "sign-in-user",
+    type: "text",
+    autocomplete: "username",
+    autocapitalize: "none",
+    spellcheck: false,
+  });
   const remember = element("input", { id: "sign-in-remember", type: "checkbox" });
-  const cancel = element("button", { type: "button", className: "quiet", hidden: required, onclick: () => dialog.close() }, "Cancel");
+  const cancel = element(
+    "button",
+    { type: "button", className: "quiet", hidden: required, onclick: () => dialog.close() },
+    "Cancel",
+  );
   const form = element(
     "form",
     {},
     // The node tells its name only to those who may use it. Whoever sees this dialog knows the address already.
-    element(required ? "h1" : "h2", { id: "sign-in-title" }, "Log in to Dayfly ", muted(`at ${location.host}`)),
+    element(
+      required ? "h1" : "h2",
+      { id: "sign-in-title" },
+      "Log in to Dayfly ",
+      muted(`at ${location.host}`),
+    ),
     words,
     element("label", { htmlFor: user.id }, "User ", muted("leave empty for a token")),
     user,
@@ -82,8 +98,28 @@ function show({ why, required, namedTokens }, submit, resolve) {
 
 function help(namedTokens) {
   const lines = namedTokens
-    ? [element("p", {}, "No token yet? Run this on the node's machine, and paste what it prints:"), element("code", {}, ...COMMAND.flatMap((part) => [" ", element("span", {}, part)]).slice(1))]
-    : [element("p", {}, "Use the token or password that this node was started with. After ", element("code", {}, "dayfly init"), ", you can make more with ", element("code", {}, "dayfly token add"), ".")];
-  if (!isSecureContext) lines.push(element("p", { className: "warning" }, "This page is not encrypted: others on the network can read what you send. Use https:// if the node has it."));
+    ? [
+        element("p", {}, "No token yet? Run this on the node's machine, and paste what it prints:"),
+        element("code", {}, ...COMMAND.flatMap((part) => [" ", element("span", {}, part)]).slice(1)),
+      ]
+    : [
+        element(
+          "p",
+          {},
+          "Use the token or password that this node was started with. After ",
+          element("code", {}, "dayfly init"),
+          ", you can make more with ",
+          element("code", {}, "dayfly token add"),
+          ".",
+        ),
+      ];
+  if (!isSecureContext)
+    lines.push(
+      element(
+        "p",
+        { className: "warning" },
+        "This page is not encrypted: others on the network can read what you send. Use https:// if the node has it.",
+      ),
+    );
   return lines;
 }

@@ -21,7 +21,9 @@ export class Map {
     this.svg = svg;
     this.onChoose = onChoose;
     this.marks = new globalThis.Map(); // by key
-    this.layers = ["ring", "links", "pulses", "nodes"].map((name) => this.svg.appendChild(make("g", { class: name })));
+    this.layers = ["ring", "links", "pulses", "nodes"].map((name) =>
+      this.svg.appendChild(make("g", { class: name })),
+    );
     this.pulsedAt = new globalThis.Map();
     new IntersectionObserver(() => this.nodes && this.fit()).observe(svg);
   }
@@ -69,10 +71,20 @@ export class Map {
     const alone = nodes.length === 1;
     const [rx, ry] = alone ? [0, 0] : nodes.length <= 8 ? [84, 68] : [104, Math.max(120, nodes.length * 5.5)];
     const [x, y] = [WIDTH / 2, ry + 48];
-    this.places = new globalThis.Map(nodes.map(({ key }, index) => {
-      const angle = (2 * Math.PI * index) / nodes.length - Math.PI / 2;
-      return [key, { x: x + rx * Math.cos(angle), y: y + ry * Math.sin(angle), dx: Math.cos(angle), dy: alone ? 1 : Math.sin(angle) }];
-    }));
+    this.places = new globalThis.Map(
+      nodes.map(({ key }, index) => {
+        const angle = (2 * Math.PI * index) / nodes.length - Math.PI / 2;
+        return [
+          key,
+          {
+            x: x + rx * Math.cos(angle),
+            y: y + ry * Math.sin(angle),
+            dx: Math.cos(angle),
+            dy: alone ? 1 : Math.sin(angle),
+          },
+        ];
+      }),
+    );
     this.layers[0].replaceChildren(...(alone ? [] : [make("ellipse", { cx: x, cy: y, rx, ry })]));
     return Math.max(y + ry, ...[...this.places.values()].map((place) => place.y + 24)) + 8;
   }
@@ -80,10 +92,18 @@ export class Map {
   #grid(nodes) {
     const columns = Math.ceil(Math.sqrt(nodes.length * 1.6));
     const step = WIDTH / columns;
-    this.places = new globalThis.Map(nodes.map(({ key }, index) => [
-      key,
-      { x: (index % columns) * step + step / 2, y: Math.floor(index / columns) * step + step / 2, dx: 0, dy: 1, scale: Math.min(1, step / 26) },
-    ]));
+    this.places = new globalThis.Map(
+      nodes.map(({ key }, index) => [
+        key,
+        {
+          x: (index % columns) * step + step / 2,
+          y: Math.floor(index / columns) * step + step / 2,
+          dx: 0,
+          dy: 1,
+          scale: Math.min(1, step / 26),
+        },
+      ]),
+    );
     this.layers[0].replaceChildren();
     return Math.ceil(nodes.length / columns) * step;
   }
@@ -92,7 +112,13 @@ export class Map {
     let mark = this.marks.get(node.key);
     if (!mark) {
       const group = make("g", { class: "node", tabindex: "0", role: "button" });
-      mark = { group, halo: make("circle", { r: 15, class: "halo" }), shape: make("path", {}), name: make("text", { class: "name" }), state: make("text", { class: "state" }) };
+      mark = {
+        group,
+        halo: make("circle", { r: 15, class: "halo" }),
+        shape: make("path", {}),
+        name: make("text", { class: "name" }),
+        state: make("text", { class: "state" }),
+      };
       group.append(mark.halo, mark.shape, mark.name, mark.state);
       group.addEventListener("click", () => this.onChoose(node.key));
       group.addEventListener("keydown", (event) => {
@@ -106,12 +132,17 @@ export class Map {
     const { x, y, dx, dy, scale = 1 } = this.places.get(node.key);
     const said = node.state === "up" || this.crowded ? "" : stateLabel(node);
     mark.group.dataset.state = node.state;
-    set(mark.group, { transform: `translate(${x.toFixed(1)} ${y.toFixed(1)}) scale(${scale.toFixed(2)})`, "aria-label": `${node.name}: ${stateWords(node)}`, "aria-pressed": String(node.key === chosen) });
+    set(mark.group, {
+      transform: `translate(${x.toFixed(1)} ${y.toFixed(1)}) scale(${scale.toFixed(2)})`,
+      "aria-label": `${node.name}: ${stateWords(node)}`,
+      "aria-pressed": String(node.key === chosen),
+    });
     set(mark.shape, { d: SHAPES[node.state] ?? SHAPES.member });
     const anchor = Math.abs(dx) < 0.15 ? "middle" : dx > 0 ? "start" : "end";
     const lines = this.crowded ? [node.name] : wrapped(node.name); // in a crowd, a second line would cover the neighbour
     const below = (lines.length - (said ? 0 : 1)) * LINE;
-    const [tx, ty] = anchor === "middle" ? [0, dy < 0 ? -20 - below : 28] : [dx > 0 ? 18 : -18, 5 - below / 2];
+    const [tx, ty] =
+      anchor === "middle" ? [0, dy < 0 ? -20 - below : 28] : [dx > 0 ? 18 : -18, 5 - below / 2];
     label(mark.name, lines, tx, ty, anchor);
     label(mark.state, said ? [said] : [], tx, ty + lines.length * LINE, anchor);
   }
@@ -119,11 +150,14 @@ export class Map {
   #links(nodes) {
     const [self, ...others] = nodes;
     const reached = others.filter(({ state }) => ["up", "suspect", "member"].includes(state));
-    const before = (node) => (node.state === "member" ? reached.find((other) => other !== node && other.name === node.via) : self);
-    this.layers[1].replaceChildren(...reached.filter(before).map((node) => {
-      const [a, b] = [this.places.get(before(node).key), this.places.get(node.key)];
-      return make("line", { x1: a.x, y1: a.y, x2: b.x, y2: b.y, "data-state": node.state });
-    }));
+    const before = (node) =>
+      node.state === "member" ? reached.find((other) => other !== node && other.name === node.via) : self;
+    this.layers[1].replaceChildren(
+      ...reached.filter(before).map((node) => {
+        const [a, b] = [this.places.get(before(node).key), this.places.get(node.key)];
+        return make("line", { x1: a.x, y1: a.y, x2: b.x, y2: b.y, "data-state": node.state });
+      }),
+    );
   }
 
   #pulse(from, to) {
@@ -137,7 +171,9 @@ export class Map {
     const dot = make("circle", { r: 4 });
     this.layers[2].append(dot);
     const at = ({ x, y }) => ({ transform: `translate(${x}px, ${y}px)` });
-    dot.animate([at(a), at(b)], { duration: PULSE_MS, easing: "ease-in-out" }).finished.finally(() => dot.remove());
+    dot
+      .animate([at(a), at(b)], { duration: PULSE_MS, easing: "ease-in-out" })
+      .finished.finally(() => dot.remove());
   }
 }
 
@@ -154,11 +190,15 @@ function set(element, attributes) {
 
 /** Break a name into lines, after a separator if there is one. */
 function wrapped(name) {
-  return name.match(new RegExp(`.{1,${LINE_CHARS}}$|.{3,${LINE_CHARS - 1}}[-_.: ]|.{1,${LINE_CHARS}}`, "gsu")) ?? [];
+  return (
+    name.match(new RegExp(`.{1,${LINE_CHARS}}$|.{3,${LINE_CHARS - 1}}[-_.: ]|.{1,${LINE_CHARS}}`, "gsu")) ??
+    []
+  );
 }
 
 function label(element, lines, x, y, anchor) {
-  if (element.textContent !== lines.join("")) element.replaceChildren(...lines.map((line) => Object.assign(make("tspan", {}), { textContent: line })));
+  if (element.textContent !== lines.join(""))
+    element.replaceChildren(...lines.map((line) => Object.assign(make("tspan", {}), { textContent: line })));
   [...element.children].forEach((line, at) => set(line, { x, y: y + at * LINE }));
   set(element, { "text-anchor": anchor });
 }

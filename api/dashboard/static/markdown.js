@@ -10,12 +10,28 @@ const MAX = { depth: 16, tokens: 10_000, cells: 4000 };
 const FOLDED_CHARS = 2048;
 /** Parsing costs by the mark. A row with more of them is rendered only when it is opened. */
 const FOLDED_MARKS = 256;
-const ELEMENTS = new Set(["p", "blockquote", "ul", "ol", "li", "em", "strong", "s", "table", "thead", "tbody", "tr", "th", "td"]);
+const ELEMENTS = new Set([
+  "p",
+  "blockquote",
+  "ul",
+  "ol",
+  "li",
+  "em",
+  "strong",
+  "s",
+  "table",
+  "thead",
+  "tbody",
+  "tr",
+  "th",
+  "td",
+]);
 
 // The parser drops what lies deeper than `maxNesting`, so that is above our own limit.
 const parser = new MarkdownIt({ html: false, linkify: true, maxNesting: MAX.depth + 2 });
 parser.linkify.set(LINKIFY);
-parser.validateLink = (address) => safeUrl(address) !== null && !/%5C|%E2%80%(8[B-F]|A[A-E])|%E2%81%A[6-9]/i.test(address);
+parser.validateLink = (address) =>
+  safeUrl(address) !== null && !/%5C|%E2%80%(8[B-F]|A[A-E])|%E2%81%A[6-9]/i.test(address);
 parser.normalizeLinkText = (text) => text; // decoded Punycode could imitate another host
 
 const make = (name, properties) => Object.assign(document.createElement(name), properties);
@@ -40,11 +56,18 @@ export function markdown(text, brief, whole) {
 function parse(source) {
   // Short rows of a table are filled up, so a few lines can stand for very many cells.
   const lines = source.split(/\r\n?|\n/);
-  const columns = Math.max(0, ...lines.filter((line) => /^[\s>|:-]+$/.test(line)).map((line) => line.split("|").length - 1));
+  const columns = Math.max(
+    0,
+    ...lines.filter((line) => /^[\s>|:-]+$/.test(line)).map((line) => line.split("|").length - 1),
+  );
   if (columns * lines.length > MAX.cells) return null;
-  const tokens = parser.parse(source, {}).flatMap((token) => (token.type === "inline" ? token.children : token));
+  const tokens = parser
+    .parse(source, {})
+    .flatMap((token) => (token.type === "inline" ? token.children : token));
   let depth = 0;
-  return tokens.length > MAX.tokens || tokens.some(({ nesting }) => (depth += nesting) > MAX.depth) ? null : tokens;
+  return tokens.length > MAX.tokens || tokens.some(({ nesting }) => (depth += nesting) > MAX.depth)
+    ? null
+    : tokens;
 }
 
 /** Append elements until `left` is used up. Return whether all tokens had room. */
@@ -66,9 +89,21 @@ function build(tokens, root, left) {
       parent.append(make(token.tag));
       left.lines -= 1;
     } else {
-      const text = visible(token.type === "image" ? `Image: ${token.content || token.attrGet("src")}` : token.block ? token.content.replace(/\n$/, "") : token.content);
+      const text = visible(
+        token.type === "image"
+          ? `Image: ${token.content || token.attrGet("src")}`
+          : token.block
+            ? token.content.replace(/\n$/, "")
+            : token.content,
+      );
       const shown = text.slice(0, left.chars).split("\n").slice(0, left.lines).join("\n");
-      parent.append(leaf(token, shown === text ? text : `${shown} …`, open.some(({ localName }) => localName === "a")));
+      parent.append(
+        leaf(
+          token,
+          shown === text ? text : `${shown} …`,
+          open.some(({ localName }) => localName === "a"),
+        ),
+      );
       if (shown !== text) return false;
       left.chars -= text.length;
       if (token.block) left.lines -= text.split("\n").length;
@@ -102,5 +137,6 @@ function leaf(token, textContent, isInLink) {
 function nameTarget(link) {
   const [text, host] = [link.textContent.trim(), link.host || link.href];
   if (!text) link.textContent = link.href;
-  else if (!link.isBare && /:\/\/|^www\./i.test(text) && safeUrl(text.replace(/^Image: /, ""))?.host !== host) link.after(` (${host})`);
+  else if (!link.isBare && /:\/\/|^www\./i.test(text) && safeUrl(text.replace(/^Image: /, ""))?.host !== host)
+    link.after(` (${host})`);
 }

@@ -10,7 +10,8 @@ const CAMERA_NAME = /^(image|video|capturedvideo)\.\w+$/i;
 const SAMPLE_BYTES = 1024 * 1024;
 
 /** The prefix that the records are filtered by, up to its last slash. The feed keeps it in the address. */
-export const openTopic = () => (new URLSearchParams(location.search).get("prefix") ?? "").replace(/[^/]*$/, "");
+export const openTopic = () =>
+  (new URLSearchParams(location.search).get("prefix") ?? "").replace(/[^/]*$/, "");
 
 /** Put a name into a topic, unless the token may not post there. */
 export const placed = (topic, name) => (may("post", topic + name) ? topic + name : inReach(name));
@@ -27,7 +28,9 @@ export async function* namesFor(file) {
   const name = file.name.replace(/^\.+/, "");
   if (name && !CAMERA_NAME.test(name)) yield name;
   const ending = /\.\w{1,10}$/.exec(name)?.[0] ?? "";
-  const stem = [...name.slice(0, name.length - ending.length).replace(/[^\p{L}\p{M}\p{N}_.]+/gu, "-")].slice(0, 40).join("");
+  const stem = [...name.slice(0, name.length - ending.length).replace(/[^\p{L}\p{M}\p{N}_.]+/gu, "-")]
+    .slice(0, 40)
+    .join("");
   const marked = (mark) => `${stem}-${mark.toString(16).padStart(8, "0")}${ending}`;
   yield marked(await markOf(file));
   yield marked(crypto.getRandomValues(new Uint32Array(1))[0]);

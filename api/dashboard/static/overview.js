@@ -18,7 +18,9 @@ const joined = (...parts) => parts.filter(Boolean).join(" · ");
 /** "17:20" today, "16 Dec, 17:20" within half a year, and otherwise "16 Dec 2025". */
 function when(ms, now) {
   if (Math.abs(ms - now) > 180 * 24 * 60 * MINUTE_MS) return YEAR.format(ms);
-  return new Date(ms).toDateString() === new Date(now).toDateString() ? TIME.format(ms) : `${DATE.format(ms)}, ${TIME.format(ms)}`;
+  return new Date(ms).toDateString() === new Date(now).toDateString()
+    ? TIME.format(ms)
+    : `${DATE.format(ms)}, ${TIME.format(ms)}`;
 }
 
 /** Coarse steps keep the page still. */
@@ -29,18 +31,35 @@ function ago(ms, now) {
 
 function describeCheck(check, now) {
   const { state } = check;
-  const words = state === "paused" ? `paused until ${when(check.paused_until, now)}` : state === "late" ? `late since ${when(check.due_at, now)}` : state;
+  const words =
+    state === "paused"
+      ? `paused until ${when(check.paused_until, now)}`
+      : state === "late"
+        ? `late since ${when(check.due_at, now)}`
+        : state;
   const due = check.due_at > now && `due by ${when(check.due_at, now)}`.replaceAll(" ", "\u00a0");
   return [words, joined(check.schedule, `last report ${ago(check.last_report, now)}`, due), check.text];
 }
 
 function describeMachine({ state, since, watched, own, paused_until: until }, now) {
-  const words = state === "paused" && until ? `paused until ${when(until, now)}` : since ? `${state} since ${when(since, now)}` : state;
+  const words =
+    state === "paused" && until
+      ? `paused until ${when(until, now)}`
+      : since
+        ? `${state} since ${when(since, now)}`
+        : state;
   return [words, joined(own && "this node", !watched && "not watched")];
 }
 
-function describeDestination({ state, url, last_success: success, last_error: error, last_error_at: errorAt, waiting }, now) {
-  const details = joined(url, success ? `last success ${ago(success, now)}` : "nothing sent yet", waiting && `${count(waiting)} waiting`);
+function describeDestination(
+  { state, url, last_success: success, last_error: error, last_error_at: errorAt, waiting },
+  now,
+) {
+  const details = joined(
+    url,
+    success ? `last success ${ago(success, now)}` : "nothing sent yet",
+    waiting && `${count(waiting)} waiting`,
+  );
   return [state, details, state === "failing" && error ? joined(errorAt && when(errorAt, now), error) : ""];
 }
 
@@ -57,7 +76,11 @@ export function start(status) {
 
   function draw() {
     if (!latest) return;
-    const doubt = !answers ? "No status from this node, so this list may be out of date." : status.node?.ready === false ? "This node is catching up, so this list may be out of date." : "";
+    const doubt = !answers
+      ? "No status from this node, so this list may be out of date."
+      : status.node?.ready === false
+        ? "This node is catching up, so this list may be out of date."
+        : "";
     for (const [name, list] of Object.entries(lists)) list.show(latest[name], status.now(), doubt);
     if (!document.hidden) later.show(status.now(), doubt);
   }

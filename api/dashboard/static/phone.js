@@ -1,6 +1,6 @@
 // The dialog "Connect a phone". The node supplies the instructions and the modules of the QR codes.
 
-import { element } from "./login.js";
+import { element } from "./dom.js";
 import { PAGE, checkSession } from "./session.js";
 
 const SVG = "http://www.w3.org/2000/svg";
@@ -12,12 +12,27 @@ export function offerPhone(button) {
 }
 
 function open() {
-  const topic = element("input", { id: "phone-topic", type: "text", autocapitalize: "none", autocomplete: "off", spellcheck: false });
+  const topic = element("input", {
+    id: "phone-topic",
+    type: "text",
+    autocapitalize: "none",
+    autocomplete: "off",
+    spellcheck: false,
+  });
   const field = element("label", {}, "Topic", topic);
   const problem = element("p", { id: "phone-problem", className: "warning", role: "status" });
   const body = element("div", { id: "phone-body" });
-  const close = element("button", { type: "button", className: "quiet", onclick: () => dialog.close() }, "Close");
-  const head = element("div", { className: "line" }, element("h2", { id: "phone-title" }, "Connect a phone"), close);
+  const close = element(
+    "button",
+    { type: "button", className: "quiet", onclick: () => dialog.close() },
+    "Close",
+  );
+  const head = element(
+    "div",
+    { className: "line" },
+    element("h2", { id: "phone-title" }, "Connect a phone"),
+    close,
+  );
   const dialog = element("dialog", { id: "phone" }, head, field, problem, body);
   dialog.setAttribute("aria-labelledby", "phone-title");
   topic.setAttribute("aria-describedby", problem.id);
@@ -51,7 +66,10 @@ function open() {
 async function load(topic) {
   try {
     const query = topic ? `?${new URLSearchParams({ topic })}` : "";
-    const answer = await fetch(`/v1/phone${query}`, { headers: PAGE, signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const answer = await fetch(`/v1/phone${query}`, {
+      headers: PAGE,
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+    });
     if (answer.status === 401) checkSession();
     const body = await answer.json();
     return answer.ok ? body : { detail: body.detail ?? `The node answered ${answer.status}.` };
@@ -67,12 +85,19 @@ function step({ title, text, literal }) {
 
 function figure({ title, url, rows }) {
   const [svg, path] = ["svg", "path"].map((name) => document.createElementNS(SVG, name));
-  const runs = rows.flatMap((row, y) => [...row.matchAll(/1+/g)].map((run) => `M${run.index} ${y}h${run[0].length}v1H${run.index}z`));
+  const runs = rows.flatMap((row, y) =>
+    [...row.matchAll(/1+/g)].map((run) => `M${run.index} ${y}h${run[0].length}v1H${run.index}z`),
+  );
   path.setAttribute("d", runs.join(""));
   svg.setAttribute("viewBox", `0 0 ${rows.length} ${rows.length}`);
   svg.setAttribute("role", "img");
   svg.setAttribute("aria-label", `QR code: ${title}`);
   svg.append(path);
   // The link is for a phone that shows this page, and so cannot scan it.
-  return element("figure", {}, svg, element("figcaption", {}, element("strong", {}, title), element("a", { href: url }, url)));
+  return element(
+    "figure",
+    {},
+    svg,
+    element("figcaption", {}, element("strong", {}, title), element("a", { href: url }, url)),
+  );
 }

@@ -7,10 +7,15 @@ export const UNREADABLE = "The browser cannot read this.";
 
 /** Call it within the event: afterwards the browser empties `items`. */
 export function dropped({ items }) {
-  return [...items].filter(({ kind }) => kind === "file").map((item) => {
-    const entry = item.webkitGetAsEntry?.();
-    return entry?.isDirectory ? { name: entry.name, list: (signal) => walk(entry, entry.name, signal, []) } : item.getAsFile();
-  }).filter(Boolean);
+  return [...items]
+    .filter(({ kind }) => kind === "file")
+    .map((item) => {
+      const entry = item.webkitGetAsEntry?.();
+      return entry?.isDirectory
+        ? { name: entry.name, list: (signal) => walk(entry, entry.name, signal, []) }
+        : item.getAsFile();
+    })
+    .filter(Boolean);
 }
 
 export function chosenFolder(files) {
@@ -25,7 +30,12 @@ export function pastedPictures({ clipboardData, target }, now) {
   // Browsers call every screenshot `image.png`, which would make each a version of the one before.
   const local = new Date(now - new Date(now).getTimezoneOffset() * 60_000);
   const stamp = local.toISOString().slice(0, -1).replaceAll(":", "").replace(/[T.]/g, "-");
-  return pictures.map((file, at) => new File([file], file.name.replace(/^image(?=\.\w+$)|^$/, `pasted-${stamp}${at ? `-${at}` : ""}`), { type: file.type }));
+  return pictures.map(
+    (file, at) =>
+      new File([file], file.name.replace(/^image(?=\.\w+$)|^$/, `pasted-${stamp}${at ? `-${at}` : ""}`), {
+        type: file.type,
+      }),
+  );
 }
 
 async function walk(entry, path, signal, found) {

@@ -36,7 +36,9 @@ for (;;) {
 
 async function ask() {
   try {
-    const answer = await (await fetch(location.origin + path, { headers: PAGE, signal: AbortSignal.timeout(ASK_TIMEOUT_MS) })).json();
+    const answer = await (
+      await fetch(location.origin + path, { headers: PAGE, signal: AbortSignal.timeout(ASK_TIMEOUT_MS) })
+    ).json();
     // A node that has just restarted may not know the video yet.
     return info && answer.status === 404 && Date.now() < info.expires_at ? null : answer;
   } catch {
@@ -51,7 +53,8 @@ async function follow(news) {
   if (source === info.hls && video.error) unusable = source;
   const hls = video.canPlayType("application/vnd.apple.mpegurl") && info.hls; // older iPhones know only HLS
   const best = stream ? info.dash : hls;
-  const isFree = source === "original" ? video.paused || video.readyState < 3 || isUnplayable() : !source || hasRunDry();
+  const isFree =
+    source === "original" ? video.paused || video.readyState < 3 || isUnplayable() : !source || hasRunDry();
   if (isFree && best && (best !== unusable || (source === "original" && isUnplayable()))) await play(best);
   else if (isFree && source !== "original") await play("original");
   show();
@@ -61,7 +64,10 @@ async function play(next, startS = video.ended ? 0 : video.currentTime) {
   source = next;
   if (info.poster) video.poster = info.poster;
   if (next === info.dash) {
-    $("quality").replaceChildren(new Option("Auto", 0), ...(info.qualities ?? []).map((q) => new Option(qualityName(q), q.height)));
+    $("quality").replaceChildren(
+      new Option("Auto", 0),
+      ...(info.qualities ?? []).map((q) => new Option(qualityName(q), q.height)),
+    );
     await stream.load(next, startS);
     if (stream.failed) {
       unusable = next;
@@ -91,7 +97,11 @@ async function end({ code, detail }) {
   video.load();
   video.hidden = $("about").hidden = $("choice").hidden = true;
   $("facts").textContent = $("job").textContent = "";
-  say({ retracted: "This video was retracted.", "not-found": "There is no such video, or it has expired." }[code] ?? sentence(detail));
+  say(
+    { retracted: "This video was retracted.", "not-found": "There is no such video, or it has expired." }[
+      code
+    ] ?? sentence(detail),
+  );
 }
 
 function show() {
@@ -99,7 +109,9 @@ function show() {
   document.title = `${visible(info.name)} · Dayfly`;
   $("name").textContent = visible(info.name);
   const length = info.duration_s && duration(Math.round(info.duration_s) * 1000);
-  $("facts").textContent = [length, bytes(info.size), `expires ${clock(info.expires_at, Date.now())}`].filter(Boolean).join(" · ");
+  $("facts").textContent = [length, bytes(info.size), `expires ${clock(info.expires_at, Date.now())}`]
+    .filter(Boolean)
+    .join(" · ");
   $("original").href = info.original;
   video.hidden = $("about").hidden = false;
   $("choice").hidden = source !== info.dash || !(info.qualities?.length > 1);
@@ -109,9 +121,12 @@ function show() {
 }
 
 function sourceWords() {
-  if (source === "original") return isUnplayable() ? "This browser cannot show the original." : "This is the original.";
+  if (source === "original")
+    return isUnplayable() ? "This browser cannot show the original." : "This is the original.";
   if (stream?.failed) return "No node sends the video. Trying again …";
-  const quality = video.videoWidth ? qualityName({ width: video.videoWidth, height: video.videoHeight }) : "Playing";
+  const quality = video.videoWidth
+    ? qualityName({ width: video.videoWidth, height: video.videoHeight })
+    : "Playing";
   return `${quality} from ${stream?.host ?? location.host}.`;
 }
 

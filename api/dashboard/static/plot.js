@@ -21,7 +21,9 @@ export function numberIn({ raw }) {
   const [, sign, digits, exponent = "", unit] = TEXT.exec(raw) ?? [];
   const parts = digits && FORMS.map((form) => form.exec(digits)).find(Boolean);
   if (!parts) return null;
-  const value = Number(`${sign.replace("\u2212", "-")}${parts[1].replace(/\D/g, "")}.${parts[2] || 0}${exponent}`);
+  const value = Number(
+    `${sign.replace("\u2212", "-")}${parts[1].replace(/\D/g, "")}.${parts[2] || 0}${exponent}`,
+  );
   return { value, unit, shown: withUnit(sign + digits + exponent, unit) };
 }
 
@@ -52,7 +54,10 @@ export class Plot {
     this.element.hidden = points.length < 2;
     if (this.element.hidden) return;
     const [first, last] = [points[0].time_stamp, points[points.length - 1].time_stamp];
-    const [low, high] = [Math.min(...points.map((point) => point.low)), Math.max(...points.map((point) => point.high))];
+    const [low, high] = [
+      Math.min(...points.map((point) => point.low)),
+      Math.max(...points.map((point) => point.high)),
+    ];
     const x = (time) => (((time - first) / (last - first || 1)) * WIDTH).toFixed(1);
     const y = (value) => (high === low ? HEIGHT / 2 : ((high - value) / (high - low)) * HEIGHT).toFixed(1);
     const edge = (side) => points.map((point) => `${x(point.time_stamp)},${y(point[side])}`);

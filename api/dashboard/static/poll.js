@@ -8,13 +8,20 @@ const APART_MS = 300;
 const TIMEOUT_MS = 5000;
 /** A proxy answers with these when its node is gone. The node's own errors have a `detail`. */
 const GATEWAY = [502, 503, 504];
-const CAUSES = { 401: "the node wants a login", 403: "this login may not read the status", 429: "too many requests" };
+const CAUSES = {
+  401: "the node wants a login",
+  403: "this login may not read the status",
+  429: "too many requests",
+};
 
 /** Return the cause of an error response and the node's explanation, or null if it stands for silence. */
 async function refusalOf(answer) {
   const detail = (await answer.json().catch(() => null))?.detail;
   if (!detail && GATEWAY.includes(answer.status)) return null;
-  return { cause: `${CAUSES[answer.status] ?? "the request failed"} (${answer.status})`, why: String(detail ?? "") };
+  return {
+    cause: `${CAUSES[answer.status] ?? "the request failed"} (${answer.status})`,
+    why: String(detail ?? ""),
+  };
 }
 
 /**
@@ -28,7 +35,11 @@ export function followStatus() {
 
   async function load() {
     const headers = tag ? { ...PAGE, "if-none-match": tag } : PAGE;
-    const answer = await fetch("/v1/status", { headers, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const answer = await fetch("/v1/status", {
+      headers,
+      cache: "no-store",
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+    });
     if (answer.status === 304) return undefined;
     if (answer.status === 401) checkSession();
     if (!answer.ok) return { refusal: await refusalOf(answer) };
@@ -44,7 +55,8 @@ export function followStatus() {
     const detail = await load().catch(() => ({ body: undefined, refusal: null }));
     const before = failure;
     failure = detail && !detail.body ? JSON.stringify(detail) : "";
-    if (detail?.body || failure !== before) document.dispatchEvent(new CustomEvent("dayfly-status", { detail }));
+    if (detail?.body || failure !== before)
+      document.dispatchEvent(new CustomEvent("dayfly-status", { detail }));
     if (failure) tag = "";
     await new Promise((resolve) => setTimeout(resolve, APART_MS));
     asking = false;

@@ -26,7 +26,11 @@ export class PostForm {
     });
     for (const button of document.querySelectorAll("[data-copy]")) {
       const command = $(button.dataset.copy);
-      copies(button, () => command.textContent, () => getSelection().selectAllChildren(command));
+      copies(
+        button,
+        () => command.textContent,
+        () => getSelection().selectAllChildren(command),
+      );
     }
     this.commands();
   }
@@ -36,12 +40,23 @@ export class PostForm {
     const { raw, id, wait } = formValues();
     const query = wait ? "?wait=all" : "";
     const body = shellWord(raw || "hello");
-    const [curlLogin, cliLogin] = session.kind === "token" ? [" -u :TOKEN", "--token TOKEN"] : [" -u USER:PASSWORD", "--user USER:PASSWORD"];
+    const [curlLogin, cliLogin] =
+      session.kind === "token"
+        ? [" -u :TOKEN", "--token TOKEN"]
+        : [" -u USER:PASSWORD", "--user USER:PASSWORD"];
     const login = this.needsCredentials() ? curlLogin : "";
-    const target = id ? `-X PUT --data-raw ${body} ${shellWord(`${location.origin}/v1/records/${encodeURIComponent(id)}${query}`)}` : `--data-raw ${body} ${shellWord(`${location.origin}/v1/records${query}`)}`;
+    const target = id
+      ? `-X PUT --data-raw ${body} ${shellWord(`${location.origin}/v1/records/${encodeURIComponent(id)}${query}`)}`
+      : `--data-raw ${body} ${shellWord(`${location.origin}/v1/records${query}`)}`;
     $("post-curl").textContent = visible(`curl${login} ${target}`);
     const options = [wait && "--wait all", id && `--id ${shellWord(id)}`, login && cliLogin].filter(Boolean);
-    const words = ["dayfly post", ...options, `--node ${shellWord(location.origin)}`, body.startsWith("-") ? "--" : "", body];
+    const words = [
+      "dayfly post",
+      ...options,
+      `--node ${shellWord(location.origin)}`,
+      body.startsWith("-") ? "--" : "",
+      body,
+    ];
     $("post-cli").textContent = visible(words.filter(Boolean).join(" "));
   }
 
@@ -53,7 +68,10 @@ export class PostForm {
     try {
       await this.#send(formValues());
     } catch {
-      this.#show("bad", "The node did not answer, so the record may or may not be stored. If you chose an id, you can safely post it again.");
+      this.#show(
+        "bad",
+        "The node did not answer, so the record may or may not be stored. If you chose an id, you can safely post it again.",
+      );
     } finally {
       this.busy = false;
       $("post-send").removeAttribute("aria-disabled");

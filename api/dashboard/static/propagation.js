@@ -61,7 +61,10 @@ const said = ({ name, via, ms }) => `${visible(via ? `${name}, through ${via}` :
 
 /** Return the percentiles of the posts that reached every node. Pure. */
 export function summary(posts) {
-  const times = posts.filter(({ reach }) => reach.ok === reach.of).map(({ reach }) => reach.ms).sort((a, b) => a - b);
+  const times = posts
+    .filter(({ reach }) => reach.ok === reach.of)
+    .map(({ reach }) => reach.ms)
+    .sort((a, b) => a - b);
   if (!times.length) return "";
   const at = (part) => times[Math.min(times.length - 1, Math.ceil(part * times.length) - 1)];
   return `p50 ${count(at(0.5))} ms · p99 ${count(at(0.99))} ms`;

@@ -11,7 +11,8 @@ const $ = (id) => document.getElementById(id);
 /** The row is removed by the feed's `retracted` event, not here. */
 export async function retract(id) {
   // A browser resolves these two in a path, even if they are percent-encoded.
-  if (id === "." || id === "..") return show("bad", `A browser cannot send this id. Run: dayfly retract ${id}`);
+  if (id === "." || id === "..")
+    return show("bad", `A browser cannot send this id. Run: dayfly retract ${id}`);
   $("retract-id").textContent = visible(id);
   $("retract").returnValue = "";
   $("retract").showModal();
@@ -22,7 +23,8 @@ export async function retract(id) {
     const sent = await send(path, { method: "DELETE" }, (why) => show("bad", why));
     if (!sent) return;
     const { answer, receipt } = sent;
-    if (answer.ok) show(answer.status === 202 || receipt.reach.lost ? "partial" : "good", outcome(receipt.reach));
+    if (answer.ok)
+      show(answer.status === 202 || receipt.reach.lost ? "partial" : "good", outcome(receipt.reach));
     else show("bad", receipt.detail);
   } catch {
     show("bad", "The node did not answer, so the text may or may not be retracted. Try again.");

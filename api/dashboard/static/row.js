@@ -14,7 +14,11 @@ import { showText } from "./text.js";
 
 const LATE = 0.1;
 /** The tags that tell of trouble, and the word for each. An alarm after a failure has the first two. */
-const TROUBLES = new Map([["report-missing", "late"], ["command-failed", "failed"], ["node-down", "down"]]);
+const TROUBLES = new Map([
+  ["report-missing", "late"],
+  ["command-failed", "failed"],
+  ["node-down", "down"],
+]);
 /** Mirrors `NOTICE_TAGS` in validator/series.py. */
 const NOTICE_TAGS = new Set([...TROUBLES.keys(), "check-ended", "recovered"]);
 
@@ -50,19 +54,27 @@ export class RowView {
     this.element.classList.toggle("reading", isSeries && numberIn(record) !== null);
     this.element.dataset.priority = priorityName(record.attributes.priority) ?? "default";
     const tags = plainTags(record.attributes.tags);
-    this.element.classList.toggle("wrong", tags.some((tag) => TROUBLES.has(tag)));
+    this.element.classList.toggle(
+      "wrong",
+      tags.some((tag) => TROUBLES.has(tag)),
+    );
     // Any node may send a notice or a message for later, so its source says nothing about the machine that it concerns.
     this.source = record.attributes.planned || tags.some((tag) => NOTICE_TAGS.has(tag)) ? "" : record.source;
     part("time").dateTime = new Date(record.time_stamp).toISOString();
     part("time").textContent = clock(record.time_stamp, now);
     this.sender();
-    part(".arrived").textContent = entry.ageMs === null ? "" : `${this.source ? " · " : ""}arrived after ${measured(entry.ageMs)}`;
+    part(".arrived").textContent =
+      entry.ageMs === null ? "" : `${this.source ? " · " : ""}arrived after ${measured(entry.ageMs)}`;
     part(".label").replaceChildren(...label(record.attributes));
     part(".label").hidden = !part(".label").hasChildNodes();
-    part(".retract").setAttribute("aria-label", `Retract ${name === record.id ? "" : "this value of "}${visible(name)}`);
+    part(".retract").setAttribute(
+      "aria-label",
+      `Retract ${name === record.id ? "" : "this value of "}${visible(name)}`,
+    );
     part(".retract").hidden = !offers("retract", record.id);
     this.file = manifestIn(record);
-    part(".copy").ariaLabel = `Copy ${this.file && !this.file.message ? "the address of " : ""}${visible(name)}`;
+    part(".copy").ariaLabel =
+      `Copy ${this.file && !this.file.message ? "the address of " : ""}${visible(name)}`;
     this.attached?.remove();
     this.attached = this.file ? fileView(record.id, this.file) : linkView(record.attributes);
     if (this.attached) this.text.before(this.attached);
@@ -85,7 +97,11 @@ export class RowView {
   /** A new peer's first record can arrive before its name. */
   sender() {
     const [source, element] = [this.source, this.element.querySelector(".whence > span")];
-    const text = !source ? "" : source === "here" ? "posted here" : `from ${visible(this.node.nameOf(source))}`;
+    const text = !source
+      ? ""
+      : source === "here"
+        ? "posted here"
+        : `from ${visible(this.node.nameOf(source))}`;
     if (element.textContent !== text) element.textContent = text;
   }
 
@@ -135,7 +151,8 @@ function label({ priority, title, tags = "", click = "" }) {
   if (name !== "default") add("priority", name).dataset.priority = name;
   title &&= emojiOf(tags) + title;
   // Only web addresses: a link such as `javascript:` would run in this page.
-  if (/^https?:\/\//i.test(click)) Object.assign(add("title", title ?? click, "a"), { href: click, target: "_blank", rel: "noopener" });
+  if (/^https?:\/\//i.test(click))
+    Object.assign(add("title", title ?? click, "a"), { href: click, target: "_blank", rel: "noopener" });
   else if (title) add("title", title);
   for (const tag of plain) if (!TROUBLES.has(tag)) add("tag", tag);
   return shown;

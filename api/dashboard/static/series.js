@@ -6,13 +6,18 @@ const WHOLE = "//";
 export function nameOf({ id, attributes: { series = "" } = {} }) {
   if (!series.startsWith(WHOLE)) return series ? id.slice(0, id.lastIndexOf("/") + 1) + series : id;
   const bytes = (run) => Uint8Array.from(run.slice(1).split("%"), (hex) => parseInt(hex, 16));
-  return series.slice(WHOLE.length).replace(/(%[0-9a-f]{2})+/gi, (run) => new TextDecoder().decode(bytes(run))) || id;
+  return (
+    series.slice(WHOLE.length).replace(/(%[0-9a-f]{2})+/gi, (run) => new TextDecoder().decode(bytes(run))) ||
+    id
+  );
 }
 
 /** ntfy's "clear" and "delete" are about a series, but are none of its values. */
 export const isValue = ({ attributes: { ends } = {} }) => ends !== "clear" && ends !== "delete";
 
 export function isNewer(a, b) {
-  const [timeA, timeB] = [a, b].map(({ time_stamp, attributes: { planned = "" } = {} }) => (/^\d{1,18}$/.test(planned) ? Number(planned) : time_stamp));
+  const [timeA, timeB] = [a, b].map(({ time_stamp, attributes: { planned = "" } = {} }) =>
+    /^\d{1,18}$/.test(planned) ? Number(planned) : time_stamp,
+  );
   return timeA === timeB ? a.digest > b.digest : timeA > timeB;
 }

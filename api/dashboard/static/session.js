@@ -1,7 +1,8 @@
 // The login that all pages share. The node keeps it in a cookie that scripts cannot read.
 
 import { visible } from "./format.js";
-import { askLogin, element } from "./login.js";
+import { element } from "./dom.js";
+import { askLogin } from "./login.js";
 
 /** With this header a 401 has no Basic challenge, so the browser shows no dialog of its own. */
 export const PAGE = { "x-requested-with": "dayfly" };
@@ -27,10 +28,15 @@ export const may = (right, id) => session[right].some((prefix) => id.startsWith(
 export const readsEverything = () => session.kind !== "account" && may("read", "");
 /** Put an id under the first prefix of a limited token, if it is outside of them. */
 export const inReach = (id) => (may("post", id) ? id : (session.post[0] ?? "") + id);
-export const prefixWords = (prefixes) => prefixes.map((prefix) => (!prefix ? "everything" : visible(prefix.endsWith("/") ? prefix : `${prefix}*`))).join(", ");
+export const prefixWords = (prefixes) =>
+  prefixes
+    .map((prefix) => (!prefix ? "everything" : visible(prefix.endsWith("/") ? prefix : `${prefix}*`)))
+    .join(", ");
 
 /** Whether to show the controls of a right. Without a session they stay, and ask for a login when they are used. */
-export const offers = (right, id) => !session.kind || (session.kind !== "account" && (id === undefined ? session[right].length > 0 : may(right, id)));
+export const offers = (right, id) =>
+  !session.kind ||
+  (session.kind !== "account" && (id === undefined ? session[right].length > 0 : may(right, id)));
 
 /** Call `listener` now, and after each login and each end of a session. */
 export function onSession(listener) {
@@ -64,7 +70,10 @@ export async function send(path, { headers, ...options }, onRefused) {
   try {
     for (;;) {
       const answer = await fetch(path, { ...options, headers: { ...headers, ...PAGE } });
-      const receipt = answer.headers.get("content-type")?.includes("json") && options.method !== "HEAD" ? await answer.json() : {};
+      const receipt =
+        answer.headers.get("content-type")?.includes("json") && options.method !== "HEAD"
+          ? await answer.json()
+          : {};
       if (answer.status !== 401) return { answer, receipt };
       onRefused(receipt.detail ?? "This needs a login.");
       await load();
@@ -78,7 +87,11 @@ export async function send(path, { headers, ...options }, onRefused) {
 /** Resolves to false if the user cancels. */
 export async function logIn(why = "", { required = false } = {}) {
   const view = await askLogin({ why, required, namedTokens: session.named_tokens }, (fields) =>
-    ask({ method: "POST", body: JSON.stringify(fields), headers: { ...PAGE, "content-type": "application/json" } }),
+    ask({
+      method: "POST",
+      body: JSON.stringify(fields),
+      headers: { ...PAGE, "content-type": "application/json" },
+    }),
   );
   if (view) accept(view);
   return Boolean(view);
@@ -86,7 +99,9 @@ export async function logIn(why = "", { required = false } = {}) {
 
 /** One request at a time: a renewal that is answered late would bring the cookie back after a logout. */
 function ask(options = {}) {
-  const answer = asking.then(() => fetch("/v1/session", { headers: PAGE, signal: AbortSignal.timeout(TIMEOUT_MS), ...options }));
+  const answer = asking.then(() =>
+    fetch("/v1/session", { headers: PAGE, signal: AbortSignal.timeout(TIMEOUT_MS), ...options }),
+  );
   asking = answer.catch(() => {});
   return answer;
 }
@@ -107,22 +122,30 @@ function accept(view) {
   if (isNew) for (const listener of listeners) listener();
 }
 
-const readKey = () => JSON.stringify([session.kind === "account", session.read, session.read.length ? "" : session.kind]);
+const readKey = () =>
+  JSON.stringify([session.kind === "account", session.read, session.read.length ? "" : session.kind]);
 
 async function logOut() {
   const answer = await ask({ method: "DELETE" }).catch(() => null);
   if (answer?.ok) location.reload();
-  else document.getElementById("session-words").textContent = "The node did not answer, so you are still logged in.";
+  else
+    document.getElementById("session-words").textContent =
+      "The node did not answer, so you are still logged in.";
 }
 
 function showControls() {
   const place = document.getElementById("session");
   if (!place.hasChildNodes()) {
     const onclick = () => (session.kind ? logOut() : logIn(notice).then(checkSession));
-    place.append(element("span", { id: "session-words", role: "status" }), element("button", { type: "button", className: "quiet", onclick }));
+    place.append(
+      element("span", { id: "session-words", role: "status" }),
+      element("button", { type: "button", className: "quiet", onclick }),
+    );
   }
   const [words, button] = place.children;
-  words.textContent = session.kind ? `Logged in${session.name ? ` as ${visible(session.name)}` : ""}` : notice;
+  words.textContent = session.kind
+    ? `Logged in${session.name ? ` as ${visible(session.name)}` : ""}`
+    : notice;
   button.textContent = session.kind ? "Log out" : "Log in";
   place.hidden = !session.kind && !notice && may("read", "") && may("post", "");
 }

@@ -1,7 +1,15 @@
 // Plays the qualities of a video with Shaka Player. If a node fails, it goes on with the next one in the manifest.
 
 /** With Shaka's own values, a node that accepts connections but never answers holds the video for 20 s. */
-const RETRY = { maxAttempts: 6, baseDelay: 100, backoffFactor: 2, fuzzFactor: 0.5, timeout: 60_000, stallTimeout: 3000, connectionTimeout: 3000 };
+const RETRY = {
+  maxAttempts: 6,
+  baseDelay: 100,
+  backoffFactor: 2,
+  fuzzFactor: 0.5,
+  timeout: 60_000,
+  stallTimeout: 3000,
+  connectionTimeout: 3000,
+};
 /** How many seconds of video to load ahead. That is enough to wait for two silent nodes without a pause. */
 const AHEAD_S = 20;
 
@@ -15,7 +23,10 @@ export class Stream {
     this.failed = false;
     this.chosenHeight = 0; // 0 is "Auto"
     this.player = new shaka.Player();
-    this.player.configure({ manifest: { retryParameters: RETRY }, streaming: { retryParameters: RETRY, bufferingGoal: AHEAD_S } });
+    this.player.configure({
+      manifest: { retryParameters: RETRY },
+      streaming: { retryParameters: RETRY, bufferingGoal: AHEAD_S },
+    });
     this.player.addEventListener("error", ({ detail }) => {
       this.failed ||= detail.severity === shaka.util.Error.Severity.CRITICAL;
       onChange();

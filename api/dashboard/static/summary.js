@@ -9,7 +9,9 @@ const ASK_MS = { changed: 1000, quiet: 15_000 };
 
 /** Return the node's entry for a name in `/v1/series`, or undefined. With `brief`, its texts are cut. */
 export async function listed(name, { brief = false } = {}) {
-  const { series: [first] } = await ask(`/v1/series?${new URLSearchParams({ prefix: name, limit: 1, brief })}`);
+  const {
+    series: [first],
+  } = await ask(`/v1/series?${new URLSearchParams({ prefix: name, limit: 1, brief })}`);
   return first?.name === name ? first : undefined;
 }
 
@@ -28,12 +30,19 @@ export class Summary {
   /** Call it each second while the row is on the screen. */
   async tick(now) {
     this.#age(now);
-    if (this.asking || document.hidden || performance.now() - this.askedAt < ASK_MS[this.changed ? "changed" : "quiet"]) return;
+    if (
+      this.asking ||
+      document.hidden ||
+      performance.now() - this.askedAt < ASK_MS[this.changed ? "changed" : "quiet"]
+    )
+      return;
     Object.assign(this, { asking: true, changed: false, askedAt: performance.now() });
     try {
       const count = (await listed(this.name, { brief: true }))?.count ?? 0;
       this.element.querySelector(".count").textContent = count ? ` · ${plural(count, this.noun)}` : "";
-    } catch { /* the header says if the node is gone */ }
+    } catch {
+      /* the header says if the node is gone */
+    }
     this.asking = false;
   }
 

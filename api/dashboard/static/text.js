@@ -17,15 +17,21 @@ const ALIGNED = /^\s*[[{]\s*["[{\d]|\t| {2}/;
 export function showText(element, { raw, whole, attributes }, file, form, isOpen) {
   const isCaption = Boolean(file) && form === "auto"; // other formats show the manifest
   const source = isCaption ? file.message : raw;
-  const isMarkdown = form === "auto" && (file ? file.markdown : /^\s*text\/markdown\s*(;|$)/i.test(attributes.type ?? ""));
-  const { content, isCut, isRendered } = (isMarkdown && rendered(source, isOpen, whole)) || plain(source, form, isOpen, whole);
+  const isMarkdown =
+    form === "auto" && (file ? file.markdown : /^\s*text\/markdown\s*(;|$)/i.test(attributes.type ?? ""));
+  const { content, isCut, isRendered } =
+    (isMarkdown && rendered(source, isOpen, whole)) || plain(source, form, isOpen, whole);
   const emoji = form === "auto" && !attributes.title ? emojiOf(attributes.tags) : "";
   if (emoji) (content.firstChild?.localName === "p" ? content.firstChild : content).prepend(emoji);
-  element.classList.toggle("prose", form === "auto" && !isRendered && !ALIGNED.test(content.textContent.slice(emoji.length, BRIEF.chars)));
+  element.classList.toggle(
+    "prose",
+    form === "auto" && !isRendered && !ALIGNED.test(content.textContent.slice(emoji.length, BRIEF.chars)),
+  );
   element.replaceChildren(content);
   element.classList.toggle("markdown", isRendered);
   element.hidden = isCaption && !source && !emoji;
-  if (isOpen) element.tabIndex = 0; // it may scroll
+  if (isOpen)
+    element.tabIndex = 0; // it may scroll
   else element.removeAttribute("tabindex");
   return isCut || isOpen;
 }
@@ -38,7 +44,10 @@ function rendered(source, isOpen, whole) {
 function plain(source, form, isOpen, whole) {
   const [text, content] = [payload(source, form), document.createDocumentFragment()];
   const end = isOpen ? text.length : briefEnd(text);
-  content.append(...(form === "hex" ? [text.slice(0, end)] : linked(text, end, whole)), end < text.length ? " …" : "");
+  content.append(
+    ...(form === "hex" ? [text.slice(0, end)] : linked(text, end, whole)),
+    end < text.length ? " …" : "",
+  );
   return { content, isCut: end < text.length, isRendered: false };
 }
 

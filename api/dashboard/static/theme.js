@@ -7,7 +7,9 @@
   let theme = "auto";
   try {
     theme = THEMES.find((name) => name === localStorage.getItem(KEY)) ?? "auto";
-  } catch { /* this browser stores nothing */ }
+  } catch {
+    /* this browser stores nothing */
+  }
 
   const apply = () => {
     document.documentElement.dataset.theme = theme;
@@ -22,7 +24,9 @@
       apply();
       try {
         localStorage.setItem(KEY, theme);
-      } catch { /* then the choice is lost on reload */ }
+      } catch {
+        /* then the choice is lost on reload */
+      }
     });
   });
 })();

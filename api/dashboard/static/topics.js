@@ -64,7 +64,8 @@ export class Topics {
       Object.assign(this, { topics, more, total: totals.records });
       this.onTotals(totals);
       this.#draw();
-    } catch { /* the header says if the node is gone */
+    } catch {
+      /* the header says if the node is gone */
       this.stale = true;
     }
     Object.assign(this, { asking: false, nextAt: performance.now() + pauseMs });
@@ -88,7 +89,12 @@ export class Topics {
       const unread = this.#unread(topic);
       return { ...topic, unread, atLeast: unread === KEYS_MAX && topic.records > KEYS_MAX };
     });
-    const all = { prefix: "", records: this.total ?? 0, unread: counted.reduce((sum, { unread }) => sum + unread, 0), atLeast: this.more || counted.some(({ atLeast }) => atLeast) };
+    const all = {
+      prefix: "",
+      records: this.total ?? 0,
+      unread: counted.reduce((sum, { unread }) => sum + unread, 0),
+      atLeast: this.more || counted.some(({ atLeast }) => atLeast),
+    };
     const shown = [all, ...counted.filter(({ prefix }) => prefix)];
     const prefixes = new Set(shown.map(({ prefix }) => prefix));
     for (const [prefix, item] of this.items) {
@@ -101,7 +107,9 @@ export class Topics {
       const item = this.items.get(prefix) ?? this.#add(prefix, at);
       const [link, badge] = [item.firstChild, item.querySelector(".unread")];
       const isOpen = prefix === this.feed.prefix;
-      if (isOpen && link.ariaCurrent !== "true") $("topics").scrollLeft = item.getBoundingClientRect().left - $("topics-list").getBoundingClientRect().left - 96;
+      if (isOpen && link.ariaCurrent !== "true")
+        $("topics").scrollLeft =
+          item.getBoundingClientRect().left - $("topics-list").getBoundingClientRect().left - 96;
       link.setAttribute("aria-current", String(isOpen));
       link.title = `${prefix ? `${visible(prefix)}: ` : ""}${plural(records, "record")}`;
       badge.hidden = !unread;
@@ -131,12 +139,19 @@ function load() {
   try {
     const { version, topics } = JSON.parse(localStorage.getItem(KEY));
     if (version === STORED.version) return new Map(topics.filter(([, keys]) => Array.isArray(keys)));
-  } catch { /* nothing is stored, or this browser stores nothing */ }
+  } catch {
+    /* nothing is stored, or this browser stores nothing */
+  }
   return new Map();
 }
 
 function save(read) {
   try {
-    localStorage.setItem(KEY, JSON.stringify({ version: STORED.version, topics: [...read].slice(-STORED.topicsMax) }));
-  } catch { /* then all is unread again after a reload */ }
+    localStorage.setItem(
+      KEY,
+      JSON.stringify({ version: STORED.version, topics: [...read].slice(-STORED.topicsMax) }),
+    );
+  } catch {
+    /* then all is unread again after a reload */
+  }
 }

@@ -63,13 +63,16 @@ export class TransferView {
         const answer = await fetch(`${filePath(id)}&spread`, { headers: PAGE });
         if ([404, 410].includes(answer.status)) return "gone";
         const { nodes, chunks, nodes_unlisted: unlisted = 0 } = await answer.json();
-        const [ok, full, off] = ["complete", "no-room", "off"].map((wanted) => nodes.filter(({ state }) => state === wanted).length);
+        const [ok, full, off] = ["complete", "no-room", "off"].map(
+          (wanted) => nodes.filter(({ state }) => state === wanted).length,
+        );
         const of = nodes.length - off + unlisted;
         onSpread({ nodes, chunks, ok, of, isStuck: full > 0 || nodes.some((node) => node.blocked_by) });
         if (ok === of) return "everywhere";
         const held = nodes.reduce((sum, node) => sum + node.chunks, 0);
         [ms, before] = [held === before ? Math.min(ms * 1.5, POLL_MS.last) : POLL_MS.first, held];
-      } catch { // the header says if the node is gone
+      } catch {
+        // the header says if the node is gone
         ms = POLL_MS.last;
       }
       await pause(ms);

@@ -25,9 +25,12 @@ export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
  * @param {(bytes: number) => void} onProgress called with the number of bytes that the node has
  */
 export async function upload(file, name, signal, onProgress, { replaces = true } = {}) {
-  await file.slice(0, 1).arrayBuffer().catch(() => {
-    throw new Refusal(UNREADABLE);
-  });
+  await file
+    .slice(0, 1)
+    .arrayBuffer()
+    .catch(() => {
+      throw new Refusal(UNREADABLE);
+    });
   const path = await create(file, name, signal, onProgress, replaces);
   return decodeURIComponent(new URL(path, location.href).pathname.slice("/v1/files/".length));
 }
@@ -38,12 +41,24 @@ async function create(file, name, signal, onProgress, replaces) {
   // A version of `alerts/cam` gets an id in the topic `alerts`, which a token for `alerts/cam*` may not post.
   const topic = /^([-\w]+\/)[-\w]+$/.exec(id)?.[1];
   const hasVersions = replaces && id && (!topic || may("post", topic));
-  const query = new URLSearchParams({ ...(id && { id }), ...(hasVersions && { version: 1 }), wait: "all", timeout: "0s" });
+  const query = new URLSearchParams({
+    ...(id && { id }),
+    ...(hasVersions && { version: 1 }),
+    wait: "all",
+    timeout: "0s",
+  });
   const about = Object.entries({ filename: file.name, filetype: file.type }).filter(([, text]) => text);
-  const metadata = about.map(([key, text]) => `${key} ${btoa(String.fromCharCode(...new TextEncoder().encode(text)))}`);
-  const begun = await ask("POST", `/v1/uploads?${query}`, { "upload-length": file.size, "upload-metadata": metadata.join() });
+  const metadata = about.map(
+    ([key, text]) => `${key} ${btoa(String.fromCharCode(...new TextEncoder().encode(text)))}`,
+  );
+  const begun = await ask("POST", `/v1/uploads?${query}`, {
+    "upload-length": file.size,
+    "upload-metadata": metadata.join(),
+  });
   try {
-    return begun.get("content-location") ?? (await sendSlices(file, begun.get("location"), signal, onProgress));
+    return (
+      begun.get("content-location") ?? (await sendSlices(file, begun.get("location"), signal, onProgress))
+    );
   } catch (error) {
     if (!(error instanceof Refusal)) ask("DELETE", begun.get("location")).catch(() => {}); // frees the reservation at once
     throw error;
@@ -61,7 +76,10 @@ async function sendSlices(file, path, signal, onProgress) {
       [offset, failures] = [Number(answer.get("upload-offset")), 0];
       onProgress(offset);
       if (answer.has("content-location")) return answer.get("content-location");
-      size = performance.now() - began < SLICE_MS ? Math.min(size * 2, SLICE_BYTES.most) : Math.max(size / 2, SLICE_BYTES.least);
+      size =
+        performance.now() - began < SLICE_MS
+          ? Math.min(size * 2, SLICE_BYTES.most)
+          : Math.max(size / 2, SLICE_BYTES.least);
     } catch (error) {
       failures += 1;
       if (error instanceof Refusal || signal.aborted || failures > RETRIES) throw error;
@@ -71,10 +89,19 @@ async function sendSlices(file, path, signal, onProgress) {
 }
 
 async function ask(method, path, headers = {}, options = {}) {
-  const sent = await send(path, { method, headers: { "tus-resumable": "1.0.0", ...headers }, ...options }, () => {});
+  const sent = await send(
+    path,
+    { method, headers: { "tus-resumable": "1.0.0", ...headers }, ...options },
+    () => {},
+  );
   if (!sent) throw noLogin();
   const { answer, receipt } = sent;
   if (answer.ok) return answer.headers;
-  const mayPass = method !== "POST" && ([408, 429, 502, 503, 504].includes(answer.status) || receipt.code === "upload-offset");
-  throw new (mayPass ? Error : Refusal)(receipt.detail ?? `The node answered ${answer.status}. Send the file again.`, { cause: receipt.code });
+  const mayPass =
+    method !== "POST" &&
+    ([408, 429, 502, 503, 504].includes(answer.status) || receipt.code === "upload-offset");
+  throw new (mayPass ? Error : Refusal)(
+    receipt.detail ?? `The node answered ${answer.status}. Send the file again.`,
+    { cause: receipt.code },
+  );
 }

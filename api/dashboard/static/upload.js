@@ -16,12 +16,17 @@ const $ = (id) => document.getElementById(id);
 export function acceptFiles() {
   let queue = Promise.resolve(); // one after the other, because a node accepts few uploads at once
   const add = (picked) => {
-    const views = [...picked].map((one) => (one instanceof File ? new FileView(one, openTopic()) : new FolderView(one, openTopic())));
+    const views = [...picked].map((one) =>
+      one instanceof File ? new FileView(one, openTopic()) : new FolderView(one, openTopic()),
+    );
     $("uploads").prepend(...views.map(({ element }) => element));
     views[0]?.element.scrollIntoView({ block: "nearest" });
     for (const view of views) queue = queue.then(() => view.send());
   };
-  for (const [name, pick] of [["files", (files) => files], ["folder", (files) => [chosenFolder(files)]]]) {
+  for (const [name, pick] of [
+    ["files", (files) => files],
+    ["folder", (files) => [chosenFolder(files)]],
+  ]) {
     $(`${name}-choose`).addEventListener("click", () => $(`${name}-input`).click());
     $(`${name}-input`).addEventListener("change", ({ target }) => {
       add(pick(target.files));
@@ -42,7 +47,8 @@ export function acceptFiles() {
     });
   }
   addEventListener("paste", (event) => {
-    const pictures = offers("post") && !document.querySelector("dialog[open]") ? pastedPictures(event, Date.now()) : [];
+    const pictures =
+      offers("post") && !document.querySelector("dialog[open]") ? pastedPictures(event, Date.now()) : [];
     if (!pictures.length) return;
     event.preventDefault();
     add(pictures);
@@ -64,14 +70,20 @@ class FileView extends TransferView {
       this.#report(...(await this.#upload()));
     } catch (error) {
       this.bars([]);
-      this.say("bad", error instanceof Refusal ? error.message : "The node did not answer. Send the file again.");
+      this.say(
+        "bad",
+        error instanceof Refusal ? error.message : "The node did not answer. Send the file again.",
+      );
     }
   }
 
   /** Resolves to the id and the name that the file got. */
   async #upload() {
     const { file, topic } = this;
-    const uploadAs = (name) => upload(file, name, this.stop.signal, (done) => this.progress(done / (file.size || 1)), { replaces: !isPicture(file) });
+    const uploadAs = (name) =>
+      upload(file, name, this.stop.signal, (done) => this.progress(done / (file.size || 1)), {
+        replaces: !isPicture(file),
+      });
     for await (const name of namesFor(file)) {
       try {
         return [await uploadAs(() => placed(topic, name)), placed(topic, name)];
@@ -84,11 +96,26 @@ class FileView extends TransferView {
 
   async #report(id, name) {
     if (!may("read", id)) return this.say("good", `Stored on this node as ${name || id}.`);
-    const known = name && id !== name ? `, as the newest version of ${name}` : id === this.file.name ? "" : `, with the id ${id}`;
+    const known =
+      name && id !== name
+        ? `, as the newest version of ${name}`
+        : id === this.file.name
+          ? ""
+          : `, with the id ${id}`;
     const end = await this.follow(id, ({ nodes, chunks: all, ok, of, isStuck }) => {
       nodes.sort((a, b) => a.name.localeCompare(b.name));
-      this.bars(nodes.map(({ name, chunks, state, rate, blocked_by: barrier }) => ({ name, state, share: chunks / all, words: barrier ? `blocked by ${barrier}` : rate ? `${bytes(rate)}/s` : (WORDS[state] ?? state) })));
-      this.say(ok === of ? "good" : isStuck ? "partial" : "", `${bytes(this.file.size)} on ${ok}/${plural(of, "node")}${known}`);
+      this.bars(
+        nodes.map(({ name, chunks, state, rate, blocked_by: barrier }) => ({
+          name,
+          state,
+          share: chunks / all,
+          words: barrier ? `blocked by ${barrier}` : rate ? `${bytes(rate)}/s` : (WORDS[state] ?? state),
+        })),
+      );
+      this.say(
+        ok === of ? "good" : isStuck ? "partial" : "",
+        `${bytes(this.file.size)} on ${ok}/${plural(of, "node")}${known}`,
+      );
     });
     if (end === "gone") this.say("partial", "The file has expired, or was retracted.");
   }

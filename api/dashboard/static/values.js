@@ -17,7 +17,9 @@ const PLOT_MS_PER_VALUE = 6;
 /** @param {{now: () => number}} node */
 export function start(node) {
   const panel = new Panel(node);
-  document.addEventListener("dayfly-records", (event) => panel.arrived(/** @type {CustomEvent} */ (event).detail));
+  document.addEventListener("dayfly-records", (event) =>
+    panel.arrived(/** @type {CustomEvent} */ (event).detail),
+  );
   setInterval(() => panel.tick(), TICK_MS);
   panel.tick();
 }
@@ -54,7 +56,9 @@ class Panel {
   }
 
   arrived(records) {
-    this.changed ||= records.some((record) => this.values.has(nameOf(record)) || (record.attributes?.series && numberIn(record)));
+    this.changed ||= records.some(
+      (record) => this.values.has(nameOf(record)) || (record.attributes?.series && numberIn(record)),
+    );
   }
 
   async tick() {
@@ -115,7 +119,10 @@ class Value {
     if (!number || version === this.latest.version) return;
     // A tail would keep a retracted value, or mix two units.
     if (newest.time_stamp < this.latest.time_stamp || number.unit !== this.latest.unit) {
-      Object.assign(this, { plotted: { points: [], unit: number.unit, version: "", at: -Infinity }, tail: null });
+      Object.assign(this, {
+        plotted: { points: [], unit: number.unit, version: "", at: -Infinity },
+        tail: null,
+      });
     }
     this.latest = { ...number, time_stamp: newest.time_stamp, count, version };
     this.current.textContent = number.shown;
@@ -127,13 +134,20 @@ class Value {
   async tick() {
     this.#age();
     const { count, version } = this.latest;
-    if (this.asking || count < 2 || version === this.plotted.version || performance.now() - this.plotted.at < count * PLOT_MS_PER_VALUE) return;
+    if (
+      this.asking ||
+      count < 2 ||
+      version === this.plotted.version ||
+      performance.now() - this.plotted.at < count * PLOT_MS_PER_VALUE
+    )
+      return;
     this.asking = true;
     try {
       const { points, unit = "" } = await ask(`/v1/plots/${encodeURIComponent(this.name)}`);
       Object.assign(this, { plotted: { points, unit, version, at: performance.now() }, tail: null });
       this.#draw();
-    } catch { /* the header says if the node is gone */
+    } catch {
+      /* the header says if the node is gone */
       this.plotted.at = performance.now() + ASK_MS.quiet;
     }
     this.asking = false;
@@ -150,7 +164,11 @@ class Value {
     /** @type {{time_stamp: number, low: number, high: number}[]} */
     const points = count < 2 || unit !== this.plotted.unit ? [] : [...this.plotted.points];
     if (time_stamp > (points.at(-1)?.time_stamp ?? Infinity)) {
-      this.tail = { time_stamp, low: Math.min(value, this.tail?.low ?? value), high: Math.max(value, this.tail?.high ?? value) };
+      this.tail = {
+        time_stamp,
+        low: Math.min(value, this.tail?.low ?? value),
+        high: Math.max(value, this.tail?.high ?? value),
+      };
       points.push(this.tail);
     }
     this.plot.draw(points, unit, this.node.now());

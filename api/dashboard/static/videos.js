@@ -23,8 +23,12 @@ export class Videos {
     try {
       const { jobs, more } = total !== 0 ? await ask(`/v1/jobs?limit=${SHOWN_MAX}`) : { jobs: [] };
       this.#show(jobs);
-      $("videos-count").textContent = more ? `The newest ${SHOWN_MAX}${total ? ` of ${count(total)}` : ""}` : "";
-    } catch { /* if the node is gone, the WebSocket notices */ }
+      $("videos-count").textContent = more
+        ? `The newest ${SHOWN_MAX}${total ? ` of ${count(total)}` : ""}`
+        : "";
+    } catch {
+      /* if the node is gone, the WebSocket notices */
+    }
   }
 
   #show(jobs) {
@@ -33,17 +37,30 @@ export class Videos {
     for (const [key, row] of before) if (!this.rows.has(key)) row.remove();
     // A row that is moved loses the focus, so only new rows are inserted.
     const list = $("videos-list");
-    [...this.rows.values()].forEach((row, place) => row.isConnected || list.insertBefore(row, list.children[place] ?? null));
+    [...this.rows.values()].forEach(
+      (row, place) => row.isConnected || list.insertBefore(row, list.children[place] ?? null),
+    );
     $("videos").hidden = !jobs.length;
   }
 
   #fill(row = $("video-row").content.firstElementChild.cloneNode(true), job) {
-    const [link, left, button, bar, words] = ["a", ".muted", "button", "progress", "p"].map((name) => row.querySelector(name));
+    const [link, left, button, bar, words] = ["a", ".muted", "button", "progress", "p"].map((name) =>
+      row.querySelector(name),
+    );
     const [name, action] = [visible(job.name), ACTIONS[job.state]];
     row.dataset.state = job.state;
     Object.assign(link, { href: job.play, textContent: name });
-    Object.assign(bar, { hidden: job.progress === undefined, value: job.progress ?? 0, ariaLabel: `Encoding of ${name}` });
-    Object.assign(button, { hidden: !action || !offers(action === "Retry" ? "post" : "retract"), textContent: action, ariaLabel: `${action} ${name}`, onclick: () => this.#act(action, job.key) });
+    Object.assign(bar, {
+      hidden: job.progress === undefined,
+      value: job.progress ?? 0,
+      ariaLabel: `Encoding of ${name}`,
+    });
+    Object.assign(button, {
+      hidden: !action || !offers(action === "Retry" ? "post" : "retract"),
+      textContent: action,
+      ariaLabel: `${action} ${name}`,
+      onclick: () => this.#act(action, job.key),
+    });
     left.textContent = `expires in ${duration(job.expires_at - this.status.now())}`;
     words.textContent = jobWords(job);
     return row;
@@ -52,7 +69,9 @@ export class Videos {
   async #act(action, key) {
     const say = (text) => ($("videos-result").textContent = sentence(text));
     try {
-      const sent = await (action === "Retry" ? send(`/v1/jobs/${key}/retry`, { method: "POST" }, say) : send(`/v1/jobs/${key}`, { method: "DELETE" }, say));
+      const sent = await (action === "Retry"
+        ? send(`/v1/jobs/${key}/retry`, { method: "POST" }, say)
+        : send(`/v1/jobs/${key}`, { method: "DELETE" }, say));
       if (sent) say(sent.answer.ok ? "" : sent.receipt.detail);
     } catch {
       say("the node did not answer. Try again");

@@ -16,12 +16,14 @@ export function offerViews() {
       const { view } = button.dataset; // "cluster" also has the header's details and the login, so it always stays
       button.hidden = view !== "cluster" && !document.querySelector(`[data-in="${view}"]:not([hidden])`);
     }
-    if (buttons.some(({ hidden, dataset }) => hidden && dataset.view === document.body.dataset.view)) show(buttons.find(({ hidden }) => !hidden).dataset.view);
+    if (buttons.some(({ hidden, dataset }) => hidden && dataset.view === document.body.dataset.view))
+      show(buttons.find(({ hidden }) => !hidden).dataset.view);
     buttons.at(-1).lastChild.textContent = $("cluster-nodes").hidden ? "Node" : "Cluster";
   };
   for (const button of buttons) button.addEventListener("click", () => show(button.dataset.view));
   const observer = new MutationObserver(update);
-  for (const panel of document.querySelectorAll("[data-in]")) observer.observe(panel, { attributeFilter: ["hidden"] });
+  for (const panel of document.querySelectorAll("[data-in]"))
+    observer.observe(panel, { attributeFilter: ["hidden"] });
   update();
   // A file can be dropped or pasted in any view, and its result must be seen.
   new MutationObserver((changes) => {
@@ -29,11 +31,20 @@ export function offerViews() {
     show("files");
     $("uploads").firstElementChild?.scrollIntoView({ block: "nearest" });
   }).observe($("uploads"), { childList: true });
-  for (const button of [$("feed-options"), $("post-open")]) button.addEventListener("click", () => button.setAttribute("aria-expanded", String(button.ariaExpanded !== "true")));
-  $("post-open").addEventListener("click", () => $("post-open").ariaExpanded === "true" && $("post-raw").focus());
+  for (const button of [$("feed-options"), $("post-open")])
+    button.addEventListener("click", () =>
+      button.setAttribute("aria-expanded", String(button.ariaExpanded !== "true")),
+    );
+  $("post-open").addEventListener(
+    "click",
+    () => $("post-open").ariaExpanded === "true" && $("post-raw").focus(),
+  );
   // The panels move in the document, so that the keyboard and screen readers follow the order on the screen.
   const wide = matchMedia("(min-width: 900px)");
-  const place = () => (wide.matches ? $("values").before($("machines"), $("destinations")) : $("watched").append($("machines"), $("destinations")));
+  const place = () =>
+    wide.matches
+      ? $("values").before($("machines"), $("destinations"))
+      : $("watched").append($("machines"), $("destinations"));
   wide.addEventListener("change", place);
   place();
 }
