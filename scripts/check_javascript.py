@@ -36,9 +36,8 @@ def check(root: Path) -> bool:
         # tsc follows imports into the vendored libraries, and only a comment in a file exempts that file.
         # So the tools read a copy, which has the libraries where the node serves them.
         static = shutil.copytree(root / STATIC, Path(folder, STATIC))
-        vendor = shutil.copytree(root / "api/dashboard/vendor", static / "vendor")
-        for file in vendor.glob("*.js"):
-            file.write_bytes(b"// @ts-nocheck\n" + file.read_bytes())
+        for file in (root / "api/dashboard/vendor").glob("*.js"):
+            (static / file.name).write_bytes(b"// @ts-nocheck\n" + file.read_bytes())
         passed = [_run(command, modules, folder) for command in ((*PRETTIER, "--check"), OXLINT, TSC)]
     print(f"checked {len(modules)} modules")
     return all(passed)

@@ -1,7 +1,7 @@
 """Gather the status from a node, and keep it until something changes.
 
-Every open dashboard asks each second. So a request reads only the few facts about machines, rules and the
-node. The rows of the checks are made again when the registry or a plan has changed, or a due time has passed.
+Every open dashboard asks each second. So a request reads only the few facts about machines, destinations and
+the node. The rows of the checks are made again when the registry or a plan has changed, or a due time has passed.
 Nothing here reads a record from the store.
 """
 
@@ -20,6 +20,7 @@ from node.members.notices import Absence, series_name
 from node.node import Node
 from node.schema.notify import RuleView, WarningView
 from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, Status
+from node.status.links import link_warnings
 from node.status.rows import bad_first, check_row, machine_row
 from node.status.summary import Condition, summarize
 from validator.series import FAILED_TAG, tags_in
@@ -35,6 +36,7 @@ class _Facts(NamedTuple):
 
     condition: Condition
     refusal: str
+    link_warnings: list[WarningView]
     machines: list[MachineStatus]
     rules: list[RuleView]
 
@@ -64,11 +66,14 @@ class Board:
     def _status(self, facts: _Facts, grant: Grant) -> Status:
         rows = [row for row in self._checks if grant.may_read(row.name)]
         machines = [row for row in facts.machines if grant.may_read(series_name(row.name))]
-        found, destinations, starting = list[WarningView](), list[DestinationStatus](), list[str]()
+        found: list[WarningView] = []
+        destinations: list[DestinationStatus] = []
+        starting: list[str] = []
         if facts.refusal:  # `/healthz` tells this to anybody
             found.append(WarningView(f"posts are refused: {facts.refusal}", "run dayfly doctor"))
         if grant.reads_everything:
             rules = shown_to(grant, facts.rules)
+            found += facts.link_warnings
             found += warnings(self._node, rules, self._statuses)
             destinations = bad_first(_destination(rule, grant) for rule in rules)
             starting = [rule.name for rule in rules if is_starting(rule)]
@@ -96,19 +101,20 @@ class Board:
 
     def _gather(self) -> _Facts:
         node = self._node
-        machines, is_cut_off = self._machines()
+        cluster = node.cluster.status()
+        machines, is_cut_off = self._machines(cluster.peers)
         refusal = (node.journal and node.journal.trouble) or node.clock_watch.error()
         store = node.store_statistics()
         if is_store_full(store.records, store.records_max, store.bytes, store.bytes_max):
             refusal = refusal or "the store is full"
         condition = Condition(node.name, node.ready, bool(refusal), is_cut_off)
-        return _Facts(condition, refusal, machines, rule_views(node))
+        return _Facts(condition, refusal, link_warnings(cluster, is_cut_off), machines, rule_views(node))
 
-    def _machines(self) -> tuple[list[MachineStatus], bool]:
+    def _machines(self, known: list[PeerView]) -> tuple[list[MachineStatus], bool]:
         """Return the rows, and whether this node may be cut off."""
         node, wall_ms = self._node, self._node.wall_ms()
         members, pauses = node.cluster.registry.machines, node.checks.pauses
-        peers = [peer for peer in node.cluster.status().peers if peer.id]
+        peers = [peer for peer in known if peer.id]
         self._note_departures(peers, wall_ms)
         started = {machine.id: machine.value.started for machine in members.others()}
         # Above `--mesh-max` nobody is watched, and a node does not know whom it could reach.

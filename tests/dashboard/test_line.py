@@ -77,8 +77,8 @@ def test_a_full_store_is_told_once(open_tab):
     with single("--name", "pi", "--records-max", "1") as node:
         tab = open_tab(node, width=1366)
         node.post("x")
-        expect(tab.page.locator("#health-words")).to_contain_text("Full")
         expect(tab.page.locator("#line")).to_have_text("pi refuses posts")
         expect(tab.page.locator("#warnings")).to_contain_text("the store is full")
+        expect(tab.page.locator("#health-words")).to_contain_text("Connected")
         assert tab.page.text_content("#trouble") == ""
         tab.close()

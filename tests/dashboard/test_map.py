@@ -69,12 +69,13 @@ def test_a_home_shows_the_nodes_behind_the_server_and_its_own_isolation(open_tab
         server, home, *_ = start_hub(c, "ha", "hb", "hc")
         tab = open_tab(home)
         words, mark = tab.page.locator("#health-words"), tab.page.locator("#map .node", has_text="hb")
-        expect(words).to_have_text("Healthy: 4 nodes, 2 through server")
+        expect(words).to_have_text("Connected: 4 nodes, 2 through server")
         expect(tab.page.locator("#fact-peers")).to_have_text("3/3")
         expect(mark).to_have_attribute("aria-label", "hb: up, through server")
         expect(tab.page.locator("#map .links line")).to_have_count(3)
         server.kill()
-        expect(words).to_have_text("This node should have peers and has none")
+        expect(words).to_have_text("Connected to this node, which reaches no other")
+        expect(tab.page.locator("#warnings")).to_contain_text("this node should have peers and has none")
         tab.close()
 
 

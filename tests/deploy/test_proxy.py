@@ -195,7 +195,7 @@ def in_chromium(site: Site, health: str, posts: bool) -> None:
 
 
 def test_the_dashboard_posts_and_follows(site) -> None:
-    in_chromium(site, "Healthy", posts=True)
+    in_chromium(site, "Connected", posts=True)
 
 
 def test_the_dashboard_says_if_only_its_websocket_fails(tmp_path) -> None:

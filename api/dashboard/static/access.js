@@ -1,9 +1,8 @@
 // Says who may read and post, and hides what the session may not use.
 
+import { $ } from "./dom.js";
 import { visible } from "./format.js";
 import { offers, prefixWords, readsEverything, session } from "./session.js";
-
-const $ = (id) => document.getElementById(id);
 
 export function showPanels() {
   const isAccount = session.kind === "account";
@@ -13,10 +12,8 @@ export function showPanels() {
   $("posting").hidden = $("files").hidden = !offers("post");
   $("cluster-nodes").hidden = $("cluster-switch").hidden = $("facts").hidden = !readsEverything();
   $("cluster-title").textContent = readsEverything() ? "Cluster" : "Node";
-  $("feed").hidden =
-    $("topics").hidden =
-    document.querySelector(".skip").hidden =
-      isAccount || !session.read.length;
+  const skipLink = /** @type {HTMLElement} */ (document.querySelector(".skip"));
+  $("feed").hidden = $("topics").hidden = skipLink.hidden = isAccount || !session.read.length;
   const [first] = session.post;
   $("post-id").placeholder = first
     ? `Begins with ${visible(first)}, or is empty`
@@ -31,7 +28,7 @@ export function showPanels() {
     : "";
 }
 
-/** @param {object} access as in `/v1/node` */
+/** Show who may read and post. `access` is that of `/v1/node`. */
 export function showAccess(access) {
   if (!access) return;
   const [node, peers] = accessWords(access);

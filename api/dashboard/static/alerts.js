@@ -1,6 +1,7 @@
-// Tells the user about new records while another tab or program is in front: with a number in the title of this tab,
-// and, if the user has chosen that, with notifications and a sound.
+// Tells the user about new records while another tab or program is in front: with a number in the title of
+// this tab, and, if the user has chosen that, with notifications and a sound.
 
+import { $ } from "./dom.js";
 import { emojiOf } from "./emoji.js";
 import { manifestIn } from "./file.js";
 import { PRIORITIES, count, plural, priorityName, visible } from "./format.js";
@@ -24,7 +25,6 @@ const SEEN_MAX = 5000;
 const TONES = { min: [440], low: [440], default: [660], high: [660, 880], max: [880, 660, 880, 660] };
 const TONE_S = 0.15;
 
-const $ = (id) => document.getElementById(id);
 const rank = (priority) => PRIORITIES.indexOf(priority);
 
 export class Alerts {
@@ -36,7 +36,8 @@ export class Alerts {
     this.unread = 0;
     this.seen = new Set();
     this.gathered = [];
-    [this.notify, this.sound] = [$("alerts-notify"), $("alerts-sound")];
+    this.notify = $("alerts-notify");
+    this.sound = $("alerts-sound");
     const saved = load();
     for (const [select, value] of [
       [this.notify, permitted() ? saved.notify : "off"],
@@ -185,7 +186,7 @@ function play(priority) {
 
 function load() {
   try {
-    return JSON.parse(localStorage.getItem(KEY)) ?? {};
+    return JSON.parse(localStorage.getItem(KEY) ?? "{}") ?? {};
   } catch {
     /* nothing is stored, or this browser stores nothing */
     return {};

@@ -81,7 +81,10 @@ function drawStrip(strip, results, now) {
   );
 }
 
-/** A refusal or a missing confirmation stays in the dialog until the user closes it, because the row may be gone by then. */
+/**
+ * A refusal or a missing confirmation stays in the dialog until the user closes it, because the row may be
+ * gone by then.
+ */
 class ActionDialog {
   constructor(panel, refresh) {
     this.refresh = refresh;
@@ -178,7 +181,8 @@ async function request(verb, name, length) {
   const limit = new AbortController();
   const timer = setTimeout(() => limit.abort(), TIMEOUT_MS);
   try {
-    const sent = await send(path, { method, headers: {}, signal: limit.signal }, () => clearTimeout(timer)); // A login may take longer.
+    // A login may take longer.
+    const sent = await send(path, { method, headers: {}, signal: limit.signal }, () => clearTimeout(timer));
     if (!sent) return ["bad", "Nothing has changed: this needs a login."];
     const { answer, receipt } = sent;
     if (!answer.ok) return ["bad", `Refused: ${receipt.detail ?? `status ${answer.status}`}`];

@@ -1,16 +1,21 @@
 // The cluster panel: a map or a table of all nodes, and a card with details of the selected node.
 
+import { $ } from "./dom.js";
 import { count, duration, measured } from "./format.js";
 import { Map as ClusterMap } from "./map.js";
 import { stateWords } from "./states.js";
 
-const $ = (id) => document.getElementById(id);
+const isUnknown = (value) => value === null || value === undefined;
+
 const ms = (value) => (value === null || value === undefined ? "–" : `${value.toFixed(1)} ms`);
 const same = (value) => (value === true ? "yes" : value === false ? "no" : "–");
 const watched = ({ member, down_after_s: s }) =>
   member && s ? `yes, down after ${duration(s * 1000)}` : member ? "no" : "";
 
-/** The command that forgets a departed node. Its id stands in for a name that a shell or the command would misread. */
+/**
+ * The command that forgets a departed node. Its id stands in for a name that a shell or the command would
+ * misread.
+ */
 function forget({ state, id, name }) {
   return id && (state === "lost" || state === "stopped")
     ? `dayfly forget ${/^\w[\w.-]*$/.test(name) ? name : id}`
@@ -24,13 +29,13 @@ const COLUMNS = [
   {
     title: "Clock",
     of: (node) => node.offset_ms ?? 0,
-    text: (node) => (node.offset_ms == null ? "–" : `${node.offset_ms} ms`),
+    text: (node) => (isUnknown(node.offset_ms) ? "–" : `${node.offset_ms} ms`),
     number: true,
   },
   {
     title: "Stored",
     of: (node) => node.records ?? -1,
-    text: (node) => (node.records == null ? "–" : count(node.records)),
+    text: (node) => (isUnknown(node.records) ? "–" : count(node.records)),
     number: true,
   },
   { title: "In sync", of: (node) => same(node.in_sync), text: (node) => same(node.in_sync) },
@@ -91,15 +96,18 @@ export class Cluster {
       ["Watched", watched(node)],
       ["Address for nodes", node.address],
       ["Address for clients", node.http],
-      ["Round trip", node.rtt_ms == null ? "" : ms(node.rtt_ms)],
+      ["Round trip", isUnknown(node.rtt_ms) ? "" : ms(node.rtt_ms)],
       [
         "Clock difference",
-        node.offset_ms == null ? "" : `${node.offset_ms > 0 ? "+" : ""}${node.offset_ms} ms`,
+        isUnknown(node.offset_ms) ? "" : `${node.offset_ms > 0 ? "+" : ""}${node.offset_ms} ms`,
       ],
-      ["Stored", node.records == null ? "" : `${count(node.records)}, with older values and hidden records`],
-      ["Same records as here", node.state === "self" || node.in_sync == null ? "" : same(node.in_sync)],
-      ["Last in sync", node.synced_s == null ? "" : `${measured(node.synced_s * 1000)} ago`],
-      ["Last message", node.heard_s == null ? "" : `${measured(node.heard_s * 1000)} ago`],
+      [
+        "Stored",
+        isUnknown(node.records) ? "" : `${count(node.records)}, with older values and hidden records`,
+      ],
+      ["Same records as here", node.state === "self" || isUnknown(node.in_sync) ? "" : same(node.in_sync)],
+      ["Last in sync", isUnknown(node.synced_s) ? "" : `${measured(node.synced_s * 1000)} ago`],
+      ["Last message", isUnknown(node.heard_s) ? "" : `${measured(node.heard_s * 1000)} ago`],
       ["Encryption key", node.link],
       ["Version", node.version ?? ""],
       ["Problem", node.error ?? ""],

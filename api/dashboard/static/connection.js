@@ -1,11 +1,14 @@
-// Follows new records over a WebSocket to the node of this page. After an interruption it continues from the last cursor.
+// Follows new records over a WebSocket to the node of this page. After an interruption it continues from the
+// last cursor.
 // If the node has restarted, no cursor is valid any more. The listener is then told to begin again.
 
 const BATCH = 250;
 const RETRY_MS = { first: 250, last: 5000 };
 const PING_MS = 10_000;
-/** If a message is not answered for this long, close the connection. A node that has vanished cannot close it.
-    Silence alone proves nothing, because a tab in the background may send its pings minutes late. */
+/**
+ * If a message is not answered for this long, close the connection. A node that has vanished cannot close it.
+ * Silence alone proves nothing, because a tab in the background may send its pings minutes late.
+ */
 const ANSWER_MS = 15_000;
 
 export class Connection {
@@ -57,11 +60,12 @@ export class Connection {
   }
 
   #send(message) {
-    this.socket.send(JSON.stringify(message));
+    this.socket?.send(JSON.stringify(message));
   }
 
   #receive(message) {
-    if (message.event === "error" && message.ref === this.#feed()) this.socket.close(); // too many clients follow the node; try again later
+    // Too many clients follow the node; try again later.
+    if (message.event === "error" && message.ref === this.#feed()) this.socket?.close();
     if (message.feed !== this.#feed()) return;
     if (message.event === "subscribed") {
       if (message.reset) {
@@ -103,7 +107,7 @@ export class Connection {
     setTimeout(() => {
       if (this.socket !== socket || this.heardAt >= askedAt) return;
       this.#lost();
-      socket.close();
+      socket?.close();
     }, ANSWER_MS);
   }
 }

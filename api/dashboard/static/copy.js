@@ -39,7 +39,10 @@ export function copies(button, text, onFailed = () => {}) {
   });
 }
 
-/** What *Copy* takes from a row: the text as it was sent, or the message of a file, or else the file's address. */
+/**
+ * What *Copy* takes from a row: the text as it was sent, or the message of a file, or else the file's
+ * address.
+ */
 export function textToCopy(record, file) {
   if (file) return file.message || location.origin + filePath(record.id);
   return record.whole ? record.raw : fetchText(record);
@@ -66,7 +69,8 @@ async function write(text, button) {
 
 function writeByCommand(text, button) {
   const focused = document.activeElement;
-  // Safari copies only if something is selected. The field stands beside the button, because a dialog makes the rest inert.
+  // Safari copies only if something is selected. The field stands beside the button, because a dialog makes
+  // the rest inert.
   const field = Object.assign(document.createElement("textarea"), {
     className: "copy-field",
     readOnly: true,
@@ -88,6 +92,6 @@ function writeByCommand(text, button) {
   } finally {
     document.removeEventListener("copy", fill);
     field.remove();
-    focused?.focus({ preventScroll: true });
+    if (focused instanceof HTMLElement) focused.focus({ preventScroll: true });
   }
 }

@@ -1,4 +1,10 @@
-// Helpers to make elements.
+// Helpers to find and make elements.
+
+/**
+ * Return the element with this id, which the page must have. Only the HTML says what kind of element it is.
+ * @type {(id: string) => any}
+ */
+export const $ = (id) => document.getElementById(id);
 
 /** Return a new element with these properties and children. */
 export function element(name, properties = {}, ...children) {

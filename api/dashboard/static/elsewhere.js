@@ -1,10 +1,11 @@
 // When the node of this page is gone, say so and link to the others.
 //
-// The links come from the node's last list of peers, which has only the URLs that this client can use. The page cannot try
-// them: its security policy allows no request to another origin, and a self-signed certificate would fail one anyway.
+// The links come from the node's last list of peers, which has only the URLs that this client can use. The
+// page cannot try them: its security policy allows no request to another origin, and a self-signed
+// certificate would fail one anyway.
 
 import { visible } from "./format.js";
-import { element } from "./dom.js";
+import { $, element } from "./dom.js";
 import { readsEverything } from "./session.js";
 
 const LISTED_MAX = 8;
@@ -14,7 +15,7 @@ const OWN_MACHINE = /^((127|0)(\.\d+){3}|(.*\.)?localhost\.?|\[::(1|ffff:(7f..|0
 
 /** @param {import("./status.js").Status} status */
 export function start(status) {
-  const place = /** @type {HTMLElement} */ (document.getElementById("elsewhere"));
+  const place = $("elsewhere");
   place.role = "alert";
   let others = [];
   document.addEventListener("dayfly-status", (event) => {

@@ -1,4 +1,5 @@
-// Tags that name an emoji are shown as that emoji, as in ntfy: before the title, or before the text if there is none.
+// Tags that name an emoji are shown as that emoji, as in ntfy: before the title, or before the text if there
+// is none.
 
 import EMOJI from "./gemoji.js";
 

@@ -1,7 +1,9 @@
-// The list of records, newest first. The WebSocket brings new records, which are drawn once for each animation frame. The
-// node is asked for older ones when the user scrolls down, and for all that match a search. A series has one row, with
-// its newest value, except in a search. ntfy's "clear" and "delete" have no row.
+// The list of records, newest first. The WebSocket brings new records, which are drawn once for each
+// animation frame. The node is asked for older ones when the user scrolls down, and for all that match a
+// search. A series has one row, with its newest value, except in a search. ntfy's "clear" and "delete" have
+// no row.
 
+import { $ } from "./dom.js";
 import { RowView } from "./row.js";
 import { count, plural, visible } from "./format.js";
 import { numberIn } from "./plot.js";
@@ -15,7 +17,10 @@ const ROWS_MAX = 500;
 const SCROLLED_ROWS_MAX = 5000;
 /** How many older records to load at once. */
 const PAGE = 100;
-/** How many rows to make in one animation frame. They take about 5 ms, a third of a frame. Others wait for the next frame. */
+/**
+ * How many rows to make in one animation frame. They take about 5 ms, a third of a frame. Others wait for the
+ * next frame.
+ */
 const ROWS_PER_FRAME = 60;
 /** Debounces the search. */
 const TYPING_MS = 300;
@@ -25,12 +30,12 @@ const TICK_MS = 1000;
 /** The bar that shows a record's remaining time is animated only up to this TTL. */
 const ANIMATED_TTL_MS = 300_000;
 
-const $ = (id) => document.getElementById(id);
-
 export class Feed {
   /**
-   * @param {{now: () => number, nameOf: (source: string) => string}} node gives the node's time and the names of peers
-   * @param {(records: object[]) => void} onRecords called with all records that can have a row, also with known ones
+   * @param {{now: () => number, offsetErrorMs: number, nameOf: (source: string) => string}} node
+   *   gives the node's time and the names of peers
+   * @param {(records: Record<string, any>[]) => void} onRecords called with all records that can have a row,
+   *   also with known ones
    */
   constructor(node, onRecords) {
     this.node = node;
@@ -113,7 +118,7 @@ export class Feed {
 
   retracted(id) {
     if (this.request) this.gone.add(id);
-    for (const { record } of [...this.byDigest.values()]) if (record.id === id) this.remove(record.digest);
+    for (const { record } of this.byDigest.values()) if (record.id === id) this.remove(record.digest);
   }
 
   #entry(record, ageMs) {
@@ -190,10 +195,10 @@ export class Feed {
     try {
       const query = new URLSearchParams({
         before: this.older,
-        limit: PAGE,
+        limit: String(PAGE),
         prefix: this.prefix,
         search: this.search,
-        newest: this.search ? 0 : 1,
+        newest: this.search ? "0" : "1",
       });
       const answer = await fetch(`/v1/records?${query}`, { headers: FROM_PAGE, signal: request.signal });
       const page = await answer.json();
@@ -234,8 +239,8 @@ export class Feed {
 
   /** Load older records if the end of the list is on the screen, and whenever it comes there. */
   #watchEnd() {
-    this.endObserver.disconnect();
-    this.endObserver.observe($("feed-older"));
+    this.endObserver?.disconnect();
+    this.endObserver?.observe($("feed-older"));
   }
 
   #holds() {
@@ -282,10 +287,13 @@ export class Feed {
     this.rows.classList.toggle("brisk", expires_at - time_stamp <= ANIMATED_TTL_MS);
     this.rows.insertBefore(entry.view.element, this.entries[at]?.view.element ?? null);
     this.entries.splice(at, 0, entry);
-    this.observer.observe(entry.view.element);
+    this.observer?.observe(entry.view.element);
   }
 
-  /** Give a row its next value. Numbers change in place, or sensors would keep the list jumping. Other news goes to the top. */
+  /**
+   * Give a row its next value. Numbers change in place, or sensors would keep the list jumping. Other news
+   * goes to the top.
+   */
   #replace(before, entry, isNews) {
     const [at, { element }] = [this.entries.indexOf(before), before.view];
     this.#forget(before);
@@ -300,7 +308,7 @@ export class Feed {
     this.entries.splice(at, 1);
     this.entries.unshift(entry);
     this.rows.prepend(element);
-    focused?.focus({ preventScroll: true });
+    if (focused instanceof HTMLElement) focused.focus({ preventScroll: true });
   }
 
   #drop(entry) {
@@ -310,7 +318,7 @@ export class Feed {
   }
 
   #forgetView(entry) {
-    this.observer.unobserve(entry.view.element);
+    this.observer?.unobserve(entry.view.element);
     this.onScreen.delete(entry.view.element);
     if (entry.view.element.contains(document.activeElement)) $("feed-body").focus({ preventScroll: true });
     entry.view.element.remove();
@@ -319,7 +327,7 @@ export class Feed {
   /** Remove expired records, and update the bars on the screen. One timer does this for all rows. */
   #tick() {
     const now = this.node.now();
-    for (const entry of [...this.byDigest.values()]) {
+    for (const entry of this.byDigest.values()) {
       if (entry.record.expires_at <= now) this.remove(entry.record.digest);
     }
     for (const element of this.onScreen) element.view.tick(now, TICK_MS);
@@ -357,7 +365,7 @@ export class Feed {
       for (const { target, isIntersecting } of changes) {
         if (isIntersecting) {
           this.onScreen.add(target);
-          target.view.tick(now, 0);
+          /** @type {any} */ (target).view.tick(now, 0);
         } else {
           this.onScreen.delete(target);
         }

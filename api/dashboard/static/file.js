@@ -1,4 +1,5 @@
-// Shows a file in the row of its record: a link to save it, and the picture or a player if browsers can show it.
+// Shows a file in the row of its record: a link to save it, and the picture or a player if browsers can show
+// it.
 
 import { bytes, visible } from "./format.js";
 

@@ -81,7 +81,7 @@ export class FolderView extends TransferView {
         if (error instanceof Refusal) entry.why = error.message;
         else
           entry.why = `${signal.aborted ? "Cancelled" : "The node did not answer"}, so this may or may not be stored.`;
-        if (error.cause === NO_LOGIN) ended = error.message;
+        if (error instanceof Error && error.cause === NO_LOGIN) ended = error.message;
         else if (!(error instanceof Refusal)) ended = "The node did not answer. Send the folder again.";
       }
     }

@@ -62,6 +62,7 @@ export function bytes(n) {
 }
 
 // Control characters are invisible, and some change the direction of the text around them. So we show them.
+// oxlint-disable-next-line no-control-regex
 const CONTROLS = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/g;
 
 function picture(control) {
@@ -77,7 +78,9 @@ export const visible = (text) => text.replace(CONTROLS, picture);
 /** Shorter JSON stays on one line, unless the user chose the format JSON. */
 const JSON_LINE_CHARS = 80;
 
-/** Show a text in a format. "auto" means JSON for a long object or list, and plain text for everything else. */
+/**
+ * Show a text in a format. "auto" means JSON for a long object or list, and plain text for everything else.
+ */
 export function payload(raw, form) {
   if (form === "hex") return hexDump(raw);
   if (form === "json" || (form === "auto" && raw.length > JSON_LINE_CHARS && /^\s*[[{]/.test(raw))) {

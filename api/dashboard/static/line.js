@@ -1,6 +1,8 @@
-// The line that says whether everything is fine, in the header and in the tab's title and icon, and the warnings below it.
+// The line that says whether everything is fine, in the header and in the tab's title and icon, and the
+// warnings below it.
 // The node words the line. Without its answer the state is unknown, whatever it said last.
 
+import { $ } from "./dom.js";
 import { visible } from "./format.js";
 import { WRONG } from "./list.js";
 import { readsEverything } from "./session.js";
@@ -12,8 +14,6 @@ const ICONS = {
   lost: ["#c42b1f", "m10 10 12 12M22 10 10 22"],
   wait: ["#6b7178", "M11 12a5 5 0 1 1 7.500 4.300C17 17.200 16 17.800 16 19M16 25v.1"],
 };
-
-const $ = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 
 /** Return the state for an answer of `/v1/status`. It names a mark in index.html. Pure. */
 function stateOf({ ok, checks, machines, destinations }) {

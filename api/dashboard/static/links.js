@@ -2,9 +2,12 @@
 
 import MarkdownIt from "./markdown-it.js";
 
-/** `main.py` and `root@db.local` are no links. Without `urlAuth`, `https://user:secret@host` would link to `https://user`. */
+/**
+ * `main.py` and `root@db.local` are no links. Without `urlAuth`, `https://user:secret@host` would link to
+ * `https://user`.
+ */
 export const LINKIFY = { fuzzyLink: false, fuzzyEmail: false, fuzzyIP: false, urlAuth: true };
-const linkify = new MarkdownIt().linkify.set(LINKIFY);
+const linkify = MarkdownIt().linkify.set(LINKIFY);
 
 /** An address that begins in the shown part of a text is read this far beyond it. */
 const ADDRESS_CHARS_MAX = 2048;
@@ -39,7 +42,8 @@ export function wholeWords(text) {
 }
 
 /**
- * Return the first `end` characters of a text as strings and links. A link that is cut keeps its whole address.
+ * Return the first `end` characters of a text as strings and links. A link that is cut keeps its whole
+ * address.
  * @param {boolean} whole false if `text` is itself only a beginning
  */
 export function linked(text, end, whole) {

@@ -1,8 +1,9 @@
-// A panel that lists named things with their states. A row keeps its element for as long as it is shown, and the row
-// that has the focus is never moved or cut off, so a refresh disturbs neither the keyboard nor a selection.
+// A panel that lists named things with their states. A row keeps its element for as long as it is shown, and
+// the row that has the focus is never moved or cut off, so a refresh disturbs neither the keyboard nor a
+// selection.
 
 import { count, visible } from "./format.js";
-import { element } from "./dom.js";
+import { $, element } from "./dom.js";
 
 /** Until the user asks for all, a list has its bad rows and a few others, within these bounds. */
 const ROWS = { least: 6, others: 3, most: 100 };
@@ -26,14 +27,15 @@ export function put(target, text) {
 
 /** Move the focus to the panel, or to the records if the panel is gone. */
 export function refocus(panel) {
-  (panel.checkVisibility() ? panel : document.getElementById("feed")).focus({ preventScroll: true });
+  (panel.checkVisibility() ? panel : $("feed")).focus({ preventScroll: true });
 }
 
 export class List {
   /**
    * @param {*} panel the empty section
    * @param {string} title
-   * @param {(entry: any, now: number) => string[]} describe returns the state in words, the details, and a text
+   * @param {(entry: any, now: number) => string[]} describe returns the state in words, the details, and a
+   *   text
    * @param {(row: HTMLElement, entry: any, now: number) => void} extend draws what only this kind of row has
    */
   constructor(panel, title, describe, extend = () => {}) {
@@ -63,7 +65,10 @@ export class List {
     panel.addEventListener("focusin", ({ target }) => (this.held = target.closest("li")));
   }
 
-  /** `entries` have the bad ones first. `doubt` says why they may be out of date, and then none is shown as up. */
+  /**
+   * `entries` have the bad ones first. `doubt` says why they may be out of date, and then none is shown as
+   * up.
+   */
   show(entries, now, doubt) {
     Object.assign(this, { entries, now, doubt });
     const hadFocus = this.panel.contains(document.activeElement);

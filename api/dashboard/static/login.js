@@ -6,12 +6,14 @@ import { sentence } from "./job.js";
 /** Lines break only between these parts. */
 const COMMAND = ["dayfly token add browser", "--read '*'", "--post '*'"];
 
+/** @type {?Promise<any>} */
 let pending = null;
 
 /**
  * Ask until the node accepts the login. Resolves to the session, or to null if the user cancels.
- * @param {{why: string, required: boolean, namedTokens: boolean}} options `required`: the page is of no use without a login
- * @param {(fields: object) => Promise<Response>} submit
+ * @param {{why: string, required: boolean, namedTokens: boolean}} options `required`: the page is of no use
+ *   without a login
+ * @param {(fields: Record<string, any>) => Promise<Response>} submit
  */
 export function askLogin(options, submit) {
   pending ??= new Promise((resolve) => show(options, submit, resolve)).finally(() => (pending = null));
@@ -44,7 +46,8 @@ function show({ why, required, namedTokens }, submit, resolve) {
   const form = element(
     "form",
     {},
-    // The node tells its name only to those who may use it. Whoever sees this dialog knows the address already.
+    // The node tells its name only to those who may use it. Whoever sees this dialog knows the address
+    // already.
     element(
       required ? "h1" : "h2",
       { id: "sign-in-title" },

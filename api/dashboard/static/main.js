@@ -1,9 +1,11 @@
-// The page. One WebSocket brings new records, a request every two seconds brings the state, and the panels show both.
+// The page. One WebSocket brings new records, a request every two seconds brings the state, and the panels
+// show both.
 
 import { showAccess, showPanels } from "./access.js";
 import { Alerts } from "./alerts.js";
 import { Cluster } from "./cluster.js";
 import { Connection } from "./connection.js";
+import { $ } from "./dom.js";
 import { start as startElsewhere } from "./elsewhere.js";
 import { Feed } from "./feed.js";
 import { Line } from "./line.js";
@@ -47,7 +49,7 @@ const videos = new Videos(status);
 const alerts = new Alerts(status.now);
 const line = new Line((title) => alerts.named(title));
 // A page that may not read gets no status, and can only say whether it is connected.
-if (!mayRead) status.onHealth = (state, words) => line.show(state === "up" ? "member" : state, words);
+if (!mayRead) status.onConnection = (state, words) => line.show(state === "up" ? "member" : state, words);
 const feed = new Feed(status, (records) => alerts.add(records));
 const topics = new Topics(feed, (totals) => {
   status.counted(totals);
@@ -58,7 +60,7 @@ const post = new PostForm(
   (receipt) => propagation.add(receipt),
 );
 acceptFiles();
-offerPhone(document.getElementById("connect-phone"));
+offerPhone($("connect-phone"));
 
 await status.refresh();
 if (mayRead) for (const start of [startOverview, startValues, startElsewhere]) start(status);

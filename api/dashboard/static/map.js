@@ -1,4 +1,5 @@
-// The map shows up to RING_MAX nodes as a ring, with the path from this node to each. More nodes are shown as a grid.
+// The map shows up to RING_MAX nodes as a ring, with the path from this node to each. More nodes are shown as
+// a grid.
 // A dot runs along a connection when a record arrives over it.
 
 import { SHAPES, stateLabel, stateWords } from "./states.js";
@@ -20,6 +21,8 @@ export class Map {
   constructor(svg, onChoose) {
     this.svg = svg;
     this.onChoose = onChoose;
+    this.height = 0;
+    this.places = new globalThis.Map(); // by key
     this.marks = new globalThis.Map(); // by key
     this.layers = ["ring", "links", "pulses", "nodes"].map((name) =>
       this.svg.appendChild(make("g", { class: name })),
@@ -139,7 +142,8 @@ export class Map {
     });
     set(mark.shape, { d: SHAPES[node.state] ?? SHAPES.member });
     const anchor = Math.abs(dx) < 0.15 ? "middle" : dx > 0 ? "start" : "end";
-    const lines = this.crowded ? [node.name] : wrapped(node.name); // in a crowd, a second line would cover the neighbour
+    // In a crowd, a second line would cover the neighbour.
+    const lines = this.crowded ? [node.name] : wrapped(node.name);
     const below = (lines.length - (said ? 0 : 1)) * LINE;
     const [tx, ty] =
       anchor === "middle" ? [0, dy < 0 ? -20 - below : 28] : [dx > 0 ? 18 : -18, 5 - below / 2];

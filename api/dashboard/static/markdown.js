@@ -1,4 +1,5 @@
-// Renders Markdown. markdown-it only parses: the elements are built from its tokens, so no HTML is ever made from text.
+// Renders Markdown. markdown-it only parses: the elements are built from its tokens, so no HTML is ever made
+// from text.
 
 import { visible } from "./format.js";
 import { LINKIFY, linkTo, safeUrl, wholeWords } from "./links.js";
@@ -28,7 +29,7 @@ const ELEMENTS = new Set([
 ]);
 
 // The parser drops what lies deeper than `maxNesting`, so that is above our own limit.
-const parser = new MarkdownIt({ html: false, linkify: true, maxNesting: MAX.depth + 2 });
+const parser = MarkdownIt({ html: false, linkify: true, maxNesting: MAX.depth + 2 });
 parser.linkify.set(LINKIFY);
 parser.validateLink = (address) =>
   safeUrl(address) !== null && !/%5C|%E2%80%(8[B-F]|A[A-E])|%E2%81%A[6-9]/i.test(address);

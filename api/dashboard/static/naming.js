@@ -20,9 +20,11 @@ export const placed = (topic, name) => (may("post", topic + name) ? topic + name
 export const isPicture = ({ type, name }) => /^(image|video)\//.test(type) || PICTURE_NAME.test(name);
 
 /**
- * Yield the names to try until the node takes one. All but the last are the same each time, so a file that is sent twice stays one.
+ * Yield the names to try until the node takes one. All but the last are the same each time, so a file that is
+ * sent twice stays one.
  *
- * A camera's name is never used as it is: it is free again when its file has expired, and an inbox would then replace its copy.
+ * A camera's name is never used as it is: it is free again when its file has expired, and an inbox would then
+ * replace its copy.
  */
 export async function* namesFor(file) {
   const name = file.name.replace(/^\.+/, "");
@@ -36,9 +38,13 @@ export async function* namesFor(file) {
   yield marked(crypto.getRandomValues(new Uint32Array(1))[0]);
 }
 
-/** FNV-1a, because a page without HTTPS has no `crypto.subtle`. A collision loses nothing: the node compares all bytes. */
+/**
+ * FNV-1a, because a page without HTTPS has no `crypto.subtle`. A collision loses nothing: the node compares
+ * all bytes.
+ */
 async function markOf(file) {
   const sample = new Blob([String(file.size), file.slice(0, SAMPLE_BYTES), file.slice(-SAMPLE_BYTES)]);
-  const bytes = await sample.arrayBuffer().catch(() => new ArrayBuffer(0)); // the upload reports an unreadable file
+  // The upload reports an unreadable file.
+  const bytes = await sample.arrayBuffer().catch(() => new ArrayBuffer(0));
   return new Uint8Array(bytes).reduce((hash, byte) => Math.imul(hash ^ byte, 0x01000193), 0x811c9dc5) >>> 0;
 }

@@ -1,6 +1,7 @@
 // The panels of checks, machines, destinations and messages for later.
 
 import { checkControls } from "./checks.js";
+import { $ } from "./dom.js";
 import { count, duration } from "./format.js";
 import { Later } from "./later.js";
 import { List } from "./list.js";
@@ -12,7 +13,6 @@ const TIME = new Intl.DateTimeFormat("en-GB", { timeStyle: "short" });
 const DATE = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
 const YEAR = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium" });
 
-const $ = (id) => document.getElementById(id);
 const joined = (...parts) => parts.filter(Boolean).join(" · ");
 
 /** "17:20" today, "16 Dec, 17:20" within half a year, and otherwise "16 Dec 2025". */

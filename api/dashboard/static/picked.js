@@ -1,7 +1,7 @@
 // What the user drops, chooses or pastes, as files and folders to send.
 //
-// A folder is `{ name, list }`. `list(signal)` resolves to its entries: `{ path, file }`, or `{ path, why }` for what
-// cannot be sent. Each path begins with the folder's name.
+// A folder is `{ name, list }`. `list(signal)` resolves to its entries: `{ path, file }`, or `{ path, why }`
+// for what cannot be sent. Each path begins with the folder's name.
 
 export const UNREADABLE = "The browser cannot read this.";
 
@@ -56,7 +56,9 @@ async function walk(entry, path, signal, found) {
 
 /** Chromium returns at most 100 entries for each call. */
 async function childrenOf(folder) {
-  const [reader, children] = [folder.createReader(), []];
+  const reader = folder.createReader();
+  /** @type {FileSystemEntry[]} */
+  const children = [];
   for (;;) {
     const batch = await new Promise((resolve, reject) => reader.readEntries(resolve, reject));
     if (!batch.length) return children.sort((a, b) => (a.name < b.name ? -1 : 1));

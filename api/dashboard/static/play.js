@@ -1,5 +1,6 @@
 // The page that plays a video: the uploaded file at once, and its qualities when they are ready.
 
+import { $ } from "./dom.js";
 import { bytes, clock, duration, visible } from "./format.js";
 import { jobWords, qualityName, sentence } from "./job.js";
 import { PAGE, checkSession, enter } from "./session.js";
@@ -8,13 +9,13 @@ import { Stream, canStream } from "./stream.js";
 const ASK_MS = 2000;
 const ASK_TIMEOUT_MS = 5000;
 
-const $ = (id) => document.getElementById(id);
 const video = $("video");
 const exact = new URLSearchParams(location.search).get("exact");
 const path = `/v1/videos/${location.pathname.slice("/play/".length).replaceAll("/", "%2F")}${exact ? `?${new URLSearchParams({ exact })}` : ""}`;
 const stream = canStream() ? new Stream(video, show) : null;
 
-let info = null; // the latest VideoView
+/** @type {any} The latest VideoView; null until the node has answered. */
+let info = null;
 let source = ""; // "original", or the manifest that plays
 let wantsToPlay = true;
 let unusable = ""; // a manifest that could not be loaded
@@ -22,7 +23,7 @@ let unusable = ""; // a manifest that could not be loaded
 video.addEventListener("play", () => (wantsToPlay = true));
 video.addEventListener("pause", () => (wantsToPlay &&= Boolean(video.error)));
 for (const name of ["loadedmetadata", "error", "resize"]) video.addEventListener(name, show);
-$("quality").addEventListener("change", () => stream.choose(Number($("quality").value)));
+$("quality").addEventListener("change", () => stream?.choose(Number($("quality").value)));
 
 await enter();
 for (;;) {
@@ -63,9 +64,9 @@ async function follow(news) {
 async function play(next, startS = video.ended ? 0 : video.currentTime) {
   source = next;
   if (info.poster) video.poster = info.poster;
-  if (next === info.dash) {
+  if (stream && next === info.dash) {
     $("quality").replaceChildren(
-      new Option("Auto", 0),
+      new Option("Auto", "0"),
       ...(info.qualities ?? []).map((q) => new Option(qualityName(q), q.height)),
     );
     await stream.load(next, startS);

@@ -25,7 +25,8 @@ async function refusalOf(answer) {
 }
 
 /**
- * Dispatch `{ body }` after each change, `{ refusal }` after an error response, and neither when the node is silent.
+ * Dispatch `{ body }` after each change, `{ refusal }` after an error response, and neither when the node is
+ * silent.
  * Return a function that asks at once.
  *
  * A hidden tab polls too, because its title and icon show the state.

@@ -1,16 +1,16 @@
 // The form for posting, the same post as command lines, and the result.
 
 import { copies } from "./copy.js";
+import { $ } from "./dom.js";
 import { caveats, count, plural, shellWord, visible } from "./format.js";
 import { send, session } from "./session.js";
 
 const TIMEOUT = "5s";
-const $ = (id) => document.getElementById(id);
 
 export class PostForm {
   /**
    * @param {() => boolean} needsCredentials whether posting needs credentials
-   * @param {(receipt: object) => void} onPosted called with the receipt of each accepted record
+   * @param {(receipt: any) => void} onPosted called with the receipt of each accepted record
    */
   constructor(needsCredentials, onPosted) {
     this.needsCredentials = needsCredentials;
@@ -25,11 +25,11 @@ export class PostForm {
       if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) $("post").requestSubmit();
     });
     for (const button of document.querySelectorAll("[data-copy]")) {
-      const command = $(button.dataset.copy);
+      const command = $(button.getAttribute("data-copy") ?? "");
       copies(
         button,
         () => command.textContent,
-        () => getSelection().selectAllChildren(command),
+        () => getSelection()?.selectAllChildren(command),
       );
     }
     this.commands();

@@ -1,14 +1,13 @@
-// Shows how long the posts of this page took to reach the nodes: one row for each post, with a dot for each node. In a
-// large cluster, nodes report for others, so a row has only one dot for the last node.
+// Shows how long the posts of this page took to reach the nodes: one row for each post, with a dot for each
+// node. In a large cluster, nodes report for others, so a row has only one dot for the last node.
 
+import { $ } from "./dom.js";
 import { count, visible } from "./format.js";
 
 const ROWS_MAX = 8;
 /** How many receipts the percentiles are computed from. */
 const KEPT_MAX = 200;
 const SCALES_MS = [5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000, 60_000];
-
-const $ = (id) => document.getElementById(id);
 
 export class Propagation {
   constructor() {

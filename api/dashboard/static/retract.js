@@ -1,12 +1,12 @@
 // Retracts a record, after one confirmation.
 
+import { $ } from "./dom.js";
 import { send } from "./session.js";
 import { caveats, count, plural, visible } from "./format.js";
 
 const TIMEOUT = "5s";
 /** How long to show a good result. A bad one stays, because the user has to do something. */
 const RESULT_MS = 10_000;
-const $ = (id) => document.getElementById(id);
 
 /** The row is removed by the feed's `retracted` event, not here. */
 export async function retract(id) {

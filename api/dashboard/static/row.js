@@ -1,7 +1,8 @@
-// Shows one record as a row: where it came from, its text, and how long it has left. Everything from a record is set as
-// text, never as HTML.
+// Shows one record as a row: where it came from, its text, and how long it has left. Everything from a record
+// is set as text, never as HTML.
 
 import { copies, textToCopy } from "./copy.js";
+import { $ } from "./dom.js";
 import { emojiOf, plainTags } from "./emoji.js";
 import { fileView, linkView, manifestIn } from "./file.js";
 import { bytes, clock, duration, measured, priorityName, visible } from "./format.js";
@@ -27,7 +28,7 @@ export class RowView {
     this.node = node;
     this.form = form;
     this.open = false;
-    this.element = document.getElementById("row").content.firstElementChild.cloneNode(true);
+    this.element = $("row").content.firstElementChild.cloneNode(true);
     this.element.view = this;
     const part = (name) => this.element.querySelector(name);
     this.left = part(".left");
@@ -58,7 +59,8 @@ export class RowView {
       "wrong",
       tags.some((tag) => TROUBLES.has(tag)),
     );
-    // Any node may send a notice or a message for later, so its source says nothing about the machine that it concerns.
+    // Any node may send a notice or a message for later, so its source says nothing about the machine that it
+    // concerns.
     this.source = record.attributes.planned || tags.some((tag) => NOTICE_TAGS.has(tag)) ? "" : record.source;
     part("time").dateTime = new Date(record.time_stamp).toISOString();
     part("time").textContent = clock(record.time_stamp, now);

@@ -13,7 +13,7 @@ export function nameOf({ id, attributes: { series = "" } = {} }) {
 }
 
 /** ntfy's "clear" and "delete" are about a series, but are none of its values. */
-export const isValue = ({ attributes: { ends } = {} }) => ends !== "clear" && ends !== "delete";
+export const isValue = ({ attributes: { ends = "" } = {} }) => ends !== "clear" && ends !== "delete";
 
 export function isNewer(a, b) {
   const [timeA, timeB] = [a, b].map(({ time_stamp, attributes: { planned = "" } = {} }) =>

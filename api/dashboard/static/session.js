@@ -1,7 +1,7 @@
 // The login that all pages share. The node keeps it in a cookie that scripts cannot read.
 
 import { visible } from "./format.js";
-import { element } from "./dom.js";
+import { $, element } from "./dom.js";
 import { askLogin } from "./login.js";
 
 /** With this header a 401 has no Basic challenge, so the browser shows no dialog of its own. */
@@ -17,11 +17,15 @@ const ENDED = {
   revoked: "Your session has ended: its token or password was revoked or replaced, or has expired.",
 };
 
-/** The latest answer of `GET /v1/session`. */
+/** @type {any} The latest answer of `GET /v1/session`; null until `enter` has loaded it. */
 export let session = null;
 
 const listeners = [];
-let [shownRead, sending, notice] = [null, 0, ""];
+/** @type {?string} */
+let shownRead = null;
+let sending = 0;
+let notice = "";
+/** @type {Promise<unknown>} */
 let asking = Promise.resolve();
 
 export const may = (right, id) => session[right].some((prefix) => id.startsWith(prefix));
@@ -33,7 +37,10 @@ export const prefixWords = (prefixes) =>
     .map((prefix) => (!prefix ? "everything" : visible(prefix.endsWith("/") ? prefix : `${prefix}*`)))
     .join(", ");
 
-/** Whether to show the controls of a right. Without a session they stay, and ask for a login when they are used. */
+/**
+ * Whether to show the controls of a right. Without a session they stay, and ask for a login when they are
+ * used.
+ */
 export const offers = (right, id) =>
   !session.kind ||
   (session.kind !== "account" && (id === undefined ? session[right].length > 0 : may(right, id)));
@@ -53,7 +60,10 @@ export async function enter(isEnough = () => session.read.length > 0) {
   setInterval(checkSession, WATCH_MS);
 }
 
-/** Ask whether the session still holds. If the right to read has changed, reload, so that nothing forbidden stays. */
+/**
+ * Ask whether the session still holds. If the right to read has changed, reload, so that nothing forbidden
+ * stays.
+ */
 export async function checkSession() {
   if (sending || shownRead === null) return;
   if ((await load()) && !sending && readKey() !== shownRead) location.reload();
@@ -65,7 +75,7 @@ export async function checkSession() {
  * Resolves to the answer and its JSON, or to null if the user cancels.
  * @param {(why: string) => void} onRefused called with the node's reason each time that it wants a login
  */
-export async function send(path, { headers, ...options }, onRefused) {
+export async function send(path, { headers = {}, ...options }, onRefused) {
   sending += 1;
   try {
     for (;;) {
@@ -128,13 +138,11 @@ const readKey = () =>
 async function logOut() {
   const answer = await ask({ method: "DELETE" }).catch(() => null);
   if (answer?.ok) location.reload();
-  else
-    document.getElementById("session-words").textContent =
-      "The node did not answer, so you are still logged in.";
+  else $("session-words").textContent = "The node did not answer, so you are still logged in.";
 }
 
 function showControls() {
-  const place = document.getElementById("session");
+  const place = $("session");
   if (!place.hasChildNodes()) {
     const onclick = () => (session.kind ? logOut() : logIn(notice).then(checkSession));
     place.append(

@@ -1,8 +1,9 @@
 // Loads the state of the node and its peers every two seconds, and shows it in the cluster's panel.
-// A fault that the line does not cover is repeated below the line.
+// Only the node judges whether all is fine, and line.js shows its verdict. This panel states facts.
 
 import { ask } from "./ask.js";
-import { count, duration, plural, visible } from "./format.js";
+import { $ } from "./dom.js";
+import { count, duration, visible } from "./format.js";
 import { readsEverything } from "./session.js";
 
 const EVERY_MS = 2000;
@@ -10,24 +11,23 @@ const EVERY_MS = 2000;
 /** Samples of the clock offset. The one with the shortest round trip is used. */
 const CLOCKS_MAX = 8;
 
-const NO_WEBSOCKET = [
-  "lost",
-  "No live updates: the node answers, but its WebSocket fails. A proxy must pass on Upgrade, Connection and Host.",
-  true,
-];
+const NO_WEBSOCKET =
+  "No live updates: the node answers, but its WebSocket fails. " +
+  "A proxy must pass on Upgrade, Connection and Host.";
 
 const DEFAULT_CLUSTER = "dayfly";
 
 const NO_PEERS = { peers: [], other_clusters: [], heard_in_vain: {} };
 
-const $ = (id) => document.getElementById(id);
-
 export class Status {
-  /** @param {(nodes: object[], others: string[]) => void} onNodes called with all nodes after each update, this node first,
-   * and with the addresses of other clusters on this network */
+  /**
+   * @param {(nodes: Record<string, any>[], others: string[]) => void} onNodes called after each update with
+   *   all nodes, this node first, and with the addresses of other clusters on this network
+   */
   constructor(onNodes) {
     this.onNodes = onNodes;
-    this.onHealth = () => {};
+    /** @type {(state: string, words: string) => void} */
+    this.onConnection = () => {};
     this.node = null;
     this.nodes = []; // this node first, then by name
     this.heard = 0; // nodes that announce themselves and cannot be reached
@@ -67,7 +67,8 @@ export class Status {
   }
 
   async refresh() {
-    this.refreshAgain = this.refreshing; // a running request may have been answered too early to show what happened
+    // A running request may have been answered too early to show what happened.
+    this.refreshAgain = this.refreshing;
     if (this.refreshing) return;
     this.refreshing = true;
     try {
@@ -99,7 +100,8 @@ export class Status {
   }
 
   #clock(offsetMs, tripMs) {
-    if (Math.abs(offsetMs - this.offsetMs) > 1000) this.clocks = []; // one of the clocks was changed: measure again
+    // One of the clocks was changed: measure again.
+    if (Math.abs(offsetMs - this.offsetMs) > 1000) this.clocks = [];
     this.clocks.push({ offsetMs, tripMs });
     this.clocks = this.clocks.slice(-CLOCKS_MAX);
     const quickest = this.clocks.reduce((best, one) => (one.tripMs < best.tripMs ? one : best));
@@ -133,18 +135,25 @@ export class Status {
     for (const { id, name } of this.nodes) if (id) this.names.set(id, name);
   }
 
+  /** Return the page's connection as a state, which selects the icon, and in words. */
+  #describe() {
+    if (this.refusals > 2) return ["lost", NO_WEBSOCKET];
+    if (!this.node) return ["wait", "Connecting"];
+    if (!this.connected) return ["lost", "No connection to this node. Trying again …"];
+    if (readsEverything()) return replication(this.node, this.nodes);
+    // A limited token is told nothing about the cluster.
+    return this.node.ready ? ["up", "Connected to this node"] : ["wait", "Loading records from other nodes"];
+  }
+
   #draw() {
     const node = this.node;
-    const [state, words, forward] =
-      this.refusals > 2
-        ? NO_WEBSOCKET
-        : (readsEverything() ? health : limitedHealth)(this.connected, node, this.nodes, this.heard);
+    const [state, words] = this.#describe();
     if ($("health").dataset.state !== state || $("health-words").textContent !== words) {
       $("health").dataset.state = state;
       $("health").querySelector("use").setAttribute("href", `#mark-${state}`);
       $("health-words").textContent = words;
-      $("trouble").textContent = forward ? words : "";
-      this.onHealth(state, words);
+      $("trouble").textContent = words === NO_WEBSOCKET ? words : "";
+      this.onConnection(state, words);
     }
     if (!node) return;
     $("node-name").textContent = node.name;
@@ -164,55 +173,20 @@ export class Status {
   }
 }
 
-/** Return the state of the cluster: a word that selects the icon, a text, and whether to repeat it below the line. Pure. */
-export function health(connected, node, nodes, heard = 0) {
-  if (!connected)
-    return node ? ["lost", "No connection to this node. Trying again …"] : ["wait", "Connecting"];
-  if (!node) return ["wait", "Connecting"];
-  if (!node.ready)
+/** Return a state and a sentence that say with how many nodes this one shares its records. Pure. */
+function replication(node, nodes) {
+  if (!node.ready) {
     return ["wait", node.peers_up ? "Loading records from other nodes" : "Looking for other nodes"];
-  if (node.journal?.trouble) return ["lost", `Posts are refused: ${node.journal.trouble}`];
-  const { records_max: recordsMax, bytes_max: bytesMax, raw_bytes_max: rawMax } = node.limits;
-  const spare = Math.min(rawMax, Math.floor(bytesMax / 100)); // This mirrors `is_store_full` in node/status/summary.py.
-  if (node.records + node.withdrawals >= recordsMax || node.bytes + spare > bytesMax)
-    return ["lost", "Full: no posts until records expire"];
-  if (heard)
-    return ["suspect", `Hears ${plural(heard, "node")} and cannot connect: check the firewall`, true];
-  // The line tells of known machines. A member that is not watched, such as a laptop, may be away.
-  const others = nodes.filter(({ state }) => state !== "self");
-  const mayLeave = ({ member, down_after_s: s }) => member && !s;
-  if (node.isolated && !(others.length && others.every(mayLeave)))
-    return ["lost", "This node should have peers and has none", !others.length];
-  const lost = others.filter((other) => other.state === "lost" && !mayLeave(other));
-  if (lost.length)
-    return [
-      "suspect",
-      lost.length === 1 ? `${lost[0].name} cannot be reached` : `${lost.length} nodes cannot be reached`,
-    ];
-  const silent = others.filter((other) => other.state === "suspect" && !mayLeave(other));
-  if (silent.length)
-    return [
-      "suspect",
-      silent.length === 1 ? `${silent[0].name} does not answer` : `${silent.length} nodes do not answer`,
-    ];
+  }
+  if (node.members < 2) return ["up", "Connected to this node, which reaches no other"];
   if (!node.in_sync) return ["wait", "Comparing records with other nodes"];
-  if (node.members < 2)
-    return ["up", others.length ? "Healthy: the other nodes are away" : "Healthy: no other nodes"];
   // This node compares records only with its peers, so it cannot vouch for the nodes behind them.
   const vias = nodes.filter(({ state, via }) => state === "member" && via).map(({ via }) => via);
-  if (vias.length)
-    return [
-      "up",
-      `Healthy: ${node.members} nodes, ${vias.length} through ${new Set(vias).size === 1 ? vias[0] : "others"}`,
-    ];
-  return ["up", `Healthy: all ${node.members} nodes hold the same records`];
-}
-
-/** A limited token is told nothing about the cluster, so the page must not call it healthy. */
-function limitedHealth(connected, node) {
-  return connected && node?.ready
-    ? ["up", "Connected to this node"]
-    : health(connected, node && { ready: false, peers_up: 1 }, []);
+  if (vias.length) {
+    const through = new Set(vias).size === 1 ? vias[0] : "others";
+    return ["up", `Connected: ${node.members} nodes, ${vias.length} through ${through}`];
+  }
+  return ["up", `Connected: ${node.members} nodes hold the same records`];
 }
 
 /** Make the control characters in the texts of a peer visible. */

@@ -1,4 +1,5 @@
-// Plays the qualities of a video with Shaka Player. If a node fails, it goes on with the next one in the manifest.
+// Plays the qualities of a video with Shaka Player. If a node fails, it goes on with the next one in the
+// manifest.
 
 /** With Shaka's own values, a node that accepts connections but never answers holds the video for 20 s. */
 const RETRY = {
@@ -13,7 +14,10 @@ const RETRY = {
 /** How many seconds of video to load ahead. That is enough to wait for two silent nodes without a pause. */
 const AHEAD_S = 20;
 
-export const canStream = () => "MediaSource" in window && Boolean(window.shaka?.Player.isBrowserSupported());
+/** Only play.html loads Shaka, by a script that runs before the modules. */
+const { shaka } = /** @type {any} */ (window);
+
+export const canStream = () => "MediaSource" in window && Boolean(shaka?.Player.isBrowserSupported());
 
 export class Stream {
   /** @param {() => void} onChange called when `host` or `failed` has changed */
@@ -31,7 +35,8 @@ export class Stream {
       this.failed ||= detail.severity === shaka.util.Error.Severity.CRITICAL;
       onChange();
     });
-    // Chromium keeps the frames that it has decoded, so a paused video would keep its old quality. A seek drops them.
+    // Chromium keeps the frames that it has decoded, so a paused video would keep its old quality. A seek
+    // drops them.
     this.player.addEventListener("segmentappended", ({ contentType, start, end }) => {
       const now = video.currentTime;
       const isStale = this.chosenHeight && this.chosenHeight !== video.videoHeight;
@@ -41,7 +46,8 @@ export class Stream {
     const isLast = (uri) => new URL(uri).host === this.host;
     // Shaka begins each request with the first node. If that one is silent, each would lose 3 s.
     network.registerRequestFilter((_type, request) => {
-      if (!request.attempt) request.uris = [...request.uris].sort((a, b) => isLast(b) - isLast(a));
+      if (!request.attempt)
+        request.uris = [...request.uris].sort((a, b) => Number(isLast(b)) - Number(isLast(a)));
     });
     network.registerResponseFilter((_type, { uri }) => {
       this.host = new URL(uri).host;

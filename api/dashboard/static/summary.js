@@ -2,6 +2,7 @@
 // Only rows on the screen ask the node.
 
 import { ask } from "./ask.js";
+import { $ } from "./dom.js";
 import { duration, plural } from "./format.js";
 
 /** How often to ask after a new value, and without one: older values expire or are retracted. */
@@ -11,32 +12,32 @@ const ASK_MS = { changed: 1000, quiet: 15_000 };
 export async function listed(name, { brief = false } = {}) {
   const {
     series: [first],
-  } = await ask(`/v1/series?${new URLSearchParams({ prefix: name, limit: 1, brief })}`);
+  } = await ask(`/v1/series?${new URLSearchParams({ prefix: name, limit: "1", brief: String(brief) })}`);
   return first?.name === name ? first : undefined;
 }
 
 export class Summary {
   constructor(name) {
     this.name = name;
-    this.element = document.getElementById("summary").content.firstElementChild.cloneNode(true);
+    this.element = $("summary").content.firstElementChild.cloneNode(true);
     this.askedAt = -Infinity;
   }
 
   show(record, noun, now) {
-    Object.assign(this, { record, noun, changed: true });
+    this.record = record;
+    this.noun = noun;
+    this.changed = true;
     this.#age(now);
   }
 
   /** Call it each second while the row is on the screen. */
   async tick(now) {
     this.#age(now);
-    if (
-      this.asking ||
-      document.hidden ||
-      performance.now() - this.askedAt < ASK_MS[this.changed ? "changed" : "quiet"]
-    )
-      return;
-    Object.assign(this, { asking: true, changed: false, askedAt: performance.now() });
+    const pauseMs = this.changed ? ASK_MS.changed : ASK_MS.quiet;
+    if (this.asking || document.hidden || performance.now() - this.askedAt < pauseMs) return;
+    this.asking = true;
+    this.changed = false;
+    this.askedAt = performance.now();
     try {
       const count = (await listed(this.name, { brief: true }))?.count ?? 0;
       this.element.querySelector(".count").textContent = count ? ` · ${plural(count, this.noun)}` : "";

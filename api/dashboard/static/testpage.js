@@ -2,12 +2,14 @@
 
 import { PAGE, enter, inReach, logIn, session } from "./session.js";
 
-const form = document.querySelector("form");
-const [button, bar, output] = ["button", "progress", "output"].map((name) => form.querySelector(name));
+const [form] = document.forms;
+const [button] = form.getElementsByTagName("button");
+const [bar] = form.getElementsByTagName("progress");
+const [output] = form.getElementsByTagName("output");
 
 form.addEventListener("submit", (event) => {
   event.preventDefault();
-  const { name } = form.elements.file.files[0];
+  const { name } = form.file.files[0];
   const id = encodeURIComponent(session ? inReach(name) : name);
   const request = new XMLHttpRequest(); // fetch does not report the progress of an upload
   request.upload.onprogress = ({ loaded, total }) => (bar.value = loaded / total);

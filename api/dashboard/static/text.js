@@ -11,7 +11,8 @@ const BRIEF = { chars: 400, lines: 8 };
 const ALIGNED = /^\s*[[{]\s*["[{\d]|\t| {2}/;
 
 /**
- * Show a record, or the message of its `file`, in a format. Return whether the row needs its button to fold and unfold.
+ * Show a record, or the message of its `file`, in a format. Return whether the row needs its button to fold
+ * and unfold.
  * Only the format "auto" renders Markdown; the others show what was sent.
  */
 export function showText(element, { raw, whole, attributes }, file, form, isOpen) {

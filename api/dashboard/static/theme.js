@@ -1,5 +1,5 @@
-// The colour theme: that of the system, or one chosen here. This is a classic script in the head, so that it runs
-// before the page is drawn.
+// The colour theme: that of the system, or one chosen here. This is a classic script in the head, so that it
+// runs before the page is drawn.
 "use strict";
 (() => {
   const KEY = "dayfly.theme";
@@ -19,7 +19,7 @@
   apply();
   document.addEventListener("DOMContentLoaded", () => {
     apply();
-    document.getElementById("theme").addEventListener("click", () => {
+    document.getElementById("theme")?.addEventListener("click", () => {
       theme = THEMES[(THEMES.indexOf(theme) + 1) % THEMES.length];
       apply();
       try {

@@ -1,19 +1,24 @@
-// The list of topics with their unread counts. The browser remembers which records it has shown, not a time or a cursor:
-// a record may arrive long after its time stamp, and cursors end with a restart.
+// The list of topics with their unread counts. The browser remembers which records it has shown, not a time
+// or a cursor: a record may arrive long after its time stamp, and cursors end with a restart.
 
 import { ask } from "./ask.js";
+import { $ } from "./dom.js";
 import { count, plural, visible } from "./format.js";
 
 const KEY = "dayfly.read";
 /** How many keys the node sends for a topic. */
 const KEYS_MAX = 100;
 const TICK_MS = 250;
-/** The pause after an answer is a multiple of the time that it took, which spares a busy node and a slow network. */
+/**
+ * The pause after an answer is a multiple of the time that it took, which spares a busy node and a slow
+ * network.
+ */
 const PAUSE = { leastMs: 500, factor: 20, mostMs: 30_000 };
 
-const $ = (id) => document.getElementById(id);
-
-/** Return how many of the keys are unread. Keys before a full list of read ones had only dropped out of it. Pure. */
+/**
+ * Return how many of the keys are unread. Keys before a full list of read ones had only dropped out of it.
+ * Pure.
+ */
 function unreadOf(latest, read = []) {
   const [known, floor] = [new Set(read), read.length < KEYS_MAX ? "" : read[0]];
   return latest.filter((key) => key > floor && !known.has(key)).length;
@@ -25,7 +30,13 @@ export class Topics {
    * @param {(totals: {records: number, next_expiry: ?number}) => void} onTotals
    */
   constructor(feed, onTotals) {
-    Object.assign(this, { feed, onTotals, topics: [], more: false, stale: false, nextAt: 0, read: load() });
+    this.feed = feed;
+    this.onTotals = onTotals;
+    this.topics = [];
+    this.more = false;
+    this.stale = false;
+    this.nextAt = 0;
+    this.read = load();
     this.items = new Map(); // by prefix
     setInterval(() => this.#tick(), TICK_MS);
     $("topics-read").addEventListener("click", () => {
@@ -56,19 +67,23 @@ export class Topics {
 
   async #ask() {
     const start = performance.now();
-    Object.assign(this, { asking: true, stale: false });
+    this.asking = true;
+    this.stale = false;
     let pauseMs = 5000;
     try {
       const { topics, more, ...totals } = await ask("/v1/topics", PAUSE.mostMs);
       pauseMs = Math.min(PAUSE.mostMs, Math.max(PAUSE.leastMs, (performance.now() - start) * PAUSE.factor));
-      Object.assign(this, { topics, more, total: totals.records });
+      this.topics = topics;
+      this.more = more;
+      this.total = totals.records;
       this.onTotals(totals);
       this.#draw();
     } catch {
       /* the header says if the node is gone */
       this.stale = true;
     }
-    Object.assign(this, { asking: false, nextAt: performance.now() + pauseMs });
+    this.asking = false;
+    this.nextAt = performance.now() + pauseMs;
   }
 
   #unread({ prefix, latest }) {
@@ -137,7 +152,7 @@ const STORED = { version: 1, topicsMax: 400 };
 
 function load() {
   try {
-    const { version, topics } = JSON.parse(localStorage.getItem(KEY));
+    const { version, topics } = JSON.parse(localStorage.getItem(KEY) ?? "{}");
     if (version === STORED.version) return new Map(topics.filter(([, keys]) => Array.isArray(keys)));
   } catch {
     /* nothing is stored, or this browser stores nothing */

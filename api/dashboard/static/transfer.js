@@ -1,5 +1,6 @@
 // An item in the panel for files, and what the items for a file and for a folder share.
 
+import { $ } from "./dom.js";
 import { filePath } from "./file.js";
 import { visible } from "./format.js";
 import { PAGE } from "./session.js";
@@ -10,7 +11,6 @@ const POLL_MS = { first: 250, last: 4000 };
 /** How many items that have reached all nodes stay in the panel. */
 const DONE_MAX = 3;
 
-const $ = (id) => document.getElementById(id);
 const copyOf = (template) => $(template).content.firstElementChild.cloneNode(true);
 
 export class TransferView {
@@ -44,7 +44,8 @@ export class TransferView {
   say(kind, text, action = "Close") {
     const [result, button] = [this.element.querySelector(".result"), this.element.querySelector("button")];
     result.dataset.kind = kind;
-    if (result.textContent !== visible(text)) result.textContent = visible(text); // or screen readers repeat it
+    // Screen readers would repeat a text that is set again.
+    if (result.textContent !== visible(text)) result.textContent = visible(text);
     button.textContent = action;
     button.ariaLabel = `${action} ${this.name}`;
     if (kind !== "good") return;
@@ -54,7 +55,8 @@ export class TransferView {
 
   /**
    * Poll until all nodes hold a file. Resolves to "everywhere", "gone" or "closed".
-   * @param {(spread: {nodes: object[], chunks: number, ok: number, of: number, isStuck: boolean}) => void} onSpread
+   * @param {(spread: {nodes: Record<string, any>[], chunks: number, ok: number, of: number, isStuck:
+   *   boolean}) => void} onSpread
    */
   async follow(id, onSpread) {
     let [ms, before] = [POLL_MS.first, -1];

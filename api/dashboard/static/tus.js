@@ -18,8 +18,8 @@ const noLogin = () => new Refusal("Log in to send files.", { cause: NO_LOGIN });
 export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /**
- * Upload a file, and ask all nodes to fetch it. Resolves to its id. Other bytes under a known name are its next version,
- * or without `replaces` are refused.
+ * Upload a file, and ask all nodes to fetch it. Resolves to its id. Other bytes under a known name are its
+ * next version, or without `replaces` are refused.
  *
  * @param {() => string} name called after any login, which may limit the ids. If empty, the node makes an id.
  * @param {(bytes: number) => void} onProgress called with the number of bytes that the node has
@@ -32,7 +32,7 @@ export async function upload(file, name, signal, onProgress, { replaces = true }
       throw new Refusal(UNREADABLE);
     });
   const path = await create(file, name, signal, onProgress, replaces);
-  return decodeURIComponent(new URL(path, location.href).pathname.slice("/v1/files/".length));
+  return decodeURIComponent(new URL(String(path), location.href).pathname.slice("/v1/files/".length));
 }
 
 async function create(file, name, signal, onProgress, replaces) {
@@ -60,7 +60,8 @@ async function create(file, name, signal, onProgress, replaces) {
       begun.get("content-location") ?? (await sendSlices(file, begun.get("location"), signal, onProgress))
     );
   } catch (error) {
-    if (!(error instanceof Refusal)) ask("DELETE", begun.get("location")).catch(() => {}); // frees the reservation at once
+    // Deleting it frees the reservation at once.
+    if (!(error instanceof Refusal)) ask("DELETE", begun.get("location")).catch(() => {});
     throw error;
   }
 }

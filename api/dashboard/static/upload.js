@@ -1,5 +1,7 @@
-// The panel for files. The user drops, chooses or pastes them, and sees a bar for the upload, then one for each node.
+// The panel for files. The user drops, chooses or pastes them, and sees a bar for the upload, then one for
+// each node.
 
+import { $ } from "./dom.js";
 import { FolderView } from "./folder.js";
 import { bytes, plural } from "./format.js";
 import { isPicture, namesFor, openTopic, placed } from "./naming.js";
@@ -10,9 +12,10 @@ import { Refusal, upload } from "./tus.js";
 
 const WORDS = { "no-room": "no room", "on-demand": "on demand", off: "keeps no files" };
 
-const $ = (id) => document.getElementById(id);
-
-/** Send the files and folders that the user chooses or drops anywhere on the page, and pasted pictures, into the open topic. */
+/**
+ * Send the files and folders that the user chooses or drops anywhere on the page, and pasted pictures, into
+ * the open topic.
+ */
 export function acceptFiles() {
   let queue = Promise.resolve(); // one after the other, because a node accepts few uploads at once
   const add = (picked) => {
@@ -23,27 +26,26 @@ export function acceptFiles() {
     views[0]?.element.scrollIntoView({ block: "nearest" });
     for (const view of views) queue = queue.then(() => view.send());
   };
-  for (const [name, pick] of [
-    ["files", (files) => files],
-    ["folder", (files) => [chosenFolder(files)]],
-  ]) {
+  for (const name of ["files", "folder"]) {
     $(`${name}-choose`).addEventListener("click", () => $(`${name}-input`).click());
     $(`${name}-input`).addEventListener("change", ({ target }) => {
-      add(pick(target.files));
+      add(name === "folder" ? [chosenFolder(target.files)] : target.files);
       target.value = "";
     });
   }
-  // A drop on an element that has just been redrawn reaches no listener. So while files are dragged, an overlay that
-  // belongs to the body takes the pointer. Browsers send no pointer events during a drag, so one of those ends it.
+  // A drop on an element that has just been redrawn reaches no listener. So while files are dragged, an
+  // overlay that belongs to the body takes the pointer. Browsers send no pointer events during a drag, so one
+  // of those ends it.
   const showOverlay = (isOn) => document.body.classList.toggle("dropping", isOn);
   addEventListener("pointermove", () => showOverlay(false));
   addEventListener("dragleave", ({ target }) => target === document.body && showOverlay(false));
   for (const type of ["dragenter", "dragover", "drop"]) {
     addEventListener(type, (event) => {
-      if (!event.dataTransfer.types.includes("Files") || !offers("post")) return;
+      const { dataTransfer } = /** @type {DragEvent} */ (event);
+      if (!dataTransfer?.types.includes("Files") || !offers("post")) return;
       event.preventDefault();
       showOverlay(type !== "drop");
-      if (type === "drop") add(dropped(event.dataTransfer));
+      if (type === "drop") add(dropped(dataTransfer));
     });
   }
   addEventListener("paste", (event) => {
@@ -88,7 +90,8 @@ class FileView extends TransferView {
       try {
         return [await uploadAs(() => placed(topic, name)), placed(topic, name)];
       } catch (error) {
-        if (!["id-conflict", "retracted", "bad-id"].includes(error.cause)) throw error;
+        const code = error instanceof Error ? String(error.cause) : "";
+        if (!["id-conflict", "retracted", "bad-id"].includes(code)) throw error;
       }
     }
     return [await uploadAs(() => ""), ""]; // the node makes an id

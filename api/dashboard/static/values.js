@@ -1,7 +1,8 @@
-// The panel of values: each series whose newest value is a number, with its plot. The node lists only as many as the panel
-// shows, and only those on the screen ask for a plot.
+// The panel of values: each series whose newest value is a number, with its plot. The node lists only as many
+// as the panel shows, and only those on the screen ask for a plot.
 
 import { ask } from "./ask.js";
+import { $ } from "./dom.js";
 import { duration, visible } from "./format.js";
 import { Plot, make, numberIn } from "./plot.js";
 import { nameOf } from "./series.js";
@@ -11,7 +12,9 @@ const SHOWN = { first: 8, most: 1000 };
 const TICK_MS = 250;
 /** How often to ask after a new value, and without one: values also expire or are retracted. */
 const ASK_MS = { changed: 1000, quiet: 5000 };
-/** The node reads every value for a plot, so a long series is plotted less often: 10,000 values once a minute. */
+/**
+ * The node reads every value for a plot, so a long series is plotted less often: 10,000 values once a minute.
+ */
 const PLOT_MS_PER_VALUE = 6;
 
 /** @param {{now: () => number}} node */
@@ -31,7 +34,7 @@ class Panel {
   askedAt = -Infinity;
   changed = false;
   asking = false;
-  section = /** @type {HTMLElement} */ (document.getElementById("values"));
+  section = $("values");
   list = make("ol", "plain");
   more = make("button", "quiet", "Show more values");
   note = make("p", "muted");
@@ -72,7 +75,8 @@ class Panel {
   }
 
   #show({ series, more }) {
-    const entries = series.filter(({ newest }) => newest); // a value can expire while the node writes the list
+    // A value can expire while the node writes the list.
+    const entries = series.filter(({ newest }) => newest);
     const names = new Set(entries.map(({ name }) => name));
     for (const [name, { element }] of this.values) {
       if (names.has(name)) continue;

@@ -1,14 +1,13 @@
 // The panel of videos: how far each job is, a link to play it, and a button to retry or cancel it.
 
 import { ask } from "./ask.js";
+import { $ } from "./dom.js";
 import { count, duration, visible } from "./format.js";
 import { jobWords, sentence } from "./job.js";
 import { offers, send } from "./session.js";
 
 const SHOWN_MAX = 20;
 const ACTIONS = { waiting: "Cancel", encoding: "Cancel", dead: "Retry", cancelled: "Retry" };
-
-const $ = (id) => document.getElementById(id);
 
 export class Videos {
   constructor(status) {

@@ -1,7 +1,8 @@
-// On a narrow screen the page shows one view at a time. `data-in` names a panel's view, and reader.css hides the others.
+// On a narrow screen the page shows one view at a time. `data-in` names a panel's view, and reader.css hides
+// the others.
 // The view of the records begins with those panels of the status that have something wrong.
 
-const $ = (id) => document.getElementById(id);
+import { $ } from "./dom.js";
 
 export function offerViews() {
   const buttons = [...$("views").children];
@@ -13,7 +14,8 @@ export function offerViews() {
   };
   const update = () => {
     for (const button of buttons) {
-      const { view } = button.dataset; // "cluster" also has the header's details and the login, so it always stays
+      // "cluster" also has the header's details and the login, so it always stays.
+      const { view } = button.dataset;
       button.hidden = view !== "cluster" && !document.querySelector(`[data-in="${view}"]:not([hidden])`);
     }
     if (buttons.some(({ hidden, dataset }) => hidden && dataset.view === document.body.dataset.view))
