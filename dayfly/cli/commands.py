@@ -41,6 +41,7 @@ SECTIONS = {
         "forget": "dayfly.cli.peers:forget",
         "doctor": "dayfly.cli.doctor.command:doctor",
         "health": "dayfly.cli.doctor.command:health",
+        "help": "dayfly.cli.help:show_help",
     },
     "Control access": {
         "token": "dayfly.cli.access.token:token",

@@ -110,10 +110,19 @@ def cli() -> None:
     Post to any node: all nodes have it at once, and delete it after 24 hours.
 
     \b
-    dayfly demo           start three nodes on this machine and watch them
-    dayfly post hello     post a text to the first node
-    dayfly send FILE      put a file on every node
-    dayfly list           show all texts and files
+    Try it:
+      dayfly demo                   start three nodes here, and watch them
+      dayfly post hello             post a text to the first node
+      dayfly send FILE              put a file on every node
+      dayfly list                   show all texts and files
+
+    \b
+    Watch a cron job:
+      dayfly init                   set up this machine; then: dayfly up
+      dayfly notify add phone URL   send alarms to ntfy, a chat or a webhook
+      dayfly expect backup --within 26h -- ./backup.sh
+                                    run it; alarm if it fails or is late
+      dayfly status                 tell whether all is fine
     """
     if click.get_current_context().invoked_subcommand not in _STREAMING:
         outlast_readers()

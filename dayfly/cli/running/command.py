@@ -22,7 +22,36 @@ HIDDEN = '"***"'
 IMPORT_GC_THRESHOLD = 5_000
 
 
-@click.command()
+# The first section of `--help`, in this order.
+COMMON_OPTIONS = (
+    "--http",
+    "--lan",
+    "--join",
+    "--name",
+    "--key-file",
+    "--data-dir",
+    "--ttl",
+    "--config",
+    "--print-config",
+)
+
+
+class _CommonOptionsFirst(click.Command):
+    """A command whose help lists `COMMON_OPTIONS` in a section before the others."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        rows = {}
+        for option in self.get_params(ctx):
+            if row := option.get_help_record(ctx):
+                rows[option.opts[0]] = row
+        common = [rows.pop(flag) for flag in COMMON_OPTIONS]
+        with formatter.section("Common options"):
+            formatter.write_dl(common)
+        with formatter.section("More options"):
+            formatter.write_dl(list(rows.values()))
+
+
+@click.command(cls=_CommonOptionsFirst)
 @setting_options()
 @click.option("--print-config", is_flag=True, help="Print every setting and where its value comes from.")
 @click.option(

@@ -1,1 +1,1 @@
-"""Start a command of Dayfly at login: `texts` describes it to each system, `managers` installs that."""
+"""Run a command of Dayfly as a service: `texts` describes it to each system, `managers` installs that."""

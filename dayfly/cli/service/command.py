@@ -38,9 +38,10 @@ def _say(*lines: str) -> None:
 
 @click.group()
 def service() -> None:
-    """Run a node or an inbox in the background, from each login on.
+    """Run a node or an inbox in the background, also after a reboot.
 
-    It is a systemd user unit on Linux, a LaunchAgent on macOS, and a Run key on Windows. It needs no root.
+    On Linux it is a systemd user unit, which starts at boot. It is a LaunchAgent on macOS and a Run key on
+    Windows, which start at login. It needs no root.
     """
 
 
@@ -87,7 +88,7 @@ def install(
     ca: Path | None,
     only_print: bool,
 ) -> None:
-    """Start a node, or an inbox, now and at each login.
+    """Start a node, or an inbox, now and at each boot (Linux) or login (macOS, Windows).
 
     The node uses the dayfly.toml that `dayfly up` would find here, and keeps its records on disk. Run the
     command again to apply new settings. The exit code is 0 only if the node answers. On Linux it enables

@@ -54,6 +54,7 @@ def test_help_names_every_command() -> None:
             "forget",
             "doctor",
             "health",
+            "help",
             "token",
             "login",
             "logout",
@@ -73,6 +74,33 @@ def test_help_of_up_names_every_setting_its_variable_and_its_default() -> None:
         assert f"--{setting.name}" in shown
         default = f"; default: {setting.default}" if setting.default else ""
         assert f"[{setting.env}{default}]" in shown
+
+
+def test_the_first_help_shows_how_to_watch_a_cron_job() -> None:
+    examples = dayfly("--help").out.partition("Options:")[0]
+    assert "cron" in examples
+    for command in ("init", "expect", "notify", "status"):
+        assert f"dayfly {command} " in examples
+
+
+@pytest.mark.parametrize("words", [(), ("expect",), ("notify", "add")])
+def test_the_help_command_shows_what_the_flag_shows(words: tuple[str, ...]) -> None:
+    shown = dayfly("help", *words)
+    assert shown.code == 0
+    assert shown.out == dayfly(*words, "--help").out
+
+
+def test_help_for_an_unknown_command_suggests_another() -> None:
+    shown = dayfly("help", "expekt")
+    assert shown.code == 2
+    assert "Did you mean 'expect'?" in shown.err
+
+
+def test_help_of_up_begins_with_the_common_options() -> None:
+    common, others = dayfly("up", "--help").out.split("Common options:")[1].split("More options:")
+    assert "--data-dir FOLDER" in common
+    assert "--data-dir FOLDER" not in others
+    assert "--mesh-max COUNT" in others
 
 
 def test_version_names_itself() -> None:
