@@ -21,8 +21,10 @@ def bad_first(rows: Iterable[_Row]) -> list[_Row]:
 
 
 def check_row(status: check_state.Status, failure: str) -> CheckStatus:
-    """`failure` is the text of the check's last failure, if it is known."""
-    failure = failure.removeprefix(f"{status.name} failed\n")  # the reason of a ping is in the next line
+    """Return a check's row. `failure` is the text of its last failure, if that is known."""
+    if failure.startswith(f"{status.name} failed\n"):
+        # A ping to `/fail` names no reason. It sends the job's log, which usually ends with the reason.
+        failure = failure.rstrip().rpartition("\n")[2]
     text = {"late": status.check.raw, "failed": status.fault or failure}.get(status.state, "")
     return CheckStatus(
         name=status.name,
@@ -41,9 +43,17 @@ def check_row(status: check_state.Status, failure: str) -> CheckStatus:
 def machine_row(
     name: str, since: int | None, paused_until: int, *, reached: bool, watched: bool, own: bool = False
 ) -> MachineStatus:
-    """A watched machine is down as soon as it is missed. Its grace time delays only the notice.
+    """Return a machine's row. A watched machine is down as soon as it is missed.
 
-    So the state needs no observer, and is the same on a node that has just started or is not watched itself.
+    Its grace time delays only the notice. So the state needs no observer, and is the same on a node that has
+    just started or is not watched itself.
     """
-    state = "paused" if paused_until else "up" if reached else "down" if watched else "away"
+    if paused_until:
+        state = "paused"
+    elif reached:
+        state = "up"
+    elif watched:
+        state = "down"
+    else:
+        state = "away"
     return MachineStatus(name, state, since, watched, own, paused_until or None)

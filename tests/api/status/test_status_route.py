@@ -141,6 +141,30 @@ async def test_only_the_administrator_learns_a_destination_from_its_errors(monke
         assert ("hidden" in told, "the service answered 503" in told) == (False, True)
 
 
+async def test_the_row_of_a_failed_ping_shows_the_end_of_its_log():
+    async with site() as it:
+        await report(it, "job", "in=9h&failure=job%20failed%0Acopying%0Adisk%20full")
+        assert await rows(it, "checks", "text") == [("job", "failed", "disk full")]
+
+
+@pytest.mark.parametrize(
+    ("changes", "warning"),
+    [
+        ({"heard_in_vain": {"192.0.2.1:7946": "timed out"}}, "this node hears 1 node and cannot connect"),
+        ({"isolated": True, "peers": [gone(replace(LAPTOP, member=""))]}, "should have peers and has none"),
+        ({"isolated": True, "peers": [gone(LAPTOP)]}, ""),
+    ],
+)
+async def test_missing_links_are_warnings(monkeypatch, changes, warning):
+    async with site() as it:
+        status = replace(it.node.cluster.status(), **changes)
+        monkeypatch.setattr(it.node.cluster, "status", lambda: status)
+        found = [each["found"] for each in (await it.get_json(ADMIN, "/v1/status"))["warnings"]]
+        assert warning in "".join(found)
+        assert bool(found) == bool(warning)
+        assert (await it.get_json(it.token("some", read=("a/",)), "/v1/status"))["warnings"] == []
+
+
 async def test_status_and_doctor_call_the_same_store_full():
     async def verdicts():
         state = msgspec.convert(await it.get_json(ADMIN, "/v1/node"), NodeState)
