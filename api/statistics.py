@@ -2,13 +2,7 @@
 
 from dataclasses import dataclass
 
-from node.delivery.statistics import ChannelStatistics
-
-
-@dataclass(slots=True)
-class UpstreamStatistics(ChannelStatistics):
-    """The poll requests that wake iPhones through the ntfy server at `url`. `failed` ones were given up, and
-    `dropped` ones found the queue full. `error` says why the last attempt failed, if it did."""
+from node.schema.node import UpstreamStatistics
 
 
 @dataclass(slots=True)

@@ -10,7 +10,6 @@ import secrets
 import socket
 import time
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from random import Random
 
 import structlog
@@ -50,6 +49,7 @@ from node.replica import StoreReplica
 from node.scheduling.driver import run_scheduler
 from node.scheduling.planner import Planner
 from node.scheduling.scheduler import Scheduler
+from node.schema.node import JournalView
 from node.series.values import Values
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature
@@ -67,26 +67,6 @@ SWEEP_RECORDS = 250
 
 # Bounds the delay when the wall clock jumps forward.
 SWEEP_S_MAX = 5.0
-
-
-@dataclass(frozen=True, slots=True)
-class JournalView:
-    """The state of the journal, the file in which a node saves its records.
-
-    Attributes:
-        path: where the file is.
-        restored: how many records were read from it at the start.
-        waiting: how many records are not written yet.
-        trouble: why the file cannot be written now; empty if it can.
-        set_aside: if the journal was damaged when the node started, the new name of the damaged file.
-            Otherwise empty.
-    """
-
-    path: str
-    restored: int
-    waiting: int
-    trouble: str
-    set_aside: str
 
 
 def system_clock() -> Now:

@@ -10,11 +10,11 @@ from typing import Final
 from api.access.topics import FILE_ROUTES, WITHOUT_V1, is_name
 from api.ntfy.message_id import id_of
 from api.ntfy.posting import BINARY
-from api.statistics import UpstreamStatistics
 from node.delivery.channel import Channel, Notice, Wording
 from node.delivery.endpoint import Endpoint
 from node.delivery.failure import Failure
 from node.node import Node
+from node.schema.node import UpstreamStatistics
 from validator import Record
 from validator.series import ending_of
 

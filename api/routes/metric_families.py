@@ -14,11 +14,12 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
-from api.statistics import ServerStatistics, UpstreamStatistics
+from api.statistics import ServerStatistics
 from node.checks.state import State
 from node.logs import log_output
 from node.media.views import JOB_STATES
 from node.node import Node
+from node.schema.node import UpstreamStatistics
 from node.version import VERSION
 from node.waiting import Histogram
 

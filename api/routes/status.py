@@ -23,7 +23,8 @@ from cluster.tokens.access import anonymous_prefixes
 from node.files.views import FilesView, TargetView
 from node.loop_lag import LagView
 from node.media.views import MediaView
-from node.node import JournalView, Node
+from node.node import Node
+from node.schema.node import AccessView, JournalView
 from node.settings.exposure import exposed_endpoints
 from node.version import VERSION
 from node.waiting import AWAITED_RECORDS_MAX
@@ -41,25 +42,6 @@ _HEADERS = {"content-type": JSON, "cache-control": "no-store"}
 _NAME = Parameter(
     "name", "path", "The node's name, its address, or at least 8 digits of its id.", {**TEXT, "minLength": 1}
 )
-
-
-class AccessView(msgspec.Struct, frozen=True):
-    """Whether clients need credentials. `writing` and `reading` are `protected` (a password or token is
-    needed) or `open`. `exposed` lists the ways in from other machines: `HTTP port`, `Redis port`, `proxy`.
-    `anonymous` has, by right, the prefixes that the token table opens to clients without credentials.
-    `open_peers` names the running nodes on which such clients can read or post, and `unknown_peers` those
-    that have not said, such as older releases. `unencrypted` names the valid tokens that have come to this
-    node unencrypted from another machine."""
-
-    writing: str
-    reading: str
-    https: bool
-    private: bool = False
-    exposed: list[str] = []
-    anonymous: dict[str, list[str]] = {}
-    open_peers: list[str] = []
-    unknown_peers: list[str] = []
-    unencrypted: list[str] = []
 
 
 class LimitsView(msgspec.Struct, frozen=True):

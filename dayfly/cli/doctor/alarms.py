@@ -1,4 +1,4 @@
-"""The findings of `dayfly doctor` on checks, and on the rules that forward their alarms."""
+"""The findings of `dayfly doctor` on checks, and on the destinations that forward their alarms."""
 
 from collections.abc import Iterator
 
@@ -21,7 +21,7 @@ def alarm_findings(client: Client) -> Iterator[Finding]:
 
 
 def _checks(client: Client) -> Iterator[Finding]:
-    """A late job is no fault of the node, so it is only a warning."""
+    """Yield the findings on checks. A late job is no fault of the node, so it is only a warning."""
     try:
         rows = [*SeriesRequests(client.ask, now_ms).listing("", waiting=True, caught_up=False)]
     except (NodeRefused, NodeUnreachable):  # other findings name the cause

@@ -11,7 +11,10 @@ from node.settings.self_signed import is_ours, valid_hosts
 
 
 def certificate_findings(der: bytes, addresses: Sequence[str], wall_ms: int) -> Iterator[Finding]:
-    """`addresses` are those at which clients reach the node. Only a set-up's certificate must name them."""
+    """Yield the findings on the node's HTTPS certificate.
+
+    `addresses` are those at which clients reach the node. Only a set-up's certificate must name them.
+    """
     try:
         certificate = x509.load_der_x509_certificate(der)
         ours, hosts = is_ours(certificate), valid_hosts(certificate)

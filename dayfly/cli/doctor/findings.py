@@ -9,7 +9,7 @@ from dayfly.cli.doctor.access import access_findings
 from dayfly.cli.doctor.certificate import certificate_findings
 from dayfly.cli.doctor.finding import Finding, Level
 from dayfly.cli.doctor.members import member_findings
-from dayfly.cli.doctor.node_state import NodeState, Upstream
+from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peer, undialable
 from dayfly.cli.reach_words import ISOLATED, listed
 from dayfly.cli.table import byte_size
@@ -17,6 +17,7 @@ from node.capacity import is_store_full
 from node.files.views import FilesView, TargetView
 from node.media.views import MediaView
 from node.members.monitor import STOPPED_FACTOR
+from node.schema.node import UpstreamStatistics
 from node.system import shell_line
 from node.terminal import EXIT_UNREACHABLE
 
@@ -303,7 +304,11 @@ def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
         elif peer.state == "lost" and peer.name:
             name = shell_line([peer.name])
             fix = f"start it, or check its network; if it is gone for good: dayfly forget {name}"
-            level: Level = "bad" if peer.down_after_s else "warning" if peer.member else fault
+            level = fault
+            if peer.down_after_s:
+                level = "bad"
+            elif peer.member:
+                level = "warning"
             yield Finding("peer", level, peer.departure, fix)
         elif peer.state == "lost":
             yield Finding(
@@ -447,7 +452,7 @@ def _target(latest: TargetView) -> Finding:
     return Finding("target", "warning", found, "check this server and --target, then send the file again")
 
 
-def _upstream(counts: Upstream) -> Finding:
+def _upstream(counts: UpstreamStatistics) -> Finding:
     found, lost = f"{counts.url} took {counts.sent} poll requests", counts.failed + counts.dropped
     if counts.error:
         fix = "check --ntfy-upstream, --ntfy-upstream-token and that server's rate limit"

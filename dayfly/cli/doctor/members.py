@@ -13,7 +13,10 @@ _SILENT = "no notice comes if this machine goes down"
 
 
 def member_findings(node: NodeState, peers: Sequence[Peer], *, watch_meant: bool) -> Iterator[Finding]:
-    """`watch_meant`: the node is on this machine, whose settings have `--down-after`."""
+    """Yield the findings on who watches this machine, and on members that share a name.
+
+    `watch_meant`: the node is on this machine, whose settings have `--down-after`.
+    """
     if node.down_after_s:
         yield _watched(node, [peer for peer in peers if peer.down_after_s])
     elif watch_meant:
@@ -21,7 +24,9 @@ def member_findings(node: NodeState, peers: Sequence[Peer], *, watch_meant: bool
         yield Finding("watched", "warning", found, "restart the node")
     elif node.member:
         yield Finding("watched", "good", f"{_SILENT}, because --down-after is off")
-    names = Counter([peer.name for peer in peers if peer.member] + [node.name] * bool(node.member))
+    names = Counter(peer.name for peer in peers if peer.member)
+    if node.member:
+        names[node.name] += 1
     for name, count in names.items():
         if count > 1:
             fix = "give each machine a --name of its own"

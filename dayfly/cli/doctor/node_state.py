@@ -1,22 +1,15 @@
 """The fields of `/v1/node` that `dayfly doctor` reads.
 
-The server's `NodeView` requires every field of today's release, and importing it would load the server. In
-these structs, a field has a default if an older release does not send it.
+Its parts are the server's own structs. The whole is not `NodeView`, which requires every field of today's
+release and would load the server. Here a field has a default if an older release does not send it.
 """
 
 import msgspec
 
 from node.files.views import FilesView, TargetView
+from node.loop_lag import LagView
 from node.media.views import MediaView
-
-
-class Access(msgspec.Struct, frozen=True):
-    writing: str = "open"
-    reading: str = "open"
-    https: bool = False
-    exposed: list[str] | None = None  # None if the node is too old to say
-    anonymous: dict[str, list[str]] = {}
-    unencrypted: list[str] = []
+from node.schema.node import AccessView, JournalView, UpstreamStatistics
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -26,27 +19,8 @@ class Limits(msgspec.Struct, frozen=True):
     raw_bytes_max: int
 
 
-class Journal(msgspec.Struct, frozen=True):
-    path: str
-    waiting: int
-    trouble: str
-    set_aside: str
-
-
-class Lag(msgspec.Struct, frozen=True):
-    recent_ms: float
-
-
-class Upstream(msgspec.Struct, frozen=True):
-    url: str
-    sent: int
-    failed: int
-    dropped: int
-    error: str
-
-
 class Clients(msgspec.Struct, frozen=True):
-    upstream: Upstream | None = None
+    upstream: UpstreamStatistics | None = None
 
 
 class NodeState(msgspec.Struct, frozen=True):
@@ -62,11 +36,11 @@ class NodeState(msgspec.Struct, frozen=True):
     tier: str
     records: int
     bytes: int
-    journal: Journal | None
-    loop_lag: Lag
+    journal: JournalView | None
+    loop_lag: LagView
     limits: Limits
     withdrawals: int = 0
-    access: Access = Access()
+    access: AccessView = AccessView("open", "open", https=False)
     clients: Clients = Clients()
     gaps: dict[str, str] = {}
     lan: bool | None = None

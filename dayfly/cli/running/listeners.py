@@ -24,13 +24,13 @@ from api import (
     server_context,
 )
 from api.http.state import ServerState
-from api.statistics import UpstreamStatistics
 from cluster.address import format_address
 from cluster.system import error_text
 from dayfly.cli.running.control import Control
 from node.data.saved_unencrypted import keep_unencrypted, read_unencrypted
 from node.inputs.duration import DAY_S
 from node.node import Node
+from node.schema.node import UpstreamStatistics
 from node.settings.certificates import CERTIFICATE_FILE, EXPIRY_WARNING_DAYS
 from node.settings.config import Config
 

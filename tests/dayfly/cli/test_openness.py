@@ -10,15 +10,16 @@ from cluster.keys.cluster_key import ClusterKey
 from cluster.tokens.access import anonymous_prefixes
 from cluster.tokens.entry import Entry
 from dayfly.cli.doctor.access import access_findings
-from dayfly.cli.doctor.node_state import Access
 from dayfly.cli.peer_words import Peer
 from dayfly.cli.running.greeting import greeting, start_warnings
+from node.schema.node import AccessView
 from tests.cluster.peer import config
 from tests.dayfly.commands import dayfly, on_terminal
 from tests.processes import cluster
 
 KEY = ClusterKey(bytes(32)).line
 LAN, PRIVATE, KEYED = ("lan", "true"), ("private", "true"), ("key_file", "cluster.key")
+OPEN = {"reading": "open", "writing": "open", "https": False}
 CLOSED = {"reading": "protected", "writing": "protected", "https": True, "exposed": ["HTTP port"]}
 PUBLIC = CLOSED | {"reading": "open"}
 
@@ -53,9 +54,9 @@ def peer(reads=None, posts=None, **more):
     ],
 )
 def test_the_worst_finding(access, peers, level, words):
-    node = SimpleNamespace(
-        access=msgspec.convert(access, Access), http=["http://[::]:8080"], links="encrypted"
-    )
+    host = "127.0.0.1" if access.get("exposed") == [] else "[::]"
+    view = msgspec.convert(OPEN | access, AccessView)
+    node = SimpleNamespace(access=view, http=[f"http://{host}:8080"], links="encrypted")
     found = list(access_findings(node, peers, "http://127.0.0.1:8080", open_meant=False))
     assert max((f.level for f in found), key=["good", "warning", "bad"].index) == level
     assert any(words in f.found for f in found if f.level == level), found
@@ -63,7 +64,7 @@ def test_the_worst_finding(access, peers, level, words):
 
 
 def test_a_node_that_answered_through_a_proxy_is_not_called_local():
-    node = SimpleNamespace(access=Access(exposed=[]), links="open")
+    node = SimpleNamespace(access=AccessView(**OPEN), http=["http://127.0.0.1:8080"], links="open")
     (found,) = access_findings(node, [], "https://a.example", open_meant=False)
     assert (found.level, "proxy" in found.found) == ("warning", True)
 

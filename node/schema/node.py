@@ -1,0 +1,52 @@
+"""The parts of `/v1/node` that `dayfly doctor` reads too."""
+
+from dataclasses import dataclass
+
+import msgspec
+
+from node.delivery.statistics import ChannelStatistics
+
+
+class AccessView(msgspec.Struct, frozen=True):
+    """Whether clients need credentials. `writing` and `reading` are `protected` (a password or token is
+    needed) or `open`. `exposed` lists the ways in from other machines: `HTTP port`, `Redis port`, `proxy`.
+    `anonymous` has, by right, the prefixes that the token table opens to clients without credentials.
+    `open_peers` names the running nodes on which such clients can read or post, and `unknown_peers` those
+    that have not said, such as older releases. `unencrypted` names the valid tokens that have come to this
+    node unencrypted from another machine."""
+
+    writing: str
+    reading: str
+    https: bool
+    private: bool = False
+    exposed: list[str] = []
+    anonymous: dict[str, list[str]] = {}
+    open_peers: list[str] = []
+    unknown_peers: list[str] = []
+    unencrypted: list[str] = []
+
+
+@dataclass(frozen=True, slots=True)
+class JournalView:
+    """The state of the journal, the file in which a node saves its records.
+
+    Attributes:
+        path: where the file is.
+        restored: how many records were read from it at the start.
+        waiting: how many records are not written yet.
+        trouble: why the file cannot be written now; empty if it can.
+        set_aside: if the journal was damaged when the node started, the new name of the damaged file.
+            Otherwise empty.
+    """
+
+    path: str
+    restored: int
+    waiting: int
+    trouble: str
+    set_aside: str
+
+
+@dataclass(slots=True)
+class UpstreamStatistics(ChannelStatistics):
+    """The poll requests that wake iPhones through the ntfy server at `url`. `failed` ones were given up, and
+    `dropped` ones found the queue full. `error` says why the last attempt failed, if it did."""
