@@ -181,7 +181,7 @@ def file_problem(error: FileError) -> Problem:
 
 def internal(error: Exception) -> Problem:
     """Reveal only the type of an unexpected exception."""
-    advice = "if Dayfly was upgraded, restart the node; " * isinstance(error, ImportError)
+    advice = "if Dayfly was upgraded, restart the node; " if isinstance(error, ImportError) else ""
     detail = f"internal error ({type(error).__name__}); {advice}the node's log has the details"
     return Problem("internal", detail)
 

@@ -64,7 +64,7 @@ def may_tell(address: str, listener: str) -> bool:
 
 
 def is_loopback(address: str) -> bool:
-    """Takes a host, or `host:port`."""
+    """Return whether a host, or `host:port`, is a loopback address."""
     return address.startswith(("127.", "[::1]:")) or address == "::1"
 
 

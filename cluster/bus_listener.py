@@ -25,7 +25,10 @@ class OwnPosts:
         self.pacer = Pacer(self.send)
 
     def on_events(self, events: Sequence[Event]) -> None:
-        """Events with a `source` came from a peer, so the engine knows them already."""
+        """Gather the events of the bus for the engine.
+
+        Events with a `source` came from a peer, so the engine knows them already.
+        """
         for event in events:
             if type(event) is RecordStored:
                 if not event.source and self._links:

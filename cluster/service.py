@@ -484,12 +484,18 @@ class ClusterService:
         return refusal or self.engine.refusal(theirs, dialled=dialled, now=now)
 
     def _hello(self, host: str) -> Hello:
-        """`host` is the peer's IP address."""
+        """Return our `Hello` for a peer. `host` is the peer's IP address."""
         now = self._clock()
-        features = [LINKS_FEATURE] + [FILES_FEATURE] * self._config.keeps_files
-        features += [PLAIN_HTTP_FEATURE] * self.also_plain
-        features += [LOOPBACK_FEATURE] * is_loopback(format_address(self._config.host, self.port))
-        features += [TOKENS_FEATURE] * self.tokens.has_table + [REGISTRY_FEATURE]
+        features = [LINKS_FEATURE]
+        if self._config.keeps_files:
+            features.append(FILES_FEATURE)
+        if self.also_plain:
+            features.append(PLAIN_HTTP_FEATURE)
+        if is_loopback(format_address(self._config.host, self.port)):
+            features.append(LOOPBACK_FEATURE)
+        if self.tokens.has_table:
+            features.append(TOKENS_FEATURE)
+        features.append(REGISTRY_FEATURE)
         return Hello(
             protocol_needed(self._replica),
             PROTOCOL_MAX,

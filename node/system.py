@@ -212,7 +212,7 @@ def prepare_streams() -> None:
 
 
 def outlast_readers() -> None:
-    """From now on, drop what is written to stdout or stderr after its reader has gone."""
+    """Drop, from now on, what is written to stdout or stderr after its reader has gone."""
     for stream in (sys.stdout, sys.stderr):
         buffer = getattr(stream, "buffer", None)
         if isinstance(raw := getattr(buffer, "raw", buffer), io.FileIO):

@@ -29,7 +29,7 @@ Kind = Literal["file", "series", "tombstone"]
 
 
 class Inserted(msgspec.Struct, frozen=True, gc=False):
-    """`loser` is the record with the same id that the new one replaced."""
+    """The record was inserted. `loser` is the record with the same id that the new one replaced."""
 
     seq: int
     loser: Record | None = None
@@ -54,7 +54,7 @@ class StoreFull(Exception):
 
 @dataclass(frozen=True, slots=True)
 class StoreLimits:
-    """`bytes_max` bounds the sum of all texts in UTF-8."""
+    """How much a store may hold. `bytes_max` bounds the sum of all texts in UTF-8."""
 
     records_max: int = STORE_RECORDS_MAX
     bytes_max: int = STORE_BYTES_MAX
@@ -66,7 +66,7 @@ class StoreLimits:
 
 @dataclass(frozen=True, slots=True)
 class StoreStatistics:
-    """Expired records count until they are removed.
+    """What a store holds. Expired records count until they are removed.
 
     Attributes:
         withdrawals: tombstones among `records`.
@@ -96,7 +96,7 @@ class StoreStatistics:
 
 
 class Store(Protocol):
-    """See CONTRIBUTING.md for adding an implementation."""
+    """The records of a node. See CONTRIBUTING.md for adding an implementation."""
 
     @property
     def trouble(self) -> str:
@@ -105,7 +105,7 @@ class Store(Protocol):
 
     @property
     def durability(self) -> Durability | None:
-        """None if records are lost with the process. Read it with `durability_of`."""
+        """How records are saved, or None if they are lost with the process. Read it with `durability_of`."""
         return None
 
     def add(self, record: Record, wall_ms: int, first_stays: bool = False) -> Inserted | IdTaken:
@@ -126,7 +126,7 @@ class Store(Protocol):
     def add_many(
         self, records: Sequence[Record], wall_ms: int, first_stays: bool = False
     ) -> list[Inserted | IdTaken | StoreFull]:
-        """Like `add` for each record, but `StoreFull` is returned instead of raised.
+        """Add each record like `add`, but return `StoreFull` instead of raising it.
 
         Raises:
             ValueError: a record has expired. None was inserted.
@@ -191,7 +191,7 @@ class Candidates(Protocol):
         kinds: tuple[Kind, ...] = (),
         floor_ms: int = 0,
     ) -> list[tuple[int, Record]]:
-        """Like `Store.arrivals`, but may skip the records that fail one of the conditions.
+        """Return records like `Store.arrivals`, but perhaps without those that fail one of the conditions.
 
         The caller still filters, so the work of one call is bounded by `count_max`.
 

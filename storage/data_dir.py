@@ -88,7 +88,7 @@ class DataDir:
             raise _unusable(self.path, exc) from exc
 
     def _check_writable(self) -> None:
-        """Also remove partial files, and make the journal private."""
+        """Check that the directory can be written, remove partial files, and make the journal private."""
         small = PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME, TOKENS_NAME, REGISTRY_NAME, MEMBER_NAME
         for name in (JOURNAL_NAME, RESTORED_NAME, *small):
             remove_partial(partial_of(self.path / name))
@@ -156,7 +156,7 @@ def create_private(path: Path) -> int:
 
 
 def _make_private(path: str) -> None:
-    """Also fails if this user cannot write the file."""
+    """Let only its owner use the file. Raises OSError if this user cannot write it."""
     fd = os.open(path, os.O_RDWR)
     try:
         with contextlib.suppress(PermissionError):  # another user's file, or no permissions here

@@ -144,14 +144,14 @@ class Index:
         return chunk
 
     def _count_open(self) -> None:
-        """At the limit, first turn all chunks into tuples."""
+        """Count one more open chunk. At the limit, first turn all chunks into tuples."""
         if self._open_count >= self._open_chunks_max:
             self._chunks = [tuple(chunk) for chunk in self._chunks]  # does not copy chunks that are tuples
             self._open_count = 0
         self._open_count += 1
 
     def _extend_chunk(self, i: int, keys: list[bytes]) -> None:
-        """`keys` must be sorted."""
+        """Insert sorted `keys` into chunk `i`, and split it if it grows too long."""
         chunk = self._open(i)
         # Sort only from the first new key on: 0.5 instead of 0.9 µs per key in a batch (measured).
         at = bisect_left(chunk, keys[0])

@@ -17,7 +17,7 @@ def digest_int(key: bytes) -> int:
 
 
 def sum_digests(keys: Sequence[bytes]) -> int:
-    """The result is not reduced by `SUM_MASK`."""
+    """Return the sum of the keys' digests. The result is not reduced by `SUM_MASK`."""
     # Nested maps need 0.07 µs per key; calling `digest_int` for each needs 0.15 µs (measured). The type
     # checkers cannot tell which overload of `from_bytes` a map calls.
     return sum(map(int.from_bytes, map(_digest_of, keys), repeat("little")))  # type: ignore[arg-type]

@@ -18,7 +18,10 @@ class Place(Flag):
 
 
 class Attribute(NamedTuple):
-    """`ntfy` has its headers and URL parameters on ntfy's routes. Of several in a request, the first wins."""
+    """A known attribute of records.
+
+    `ntfy` has its headers and URL parameters on ntfy's routes. Of several in a request, the first wins.
+    """
 
     places: Place
     ntfy: tuple[str, ...] = ()

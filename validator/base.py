@@ -20,7 +20,10 @@ class Outcome(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """`code`, such as `bad-signature`, is stable across releases. `reason` is a sentence for people."""
+    """A validator's answer.
+
+    `code`, such as `bad-signature`, is stable across releases. `reason` is a sentence for people.
+    """
 
     outcome: Outcome
     code: str = ""
@@ -46,7 +49,7 @@ class Validator(Protocol):
 
     @property
     def name(self) -> str:
-        """Two nodes link only if their validators have the same names."""
+        """The validator's name. Two nodes link only if their validators have the same names."""
         ...
 
     def check(self, record: Record, wall_ms: int) -> Verdict:
@@ -59,7 +62,10 @@ class ManyValidator(Validator, Protocol):
     """A validator with a fast path for batches."""
 
     def all_pass(self, records: Sequence[Record], wall_ms: int) -> bool:
-        """True means that `check` accepts every record. False proves nothing: call `check` for each."""
+        """Check many records at once, quickly.
+
+        True means that `check` accepts every record. False proves nothing: call `check` for each.
+        """
         ...
 
 
@@ -70,7 +76,7 @@ class SignatureValidator(Validator, Protocol):
     """
 
     def sign(self, id: str, raw: str, label: str = "") -> str | Verdict:
-        """See `Signer`."""
+        """Return the signature of a record, as `Signer` describes."""
         ...
 
 
@@ -86,7 +92,7 @@ class ValidatorChain:
 
     @property
     def name(self) -> str:
-        """Two nodes link only if this is equal."""
+        """The names of all validators. Two nodes link only if this is equal."""
         return "+".join(v.name for v in self._validators)
 
     def check(self, record: Record, wall_ms: int) -> Verdict:

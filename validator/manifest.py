@@ -48,7 +48,9 @@ _Hash = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 
 
 class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`sha256` is the hash of the whole file. `pages` has the hash of each page; a one-chunk file has none.
+    """The description of a file, which is the text of its record.
+
+    `sha256` is the hash of the whole file. `pages` has the hash of each page; a one-chunk file has none.
 
     `charset` is set only for text that is not UTF-8. `message` is a text that was posted with the file, and
     `markdown` its format. `mode` and `mtime_ms` are the permission bits and the time of the last change at
@@ -90,7 +92,10 @@ _DECODER: Final = msgspec.json.Decoder(Manifest)
 
 
 def _decode(text: str) -> Manifest:
-    """An invalid mode or time is dropped, because nodes that do not know these fields see a file."""
+    """Decode a manifest.
+
+    An invalid mode or time is dropped, because nodes that do not know these fields see a file.
+    """
     try:
         return _DECODER.decode(text)
     except msgspec.ValidationError:

@@ -47,7 +47,9 @@ class Record(msgspec.Struct, frozen=True, gc=False):
 
     @staticmethod
     def of(id: str, raw: str, signature: str, time_stamp: int, label: str = "", ttl_ms: int = 0) -> "Record":
-        """`ttl_ms` is the cluster's default TTL, needed only if `label` sets a shorter one.
+        """Return a record with its key.
+
+        `ttl_ms` is the cluster's default TTL, needed only if `label` sets a shorter one.
 
         Raises ValueError for a lone surrogate, or a `time_stamp` outside 0 to 2^63 - 1.
         """

@@ -74,7 +74,9 @@ def is_planned(record: Record) -> bool:
 
 
 def ending_in(attributes: Mapping[str, str]) -> Ending | None:
-    """Like `ending_of`, for the views and clients that have a record's attributes but not its label."""
+    """Return the ending like `ending_of`, for the views and clients that have a record's attributes but not
+    its label.
+    """
     return _ENDINGS.get(attributes["ends"]) if "ends" in attributes else None
 
 
@@ -95,7 +97,10 @@ def is_notice(record: Record) -> bool:
 
 
 def rank_of(record: Record) -> Rank:
-    """The highest is the newest. A message from a plan ranks by when it was planned, not when it was due."""
+    """Return a record's rank in its series.
+
+    The highest is the newest. A message from a plan ranks by when it was planned, not when it was due.
+    """
     planned = _PLANNED.search(record.label) if "planned: " in record.label else None
     return record.time_stamp if planned is None else int(planned[1]), record.digest
 

@@ -27,7 +27,10 @@ _BASE64URL = re.compile(r"[A-Za-z0-9_-]{43}")
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """`kind` is `HMAC`, `PUBLISHER` or `PUBLIC`. `name` is the publisher's, and empty for an HMAC secret."""
+    """A key that signs or verifies records.
+
+    `kind` is `HMAC`, `PUBLISHER` or `PUBLIC`. `name` is the publisher's, and empty for an HMAC secret.
+    """
 
     kind: str
     name: str

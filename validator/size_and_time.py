@@ -59,7 +59,10 @@ class SizeLimits:
         return self._all_plain(records) or all(self.check(record, wall_ms) is ACCEPT for record in records)
 
     def _all_plain(self, records: Sequence[Record]) -> bool:
-        """The fast path for ASCII records without attributes. False means: run the full check."""
+        """Return whether all records are valid ASCII records without attributes.
+
+        False means: run the full check.
+        """
         id_bytes_max, raw_bytes_max = self.id_bytes_max, self.raw_bytes_max
         for record in records:
             id, raw, signature = record.id, record.raw, record.signature

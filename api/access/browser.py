@@ -31,16 +31,21 @@ def has_small_body(headers: Headers) -> bool:
 
 
 def cookie_name(headers: Headers, *, secure: bool) -> str:
-    """Cookies ignore ports, so the name has it. HTTP cannot replace a Secure cookie, so that has its own."""
+    """Return the name of the session's cookie.
+
+    Cookies ignore ports, so the name has it. HTTP cannot replace a Secure cookie, so that has its own.
+    """
     port = port_of(dict(headers).get(b"host", b"").decode("latin-1"))
-    return f"{_SECURE * secure}dayfly{f'-{port}' if port else ''}"
+    name = f"dayfly-{port}" if port else "dayfly"
+    return _SECURE + name if secure else name
 
 
 def set_cookie(headers: Headers, value: str, age_s: int | None, *, secure: bool) -> str:
     """Return a value for `Set-Cookie`. Without `age_s`, the browser forgets it when it is closed."""
     age = "" if age_s is None else f"; Max-Age={age_s}"
     name = cookie_name(headers, secure=secure)
-    return f"{name}={value}; Path=/; HttpOnly; SameSite=Strict{'; Secure' * secure}{age}"
+    only_https = "; Secure" if secure else ""
+    return f"{name}={value}; Path=/; HttpOnly; SameSite=Strict{only_https}{age}"
 
 
 def cookie_in(headers: Headers) -> str:

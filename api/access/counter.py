@@ -34,7 +34,7 @@ class AddressCounter:
         self.change(address, -1)
 
     def change(self, address: str, amount: int) -> None:
-        """A negative `amount` releases."""
+        """Add `amount` to the count of an address. A negative `amount` releases."""
         host = counted_address(address)
         if count := self._counts.pop(host, 0) + amount:
             self._counts[host] = count

@@ -34,8 +34,10 @@ class Credentials:
     @property
     def challenge(self) -> str:
         """The value of WWW-Authenticate (RFC 9110 section 11.6.1)."""
-        bearer = self.private or self.write_token is not None or self.read_token is not None
-        return ", ".join(['Basic realm="dayfly", charset="UTF-8"'] + ['Bearer realm="dayfly"'] * bearer)
+        basic = 'Basic realm="dayfly", charset="UTF-8"'
+        if self.private or self.write_token is not None or self.read_token is not None:
+            return f'{basic}, Bearer realm="dayfly"'
+        return basic
 
     def right_of(self, authorization: bytes) -> Grant | None:
         """Return what an Authorization header allows, or None if its password or token is wrong."""

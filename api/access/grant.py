@@ -132,7 +132,9 @@ class Grant:
         detail = f"{f'the token {self.name!r}' if self.name else 'this token'} may not {action}"
         if allowed:
             shown = ", ".join(prefix if prefix.endswith("/") else f"{prefix}*" for prefix in allowed[:8])
-            detail += f"; it may {right} only under {shown}{', ...' * (len(allowed) > 8)}"
+            detail += f"; it may {right} only under {shown}"
+            if len(allowed) > 8:
+                detail += ", ..."
         elif right:
             detail += f"; that needs a token made with --{right}"
         return Problem("forbidden", detail)

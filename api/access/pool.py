@@ -8,7 +8,9 @@ from api.errors import Problem
 
 
 def share_of(total_max: int, at_least: int = 1) -> int:
-    """One address may be a proxy for nearly all clients, so it gets most of a pool. `at_least` is what one
+    """Return how much of a pool one address may take.
+
+    One address may be a proxy for nearly all clients, so it gets most of a pool. `at_least` is what one
     request may need.
     """
     return max(total_max * 3 // 4, at_least)

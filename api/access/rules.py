@@ -132,7 +132,7 @@ class Access:
         reads, posts = not known.protect_reading, not known.protect_writing
         self._is_open = reads and posts
         self._by_flags = Grant(
-            ALL * reads, ALL * posts, encode=posts, posts_anything=posts, is_anonymous=True
+            ALL if reads else (), ALL if posts else (), encode=posts, posts_anything=posts, is_anonymous=True
         )
 
     def admit(

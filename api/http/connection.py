@@ -93,7 +93,8 @@ class ClientConnection:
         self._stream = trio.SSLStream(self._transport, self._tls, server_side=True, https_compatible=True)
         with trio.move_on_after(self._limits.handshake_timeout_s):
             succeeded = await tls_handshake(self._stream)
-            self._state.statistics.handshakes_failed += not succeeded
+            if not succeeded:
+                self._state.statistics.handshakes_failed += 1
             return succeeded
         self._count_cut(True)
         return False
@@ -233,8 +234,9 @@ class ClientConnection:
 
     def _count_cut(self, is_cut: bool) -> None:
         """Count a timeout at most once for each connection."""
-        self._state.statistics.connections_cut += is_cut and not self._was_cut
-        self._was_cut = self._was_cut or is_cut
+        if is_cut and not self._was_cut:
+            self._state.statistics.connections_cut += 1
+            self._was_cut = True
 
     async def _finish(self) -> None:
         """Half-close the connection, and start the drain."""

@@ -24,7 +24,10 @@ def is_upload(method: bytes, target: bytes) -> bool:
 
 
 def is_ping(target: bytes) -> bool:
-    """Pings are exempt from `body_bytes_max`, because only the end of their body is kept."""
+    """Return whether the request is a ping.
+
+    Pings are exempt from `body_bytes_max`, because only the end of their body is kept.
+    """
     return unquote_to_bytes(target).startswith(PING_PATHS_PREFIX.encode())
 
 

@@ -134,7 +134,9 @@ class ServerState:
         self.waiting.released(address)
 
     def reserve_body(self, size: int, address: str = "") -> None:
-        """Raises Problem, and reserves nothing, if all bodies or those of the address would be too large.
+        """Reserve memory for a request's body.
+
+        Raises Problem, and reserves nothing, if all bodies or those of the address would be too large.
 
         The fast path gives no address: its bodies are so small that the limit on connections bounds them.
         """

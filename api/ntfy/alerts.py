@@ -65,7 +65,8 @@ def alertmanager(data: msgspec.Raw) -> tuple[str, str]:
     name = names[0] or ", ".join(dict.fromkeys(filter(None, names))) or "unnamed alert"
     left_out = max(_read(hook.truncated_alerts, _COUNT) or 0, 0)
     counts = [f"{len(of)} {word}" for word, of in (("firing", firing), ("resolved", resolved)) if of]
-    counts += [f"{left_out} not sent"] * bool(left_out)
+    if left_out:
+        counts.append(f"{left_out} not sent")
     title = _cut(f"{status}: {name}", _TITLE_BYTES_MAX)
     if len(alerts) + left_out > 1:
         title += f" ({', '.join(counts)})"

@@ -20,7 +20,10 @@ from validator.series import name_in
 
 
 def is_report(params: NtfyParams, series: str) -> bool:
-    """`series` is the sequence id in the path. Without one, no later request could renew the check."""
+    """Return whether a post reports to a check.
+
+    `series` is the sequence id in the path. Without one, no later request could renew the check.
+    """
     has_text = params.value("back") or params.value("failure")
     return bool(has_text and params.value("delay") and (series or params.value("sequence_id")))
 
@@ -30,10 +33,11 @@ def ignored_for_checks(params: NtfyParams, series: str) -> str:
     if is_report(params, series):
         names = [name for name in ("cron", "grace", "tz", "remind", "values") if name in params.query]
         return f"`{names[0]}` was ignored; only PUT /v1/series/NAME takes it" if names else ""
-    if name := next(
-        (name for name in ("back", "failure") if params.value(name)), "cron" * ("cron" in params.query)
-    ):
-        return f"`{name}` was ignored, and no check is defined; post to /TOPIC/NAME?in=26h&back=TEXT"
+    names = [name for name in ("back", "failure") if params.value(name)]
+    if "cron" in params.query:
+        names.append("cron")
+    if names:
+        return f"`{names[0]}` was ignored, and no check is defined; post to /TOPIC/NAME?in=26h&back=TEXT"
     return ""
 
 

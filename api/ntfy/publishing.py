@@ -61,7 +61,10 @@ class Publishing:
         self._topics = topics
 
     async def publish(self, sent: Publication) -> Message:
-        """The answer's `warning` names ignored fields and an ended check, or has `ONE_COPY`."""
+        """Publish a message, and return ntfy's answer.
+
+        The answer's `warning` names ignored fields and an ended check, or has `ONE_COPY`.
+        """
         try:
             return await self._publish_leniently(sent)
         except Problem as problem:

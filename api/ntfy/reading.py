@@ -91,7 +91,10 @@ class TopicFeeds:
         return topics
 
     def _require_read(self, topic: str) -> None:
-        """The app has one connection for all topics of a server, and does not show why it was refused."""
+        """Raise Problem, and log it, if the client may not read the topic.
+
+        The app has one connection for all topics of a server, and does not show why it was refused.
+        """
         grant = current_grant()
         try:
             grant.require_read(f"{topic}/")

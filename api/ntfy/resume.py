@@ -141,7 +141,7 @@ class ResumeIndex:
                 record and is_it(seq, record)
                 for seq, record in self._node.arrivals(before, 1, tombstones=True)
             )
-        return before + is_held, is_held
+        return (before + 1 if is_held else before), is_held
 
 
 def _id(record: Record) -> str:

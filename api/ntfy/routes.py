@@ -120,7 +120,7 @@ async def answer_post(publishing: Publishing, node: Node, post: TopicPost) -> Re
 
 
 async def answer_poll(topics: TopicFeeds, poll: TopicPost) -> Reply | None:
-    """The fast path's form of the view for `/TOPIC/json`."""
+    """Answer a poll of `/TOPIC/json` on the fast path."""
     headers = {name.decode(): value.decode("latin-1") for name, value in poll.headers}
     params = NtfyParams(headers, Query(poll.query, merged))
     names, base_url = poll.path.split("/")[1], topics.base_url(poll.scope())

@@ -126,8 +126,9 @@ def _steps(action: str) -> list[str | _Index] | None:
         if (found := _STEP.match(action, found.end())) is None:
             return None
         in_call = opened[-1:] == ["index"]
-        if found[2] is None and len(opened) > in_call:
-            del opened[-1 - in_call :]
+        closed = 2 if in_call else 1  # a call of `index` ends together with its parenthesis
+        if found[2] is None and len(opened) >= closed:
+            del opened[-closed:]
             steps += filter(None, found[1].split("."))
         elif found[2] and in_call:
             try:
@@ -140,7 +141,10 @@ def _steps(action: str) -> list[str | _Index] | None:
 
 
 def _look_up(value: object, steps: list[str | _Index]) -> str:
-    """Raises LookupError for an index that does not fit, as Go does."""
+    """Return the text at a path in a JSON value.
+
+    Raises LookupError for an index that does not fit, as Go does.
+    """
     for step in steps:
         if isinstance(step, str):
             value = value.get(step) if isinstance(value, dict) else None

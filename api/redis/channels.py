@@ -164,4 +164,4 @@ def _set(members: bytes, *, negated: bool) -> bytes:
     ranges = b"".join(b"\\x%02x-\\x%02x" % (each[0], each[-1]) for each in ends)
     if not ranges:
         return b"." if negated else b"(?!)"
-    return b"[%b%b]" % (b"^" * negated, ranges)
+    return b"[^%b]" % ranges if negated else b"[%b]" % ranges

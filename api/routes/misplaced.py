@@ -45,7 +45,10 @@ def parse_placed(
     advice: str = "",
     content_type: str = "",
 ) -> _Value:
-    """Like `parse_json` with `place_or_ignore`. `record_of` returns what the value posts, if anything."""
+    """Parse a body like `parse_json`, with `place_or_ignore`.
+
+    `record_of` returns what the value posts, if anything.
+    """
 
     def error_of(data: bytes) -> str:
         posted = record_of(decoder.decode(data))
@@ -135,7 +138,10 @@ def warning_of(notes: Sequence[str]) -> str:
 
 
 def warning_header(warning: str) -> str:
-    """A warning can quote the client, so it is escaped (RFC 9110 section 5.6.4)."""
+    """Return the value of a `Warning` header.
+
+    A warning can quote the client, so it is escaped (RFC 9110 section 5.6.4).
+    """
     return '299 - "{}"'.format(warning.encode("unicode_escape").decode().replace('"', '\\"'))
 
 
@@ -153,7 +159,7 @@ async def _warn_of_ignored(response: Response) -> Response:
 
 
 def _is_series() -> bool:
-    """These routes came after 1ab1b01, and have always refused."""
+    """Return whether the request is for `/v1/series/`. These routes have always refused a misplaced field."""
     return request.path.startswith("/v1/series/")
 
 
@@ -166,7 +172,10 @@ def _node() -> Node:
 
 
 def _problem_of(node: Node, posted: PostedRecord) -> Problem | None:
-    """A missing signature does not count, because a later field may bring it."""
+    """Return why the node would refuse the record, if it would.
+
+    A missing signature does not count, because a later field may bring it.
+    """
     verdict = node.verdict_on(posted)
     if verdict is None or verdict.code == "unsigned" or STATUS_BY_CODE[verdict.code] not in (400, 413):
         return None

@@ -127,7 +127,10 @@ def instructions(
     is_admin: bool,
     kept: Sequence[str] = (),
 ) -> PhoneView:
-    """`kept` are the prefixes that the phone's present token reads, and that a new one must read too."""
+    """Return the steps and QR codes that connect a phone.
+
+    `kept` are the prefixes that the phone's present token reads, and that a new one must read too.
+    """
     server, parts = urls[0], urlsplit(urls[0])
     steps = list(_token_steps(config, minimal([*kept, f"{topic}/"]), server))
     # The app's token must not post, or a lost phone could report for checks.

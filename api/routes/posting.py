@@ -67,7 +67,10 @@ def requested_wait(timeout: str = WAIT_TIMEOUT_DEFAULT) -> Wait | None:
 
 
 def _parameter(name: str, parse: Callable[[str], _Value]) -> _Value | None:
-    """A wrong value is refused under `name` itself, and ignored under another letter case."""
+    """Return a parsed query parameter, or None.
+
+    A wrong value is refused under `name` itself, and ignored under another letter case.
+    """
     try:
         text = Query(request.query_string).get(name)
         return None if text is None else parse(text)
@@ -86,7 +89,9 @@ async def body_bytes() -> bytes:
 async def answer_post(
     node: Node, body: bytes, content_type: str, wait: Wait | None = None, ignored: Sequence[str] = ()
 ) -> Reply:
-    """Raises Problem if the body is invalid or a single record is refused. A batch gets a receipt a line.
+    """Store the posted records, and return their receipts.
+
+    Raises Problem if the body is invalid or a single record is refused. A batch gets a receipt a line.
 
     `ignored` has the notes on the rest of the request, for each receipt.
     """

@@ -1,8 +1,8 @@
 """Gather the status from a node, and keep it until something changes.
 
 Every open dashboard asks each second. So a request reads only the few facts about machines, destinations and
-the node. The rows of the checks are made again when the registry or a plan has changed, or a due time has passed.
-Nothing here reads a record from the store.
+the node. The rows of the checks are made again when the registry or a plan has changed, or a due time has
+passed. Nothing here reads a record from the store.
 """
 
 from hashlib import sha256
@@ -145,7 +145,10 @@ class Board:
         self._left_ms = left | kept
 
     def _since(self, peer: PeerView, started: int | None) -> int | None:
-        """The registry comes first, because it is the same on all nodes and outlasts their restarts."""
+        """Return when a peer came or went, if that is known.
+
+        The registry comes first, because it is the same on all nodes and outlasts their restarts.
+        """
         table = self._node.cluster.registry.table
         if peer.is_running:
             back = table.get(f"{NOTICE}/{peer.member}")

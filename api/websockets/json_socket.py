@@ -91,7 +91,7 @@ class _ExactMessage(ClientMessage, frozen=True, forbid_unknown_fields=True):
 
 
 class _WarnedMessage(ClientMessage, frozen=True):
-    """`warning` names the fields that were ignored."""
+    """A message with a warning. `warning` names the fields that were ignored."""
 
     warning: str = ""
 

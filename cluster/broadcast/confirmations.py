@@ -142,9 +142,9 @@ class Confirmations:
         """Return the holders of each record, and the size of the cluster."""
         question = self._questions[self._node_id, number]
         counts = question.counts(self._holdings)
-        held = [self._holdings.has(d) for d in question.digests]
+        pairs = zip(counts, [self._holdings.has(d) for d in question.digests], strict=True)
         # If this node has lost a record, return 0 for it: other nodes have probably lost it too.
-        return [min(c, question.of) * h for c, h in zip(counts, held, strict=True)], question.of
+        return [min(count, question.of) if is_held else 0 for count, is_held in pairs], question.of
 
     def arrivals(self, number: int) -> dict[bytes, float] | None:
         """Return when each node confirmed all records. None with `onward`, where answers are sums."""

@@ -216,7 +216,7 @@ class Dissemination:
         return self._trees.split(origin, others)  # a full mesh has no trees: push to all
 
     def _received_twice(self, event: RecordsReceived, now: Now) -> list[Effect]:
-        """A duplicate push is answered with PRUNE; any other duplicate lengthens the graft timer."""
+        """Answer a duplicate push with PRUNE. Any other duplicate lengthens the graft timer."""
         self.duplicate_total += len(event.admitted.known)
         if not (self.partial and event.origin):
             self._pull.received_twice()

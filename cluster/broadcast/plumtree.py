@@ -83,7 +83,7 @@ class Plumtree:
                 tree.lazy[peer] = 0.0
 
     def link_down(self, peer: bytes) -> None:
-        """The caller must then call `replace_parents`."""
+        """Remove a peer from all trees. The caller must then call `replace_parents`."""
         for origin, tree in self._trees.items():
             tree.lazy.pop(peer, None)
             if tree.announcer == peer:

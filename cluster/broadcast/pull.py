@@ -107,7 +107,7 @@ class Pull:
 
     @property
     def deadline_s(self) -> float | None:
-        """May be early, never late."""
+        """When the next request may be due. It may be early, but never late."""
         return self._next_s if self._missing else None
 
     def announced(
@@ -202,7 +202,10 @@ class Pull:
             self._wake(now_s)
 
     def pause(self, now_s: float) -> None:
-        """The store is full: request nothing for `FULL_PAUSE_S`, then one record at a time until `resume`."""
+        """Request nothing for `FULL_PAUSE_S`, because the store is full.
+
+        Then request one record at a time until `resume`.
+        """
         self._cautious = True
         self._missing.clear()
         self._slots.clear()

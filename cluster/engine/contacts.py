@@ -79,7 +79,10 @@ class ContactLog:
         self._awake_s = self._lost_s = -inf
 
     def check_pause(self, last: Now, now: Now, deadline_s: float) -> None:
-        """`last` is the time of the engine's previous input, and `deadline_s` when it wanted the next."""
+        """Notice whether this node was paused, and if so distrust its earlier contacts.
+
+        `last` is the time of the engine's previous input, and `deadline_s` when it wanted the next.
+        """
         if last.s == -inf:
             self._awake_s = now.s
         elif timer_is_late(last, now, deadline_s) or wall_clock_jumped(last, now):

@@ -139,7 +139,10 @@ class Engine:
 
     @property
     def tokens_ready(self) -> bool:
-        """Unlike `ready`, this does not give up on a linked peer's table."""
+        """Whether the token table has caught up.
+
+        Unlike `ready`, this does not give up on a linked peer's table.
+        """
         return self._readiness.ready and not self.tokens.awaited
 
     @property
@@ -165,8 +168,11 @@ class Engine:
 
     @property
     def _receipt_size(self) -> int:
-        """At least 2 on an isolated node, so that waiting for all nodes is no success there."""
-        return max(self.size, 1 + self.isolated)
+        """How many nodes a receipt counts.
+
+        It is at least 2 on an isolated node, so that waiting for all nodes is no success there.
+        """
+        return max(self.size, 2 if self.isolated else 1)
 
     @property
     def gaps(self) -> dict[str, str]:
@@ -368,7 +374,7 @@ class Engine:
         return self._reconciliation.link_down(event.peer, now) + self.confirmations.link_down(event.peer)
 
     def _beacon_received(self, event: io.BeaconReceived, now: Now) -> list[Effect]:
-        """Must stay cheap: anybody can send thousands of beacons."""
+        """Pass a beacon to the membership. This must stay cheap: anybody can send thousands of beacons."""
         due_s = self.hyparview.beacon(event, now)
         self._membership_s = earliest(due_s, self._membership_s)
         return []

@@ -36,7 +36,10 @@ class Batches:
         self._offers.pop(peer, None)
 
     def is_due(self, peer: bytes) -> bool:
-        """A single file is fetched like a large one."""
+        """Return whether the peer offers enough small files for a batch.
+
+        A single file is fetched like a large one.
+        """
         return len(self._offers.get(peer, ())) > 1
 
     def take(self, peer: bytes, asked: set[Availability]) -> list[Availability]:

@@ -32,7 +32,7 @@ class Census:
     @property
     def size(self) -> int:
         """How many nodes `wait=all` counts. An isolated node counts one that it misses."""
-        return max(self._engine.size, 1 + self._engine.isolated)
+        return max(self._engine.size, 2 if self._engine.isolated else 1)
 
     @property
     def unnamed(self) -> int:

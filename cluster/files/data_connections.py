@@ -45,7 +45,7 @@ class ChunkStore(Protocol):
     """This node's chunks, by the content hash of their file."""
 
     def heard(self, content: bytes) -> None:
-        """Called when a peer's `Have`, or the routes, may have changed what is available."""
+        """Take note that a peer's `Have`, or the routes, may have changed what is available."""
         ...
 
     async def read_chunk(self, content: bytes, number: int) -> bytes | None:
@@ -57,11 +57,11 @@ class ChunkStore(Protocol):
         ...
 
     async def read_small(self, contents: Sequence[bytes]) -> list[bytes | None]:
-        """Like `read_chunk`, for the only chunks of many files."""
+        """Read the only chunks of many files, like `read_chunk`."""
         ...
 
     async def write_small(self, files: Sequence[tuple[bytes, bytes]]) -> bool:
-        """Like `write_chunk`, for (content, data) of many files. Those that match are stored."""
+        """Write (content, data) of many files, like `write_chunk`. Those that match are stored."""
         ...
 
 
@@ -126,7 +126,7 @@ class DataConnections:
     async def run(
         self, chunk_store: ChunkStore, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Must be started before the first link is up."""
+        """Request and serve chunks until cancelled. Start this before the first link is up."""
         self._chunk_store = chunk_store
         async with trio.open_nursery() as self._nursery:
             task_status.started()

@@ -18,7 +18,10 @@ SETTLE_S, SETTLE_S_MAX = 2.0, 15.0
 
 
 def keeps_files(topology: Topology, node: bytes) -> bool:
-    """A node whose profile is still on its way counts as a keeper, so that no wait ends too early."""
+    """Return whether a node keeps files.
+
+    A node whose profile is still on its way counts as a keeper, so that no wait ends too early.
+    """
     profile = topology.profile(node)
     return profile is None or FILES_FEATURE in profile.features
 

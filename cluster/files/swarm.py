@@ -105,7 +105,10 @@ class _PendingHaves:
 
 
 class Swarm:
-    """`files` is keyed by content hash. `wake` is called when `decide` may have something new."""
+    """Decides which chunks to request from which peer.
+
+    `files` is keyed by content hash. `wake` is called when `decide` may have something new.
+    """
 
     def __init__(self, rng: Random, wake: Callable[[], None]) -> None:
         self.files: dict[bytes, Availability] = {}
@@ -230,7 +233,10 @@ class Swarm:
             self._wake()
 
     def link_down(self, peer: bytes) -> None:
-        """The driver must not report the outcome of this peer's open requests afterwards."""
+        """Forget a peer and its requests.
+
+        The driver must not report the outcome of this peer's open requests afterwards.
+        """
         del self._peers[peer]
         self._drop_requests(peer)
         self._batches.link_down(peer)

@@ -29,7 +29,10 @@ _AUTHORITY_UNTIL = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 
 
 class Authority:
-    """`certificate` is the authority's own, in DER."""
+    """The certificate authority that a cluster key stands for.
+
+    `certificate` is the authority's own, in DER.
+    """
 
     def __init__(self, key: ClusterKey, cluster: str) -> None:
         self.fingerprint = key.fingerprint

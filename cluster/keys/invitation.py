@@ -30,7 +30,10 @@ _COMMAND = re.compile(r"\A.*?\bdayfly(?:\.exe)?\s+join\s+(--rekey\s)?", re.DOTAL
 
 @dataclass(frozen=True, slots=True)
 class Invitation:
-    """`addresses` are the inviter's. `rekey`: the line is for a member, which takes only the key."""
+    """The content of a `dayfly join` line.
+
+    `addresses` are the inviter's. `rekey`: the line is for a member, which takes only the key.
+    """
 
     addresses: tuple[str, ...]
     key: ClusterKey
@@ -39,8 +42,10 @@ class Invitation:
     @property
     def line(self) -> str:
         text = f"{','.join(self.addresses)}/{self.key.line.removeprefix(KEY_PREFIX)}"
-        # Double quotes, for the brackets of IPv6, also work in cmd.exe.
-        return f"dayfly join {'--rekey ' * self.rekey}" + (text if shlex.quote(text) == text else f'"{text}"')
+        if shlex.quote(text) != text:
+            # Double quotes, for the brackets of IPv6, also work in cmd.exe.
+            text = f'"{text}"'
+        return f"dayfly join --rekey {text}" if self.rekey else f"dayfly join {text}"
 
 
 def parse_invitation(pasted: str) -> Invitation:

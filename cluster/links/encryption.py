@@ -130,7 +130,7 @@ class TlsChannel:
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
     def open_into(self, data: bytes, room: memoryview) -> int:
-        """Like `open`, but decrypt into `room` and return the count. `open` gives what did not fit."""
+        """Decrypt into `room`, and return the count of bytes. `open` gives what did not fit."""
         self._arrived.write(data)
         count = 0
         try:
@@ -177,7 +177,7 @@ class LinkSecurity:
 
     @property
     def fingerprint(self) -> str:
-        """Of the key in use; empty in an open cluster."""
+        """The fingerprint of the key in use; empty in an open cluster."""
         return next(iter(self.accepted), "")
 
     @property
@@ -229,7 +229,10 @@ class LinkSecurity:
 def make_context(
     certificate: bytes, private_key: bytes, authorities: Iterable[bytes], *, dialled: bool
 ) -> ssl.SSLContext:
-    """The certificate and its key are PEM, and the accepted `authorities` DER."""
+    """Return the TLS context for one side of a link.
+
+    The certificate and its key are PEM, and the accepted `authorities` DER.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT if dialled else ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False  # a certificate names no host, so there is none to check

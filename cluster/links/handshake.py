@@ -192,7 +192,7 @@ def _not_encrypted(arrived: bytes) -> TlsError:
 
 
 async def _send_last(connection: FrameStream, data: bytes) -> None:
-    """Best effort: the peer may be gone."""
+    """Send the last bytes, and ignore errors: the peer may be gone."""
     with contextlib.suppress(LinkError):
         await connection.write_sealed(data)
 

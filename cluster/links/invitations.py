@@ -164,7 +164,10 @@ class Invitations:
             await talk.send(self._answer(invited.name, guest, host))
 
     def _answer(self, name: str, guest: Guest, host: str) -> Reply:
-        """Has no checkpoint, so of two guests with one invitation only one is welcome."""
+        """Welcome or refuse a guest.
+
+        This has no checkpoint, so of two guests with one invitation only one is welcome.
+        """
         now, who = self._clock(), "".join(filter(str.isprintable, guest.name[:64]))
         if refusal := self._book.refusal(name, now.s, now.wall_ms):
             return Reply(f"{refusal}; {_NEW_ONE}")

@@ -74,7 +74,7 @@ class Link:
         return queued
 
     def send_all(self, messages: Sequence[Message]) -> bool:
-        """Like `send` for each, but with one write."""
+        """Send each message like `send`, but with one write."""
         queued = all(map(self.outbox.send, messages[:-1])) and self.send(messages[-1])
         if self.outbox.queued_bytes:  # one write did not take all
             self._wake_writer()

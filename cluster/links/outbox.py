@@ -51,7 +51,7 @@ class Outbox:
 
     @property
     def queued_bytes(self) -> int:
-        """Without the requested records."""
+        """The bytes that wait, without the requested records."""
         return self._control_bytes + self._pushes_bytes
 
     def send(self, message: Message) -> bool:

@@ -55,7 +55,10 @@ async def dial(address: str) -> trio.SocketStream:
 
 
 async def receive_some(stream: trio.abc.Stream, bytes_max: int, *, expected: bool = False) -> bytes:
-    """A faster `stream.receive_some`, with its errors. `expected`: try a read before waiting."""
+    """Receive like `stream.receive_some`, with its errors, but faster.
+
+    With `expected`, try a read before waiting.
+    """
     # trio first tries to read, which nearly always fails, and runs through much more code.
     while isinstance(stream, trio.SocketStream) and (descriptor := stream.socket.fileno()) >= 0:
         if not expected:
@@ -95,7 +98,10 @@ def listening_socket(host: str, port: int, backlog: int = _socket.SOMAXCONN) -> 
 
 
 async def listen(host: str, port: int, *, preferred: int = 0) -> list[trio.SocketListener]:
-    """Port 0 means `preferred` if that is free, else any. Raises OSError with a message for users."""
+    """Listen for peers.
+
+    Port 0 means `preferred` if that is free, else any. Raises OSError with a message for users.
+    """
     if preferred and not port:
         try:
             return await listen(host, preferred)

@@ -75,7 +75,7 @@ class Hints:
             # Keep an address that is being dialled, because it counts towards the limits on dials.
             self.drop(next(a for a, c in self._hints.items() if not c.in_flight))
         self._by_host[host] += 1
-        new = Candidate(address, node_id, beacon=True, heard=1 + again, next_s=next_s)
+        new = Candidate(address, node_id, beacon=True, heard=2 if again else 1, next_s=next_s)
         self._hints[address] = new
         return new
 

@@ -103,7 +103,7 @@ class ClockDisputes:
 
     @property
     def pending(self) -> bool:
-        """False if `verdict` is surely empty."""
+        """Whether there may be a `verdict`. False means that it is surely empty."""
         return self._any
 
     def verdict(self, now: Now) -> str:

@@ -68,7 +68,10 @@ SIZE_HINT_S = 60.0
 
 
 class HyParView:
-    """`partial` is whether partial views are in use, and `size` the estimated size of the cluster."""
+    """Decides which nodes to link with.
+
+    `partial` is whether partial views are in use, and `size` the estimated size of the cluster.
+    """
 
     def __init__(
         self, membership: Membership, members: MemberList, rng: Random, mesh_max: int, mesh_back: int
@@ -218,7 +221,10 @@ class HyParView:
         return [Send(peer, Shuffled(answer, message.path[:-16]))]
 
     def shuffled(self, message: Shuffled, now: Now) -> list[Effect]:
-        """The paper's SHUFFLEREPLY. It retraces the walk instead of using a temporary connection."""
+        """Handle or pass on the paper's SHUFFLEREPLY.
+
+        It retraces the walk instead of using a temporary connection.
+        """
         if not message.path:
             self._add_members(message.members, now)
             return []

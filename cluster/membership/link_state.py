@@ -75,7 +75,10 @@ class LinkState:
 
     @property
     def checksum(self) -> int:
-        """0 while entries wait to be sent, since tables then differ for a moment anyway."""
+        """The topology's checksum.
+
+        It is 0 while entries wait to be sent, since tables then differ for a moment anyway.
+        """
         return 0 if self._outdated or self._owed else self._topology.checksum
 
     def differs(self, checksum: int) -> bool:

@@ -112,15 +112,18 @@ class MemberList:
         return None if view is None else view.record
 
     def size(self, linked: Collection[bytes]) -> int:
-        return len(self._ids) + sum(i not in self for i in linked) + (self.node_id not in self)
+        unlisted = [node_id for node_id in (*linked, self.node_id) if node_id not in self]
+        return len(self._ids) + len(unlisted)
 
     def ring(self) -> list[Member]:
         """Return our two neighbours on the ring of node ids. Those links keep the overlay connected."""
-        others = len(self._ids) - (self.node_id in self)
+        is_listed = self.node_id in self
+        others = len(self._ids) - 1 if is_listed else len(self._ids)
         if not others:
             return []
         at = bisect_left(self._ids, self.node_id)
-        after = self._ids[(at + (self.node_id in self)) % len(self._ids)]
+        next_at = at + 1 if is_listed else at
+        after = self._ids[next_at % len(self._ids)]
         both = dict.fromkeys((after, self._ids[at - 1]))
         return [Member(i, self._known[i].address) for i in both]
 

@@ -42,7 +42,10 @@ class Topology:
 
     @property
     def checksum(self) -> int:
-        """Equal on two linked nodes if they hold the same entries. 0 if this node takes no part."""
+        """A number that is equal on two linked nodes if they hold the same entries.
+
+        It is 0 if this node takes no part.
+        """
         if not self._checksum and self.node_id in self.entries:
             numbered = (i + self.entries[i].number.to_bytes(8) for i in sorted(self.connected))
             self._checksum = crc32(b"".join(numbered)) or 1
@@ -159,4 +162,4 @@ class Topology:
             others = [o for o in named if o != me and node in named[o]] if is_origin else []
         # This node knows its own links better than any entry does.
         to_me = me not in seen and node in self._peers and (is_origin or node in named)
-        return sorted(others) + [me] * to_me
+        return [*sorted(others), me] if to_me else sorted(others)

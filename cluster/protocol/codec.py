@@ -64,7 +64,7 @@ class EncryptedError(FrameError):
 
 
 def encode(message: Message) -> bytes:
-    """Raises ValueError for an oversized message, which is the caller's bug."""
+    """Return a message as a frame. Raises ValueError for an oversized message, which is the caller's bug."""
     body = _ENCODER.encode(message)
     length = len(body) + 2
     if length > FRAME_BYTES_MAX:

@@ -80,7 +80,7 @@ class OutboxFull(Struct, frozen=True):
 
 
 class BeaconReceived(Struct, frozen=True):
-    """Untrusted: anybody on the network can send beacons."""
+    """A beacon has arrived. It is untrusted: anybody on the network can send one."""
 
     node_id: bytes
     address: str

@@ -32,7 +32,7 @@ class Admitted(msgspec.Struct):
 
 
 class Replica(Holdings, Protocol):
-    """Implemented by `node`. No method blocks."""
+    """The node's records, as the cluster sees them. `node` implements it, and no method blocks."""
 
     def admit(self, records: Sequence[WireRecord], peer: str) -> Admitted:
         """Validate, store and publish records. `peer` is the sender's node id in hex."""

@@ -54,8 +54,9 @@ Prefixes = Annotated[tuple[str, ...], Meta(max_length=32)]
 
 
 class WireEntry(msgspec.Struct, frozen=True, array_like=True):
-    """See `cluster.tokens.entry.Entry`. A new field needs a new feature: a node that dropped it would allow
-    more than was meant.
+    """A `cluster.tokens.entry.Entry` on the wire.
+
+    A new field needs a new feature: a node that dropped it would allow more than was meant.
     """
 
     key: ContentHash
@@ -114,7 +115,7 @@ RegistryKey = Annotated[str, Meta(min_length=1, max_length=512)]
 
 
 class RegistryEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`key` is `KIND/NAME`. `value` is a JSON object, or empty in a tombstone."""
+    """An entry of the registry. `key` is `KIND/NAME`. `value` is a JSON object, or empty in a tombstone."""
 
     key: RegistryKey
     version: Count
@@ -122,7 +123,7 @@ class RegistryEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class RegistryEntries(msgspec.Struct, frozen=True, array_like=True):
-    """Like `TokenEntries`."""
+    """Entries of the registry, sent like `TokenEntries`."""
 
     entries: Annotated[list[RegistryEntry], Meta(max_length=REGISTRY_ENTRIES_MAX)]
     more: bool
@@ -142,7 +143,10 @@ class KeyVersion(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class RegistryPoll(TablePoll, frozen=True):
-    """Each key must be held at this version or a later one."""
+    """Asks which nodes hold some entries of the registry.
+
+    Each key must be held at this version or a later one.
+    """
 
     wanted: Annotated[list[KeyVersion], Meta(max_length=REGISTRY_ENTRIES_MAX)]
 

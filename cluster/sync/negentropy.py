@@ -102,14 +102,17 @@ class Negentropy:
         return out.message()
 
     def respond(self, message: bytes) -> bytes:
-        """The responder's step. Raises NegentropyError for a malformed message."""
+        """Return the responder's answer to a message. Raises NegentropyError for a malformed one."""
         if wire.read_version(message) != wire.NEGENTROPY_VERSION:
             # The protocol requires this answer to another version.
             return bytes((wire.NEGENTROPY_VERSION,))
         return self._answer(message, None).message()
 
     def reconcile(self, message: bytes, have_max: int | None = None) -> Step:
-        """The initiator's step. Raises NegentropyError for a malformed message or another version."""
+        """Take the initiator's next step.
+
+        Raises NegentropyError for a malformed message or another version.
+        """
         version = wire.read_version(message)
         if version != wire.NEGENTROPY_VERSION:
             raise NegentropyError(
@@ -176,7 +179,9 @@ class Negentropy:
             return
         size, longer = divmod(upper - lower, self._cut.buckets)  # the first `longer` parts have one key more
         for bucket in range(self._cut.buckets):
-            end = lower + size + (bucket < longer)
+            end = lower + size
+            if bucket < longer:
+                end += 1
             self._state(out, lower, end, bound if end == upper else self._bound_at(end))
             lower = end
 

@@ -117,7 +117,7 @@ class _Cursor:
         return self._message[start:end]
 
     def varint(self) -> int:
-        """Accepts only the shortest encoding of a number below 2^64."""
+        """Read a number below 2^64. Only its shortest encoding is accepted."""
         start, number = self.at, 0
         for byte in self._message[start : start + _VARINT_BYTES_MAX]:
             self.at += 1

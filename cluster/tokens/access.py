@@ -21,13 +21,19 @@ class NodeAccess:
 
     @property
     def open_rights(self) -> str:
-        """For sentences: what anyone can do."""
-        return " and ".join(["post"] * self.anyone_posts + ["read"] * self.anyone_reads)
+        """What anyone can do, as words for a sentence."""
+        rights = {"post": self.anyone_posts, "read": self.anyone_reads}
+        return " and ".join(right for right, is_open in rights.items() if is_open)
 
     @property
     def bits(self) -> int:
-        """As in `Hello.access`."""
-        return _KNOWN | _ANYONE_READS * self.anyone_reads | _ANYONE_POSTS * self.anyone_posts
+        """The value for `Hello.access`."""
+        bits = _KNOWN
+        if self.anyone_reads:
+            bits |= _ANYONE_READS
+        if self.anyone_posts:
+            bits |= _ANYONE_POSTS
+        return bits
 
     def undercuts(self, other: "NodeAccess") -> bool:
         """Whether this lets anyone do something for which `other` wants credentials."""
@@ -49,5 +55,5 @@ def anonymous_prefixes(entries: Iterable[Entry], wall_ms: int) -> dict[str, list
 
 
 def access_of(bits: int) -> NodeAccess | None:
-    """None if the node has not said, as older releases do not."""
+    """Decode `Hello.access`. Return None if the node has not said, as older releases do not."""
     return NodeAccess(bool(bits & _ANYONE_READS), bool(bits & _ANYONE_POSTS)) if bits & _KNOWN else None

@@ -82,7 +82,7 @@ class Entry:
 
 
 def new_token(rng: Random) -> str:
-    """Outside tests, `rng` must be a `secrets.SystemRandom`."""
+    """Return a new token. Outside tests, `rng` must be a `secrets.SystemRandom`."""
     return TOKEN_PREFIX + "".join(rng.choice(_ALPHABET) for _ in range(TOKEN_RANDOM_CHARS))
 
 
@@ -117,5 +117,5 @@ def parse_prefix(text: str) -> str:
 
 
 def format_prefix(prefix: str) -> str:
-    """The inverse of `parse_prefix`."""
+    """Return a prefix as `parse_prefix` reads it."""
     return prefix if prefix.endswith("/") else f"{prefix}*"

@@ -63,24 +63,27 @@ class Tokens(TableService[Entry]):
 
     @property
     def is_ready(self) -> bool:
-        """False while a starting node may still lack revocations. Named tokens then get 503."""
+        """Whether the table can be trusted.
+
+        A starting node may still lack revocations, so named tokens get 503 until then.
+        """
         return self._engine.tokens_ready or not self.has_table
 
     def get(self, key: bytes) -> Entry | None:
-        """Also returns revoked and expired entries: check `Entry.is_valid`."""
+        """Return a key's entry, also a revoked or expired one: check `Entry.is_valid`."""
         entry = self._table.get(key)
         return entry if entry is not None and entry.revoked else self._local.get(key, entry)
 
     def entries(self) -> list[Entry]:
-        """All entries, also local, revoked and expired ones, by name and age."""
+        """Return all entries, also local, revoked and expired ones, by name and age."""
         return self._select(lambda _: True)
 
     def named(self, name: str) -> list[Entry]:
-        """The entries of this name that are not revoked."""
+        """Return the entries of this name that are not revoked."""
         return self._select(lambda entry: entry.name == name and not entry.revoked)
 
     def anonymous(self) -> Sequence[Entry]:
-        """The anonymous entries that are not revoked. Cheap enough for each request."""
+        """Return the anonymous entries that are not revoked. This is cheap enough for each request."""
         if self._anonymous is None:
             self._anonymous = self._select(lambda entry: entry.anonymous and not entry.revoked)
         return self._anonymous
@@ -109,7 +112,7 @@ class Tokens(TableService[Entry]):
         self._tell([entry for entry in before if self.get(entry.key) != entry])
 
     async def add(self, entry: Entry) -> Confirmation:
-        """Raises TableError."""
+        """Add an entry, and wait until the other nodes confirm it. Raises TableError."""
         self._require_table()
         await self._wait_until_ready()
         held = self._table.get(entry.key)
@@ -163,7 +166,7 @@ class Tokens(TableService[Entry]):
     # --- for the node and the cluster service -----------------------------------------------------------
 
     def use_disk(self, disk: Disk[Entry]) -> None:
-        """Without a cluster key the disk is left alone."""
+        """Keep the table on this disk. Without a cluster key the disk is left alone."""
         if self.has_table:
             self._anonymous = None
             super().use_disk(disk)

@@ -25,7 +25,10 @@ def to_wire(entry: Entry) -> WireEntry:
 
 
 class TokenTable(Table[Entry]):
-    """`local` has the keys that hold on this node only. Even a full table takes their revocations."""
+    """The replicated table of tokens.
+
+    `local` has the keys that hold on this node only. Even a full table takes their revocations.
+    """
 
     feature = TOKENS_FEATURE
     hash_message, want_message, answer_message = TokenHash, TokenWant, TokenAnswer

@@ -111,7 +111,7 @@ def bridge(
         mqtt.connect(receives=receives)
     except BridgeError as error:
         end(str(error), EXIT_REFUSED)
-    ways = " and ".join(["from"] * receives + ["to"] * sends)
+    ways = " and ".join(way for way, is_used in (("from", receives), ("to", sends)) if is_used)
     tell(f"carrying {', '.join(topics)} {ways} {broker.host}:{broker.port}; Ctrl-C stops")
     if not sends:
         mqtt.carry_in(client)

@@ -52,16 +52,20 @@ def jobs(action: str | None, id: str | None, state: str | None, client: Client, 
 def wait_for_video(client: Client, id: str, timeout_s: float | None, as_json: bool) -> str:
     """Show progress until the job ends or times out. Return why the video is not ready; empty if it is."""
     end_s, told = time.monotonic() + (math.inf if timeout_s is None else timeout_s), ""
-    video, shows = client.video(id), sys.stderr.isatty()
+    video = client.video(id)
+    is_terminal = sys.stderr.isatty()
     while not video.is_settled and time.monotonic() < end_s:
         if video.detail not in ("", told):
-            click.echo(wrapped(f"{id}: {(told := video.detail)}"), err=True)
+            told = video.detail
+            click.echo(wrapped(f"{id}: {told}"), err=True)
         line = _job_line(video)[1 - shutil.get_terminal_size().columns :]
-        click.echo(line * shows, nl=False, err=True)
+        if is_terminal:
+            click.echo(line, nl=False, err=True)
         try:
             video = client.video(id, wait_s=1)
         finally:
-            click.echo("\r\x1b[K" * shows, nl=False, err=True)
+            if is_terminal:
+                click.echo("\r\x1b[K", nl=False, err=True)
     _print_job(video, as_json)
     if video.state == "ready" and video.detail:
         click.echo(wrapped(f"{id}: {video.detail}"), err=True)
@@ -112,6 +116,7 @@ def _progress(video: VideoView) -> str:
         return " and ".join(f"{min(q.width, q.height)}p" for q in video.qualities) or "only sound"
     if video.progress is not None:
         left = f", done in {time_span(video.left_s * 1000)}" if video.left_s else ""
-        return f"{'about ' * video.estimated}{video.progress:.0%}{left}"
+        about = "about " if video.estimated else ""
+        return f"{about}{video.progress:.0%}{left}"
     failed = sum(each.code != "stopped" for each in video.tries if each.code)
     return f"{failed} {'try' if failed == 1 else 'tries'} failed" if failed else ""

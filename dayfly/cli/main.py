@@ -93,7 +93,10 @@ def _ending_on_client_errors() -> Generator[None]:
 
 
 def _with_sudo_hint(error: Exception) -> str:
-    """Root neither finds a user's node, nor gets its administrator's token."""
+    """Return the error's text, with a hint if the command runs under sudo.
+
+    Root neither finds a user's node, nor gets its administrator's token.
+    """
     try:
         state_folder()
     except RuntimeError as cause:

@@ -84,7 +84,10 @@ def node_options(command: Command) -> Command:
 
 
 def add_token_hint(refused: NodeRefused, client: Client) -> None:
-    """Only the user who runs a node finds its token, and jobs often run as root."""
+    """Add to a 401 how to get a token.
+
+    Only the user who runs a node finds its token, and jobs often run as root.
+    """
     if refused.status != 401 or client.addresses[0].user or client.addresses[0].token:
         return
     context = click.get_current_context()

@@ -16,7 +16,10 @@ from node.terminal import EXIT_USAGE, end
 
 
 class _PeersAsSent(msgspec.Struct):
-    """`--json` prints these entries, so that it keeps the fields that `Peer` lacks."""
+    """The list of peers, not decoded.
+
+    `--json` prints these entries, so that it keeps the fields that `Peer` lacks.
+    """
 
     peers: list[object]
 
@@ -38,8 +41,9 @@ def peers(client: Client, as_json: bool) -> None:
             click.echo(json.dumps(peer))
         return
     has_members = any(p.member for p in found.peers)
+    watched = ["watched"] if has_members else []
     print_table(
-        ["name", "address", "state", *["watched"] * has_members, "in sync", "records", "rtt", "clock"],
+        ["name", "address", "state", *watched, "in sync", "records", "rtt", "clock"],
         [_row(p, has_members) for p in found.peers if not p.departed],
         spare=("clock", "rtt", "records", "in sync"),
         empty=ISOLATED if found.isolated else "no peers",
@@ -60,11 +64,12 @@ def peers(client: Client, as_json: bool) -> None:
 
 
 def _row(p: Peer, has_members: bool) -> list[str]:
+    watched = "yes" if p.down_after_s else "no"
     return [
         p.name or "-",
         f"through {p.via}" if p.via else p.address,
         "up" if p.via else p.state,
-        *["yes" if p.down_after_s else "no"] * has_members,
+        *([watched] if has_members else []),
         {True: "yes", False: "no", None: "-"}[p.in_sync],
         "-" if p.records is None else str(p.records),
         "-" if p.rtt_ms is None else f"{p.rtt_ms:.0f} ms",

@@ -48,11 +48,12 @@ def _print(found: Status, at_ms: int) -> None:
             has_notes = any(row[-1] for row in rows)
             click.echo()
             shown = header if has_notes else header[:-1]
-            print_table(shown, rows, spare=["schedule"] * ("schedule" in shown), empty="", cut=has_notes)
+            spare = ["schedule"] if "schedule" in shown else []
+            print_table(shown, rows, spare=spare, empty="", cut=has_notes)
 
 
 def _fitted(sentence: str) -> str:
-    """Also break long names, and lines with wide characters."""
+    """Wrap a sentence to the terminal's width, breaking also long names and lines with wide characters."""
     from rich.cells import chop_cells  # slow import
 
     width = max(shutil.get_terminal_size().columns, WIDTH_MIN)
@@ -65,15 +66,19 @@ def _check(check: CheckStatus, at_ms: int) -> list[str]:
 
 
 def _machine(machine: MachineStatus, at_ms: int) -> list[str]:
-    notes = ["this node" * machine.own, "" if machine.watched else "not watched"]
+    notes = ["this node" if machine.own else "", "" if machine.watched else "not watched"]
     note = ", ".join(filter(None, [*notes, _pause(machine.paused_until, at_ms)]))
     is_known = machine.since is not None and not machine.paused_until
     return [machine.name, machine.state, time_span(at_ms - (machine.since or 0)) if is_known else "-", note]
 
 
 def _destination(each: DestinationStatus, at_ms: int) -> list[str]:
-    notes = [f"{each.waiting} waiting" * bool(each.waiting), each.last_error * (each.state != "up")]
-    return [each.name, each.state, _ago(each.last_success, at_ms), ": ".join(filter(None, notes))]
+    notes = []
+    if each.waiting:
+        notes.append(f"{each.waiting} waiting")
+    if each.state != "up" and each.last_error:
+        notes.append(each.last_error)
+    return [each.name, each.state, _ago(each.last_success, at_ms), ": ".join(notes)]
 
 
 def _ago(time_ms: int | None, at_ms: int) -> str:

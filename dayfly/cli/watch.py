@@ -86,9 +86,10 @@ def watch(
     """
     program = shutil.which(command[0]) if command else None
     if command and program is None:
-        hint = f", or write --prefix {command[0]} to see only records whose id begins with that"
         reason = f"there is no program {command[0]!r}; check its name and PATH"
-        end(reason + hint * (len(command) == 1), EXIT_USAGE)
+        if len(command) == 1:
+            reason += f", or write --prefix {command[0]} to see only records whose id begins with that"
+        end(reason, EXIT_USAGE)
     if command and url is not None:
         end("give a command or --post, not both", EXIT_USAGE)
     if url is None and (only_text or secret):

@@ -109,17 +109,19 @@ def live_table(plan: Plan, console: Console, *, keys: bool) -> Generator[LiveTab
 
 
 def node_table(nodes: Sequence[NodeSnapshot], selected: int | None, *, pids: bool) -> Table:
-    """`selected` is the index of the marked row."""
+    """Return the table of nodes. `selected` is the index of the marked row."""
     table = Table(box=None, header_style="bold", padding=(0, 2, 0, 0), pad_edge=False)
-    for name in ("node", "port", *["pid"] * pids, "state", "peers", "records", "in sync"):
+    pid_column = ["pid"] if pids else []
+    for name in ("node", "port", *pid_column, "state", "peers", "records", "in sync"):
         right = name in ("port", "pid", "peers", "records")
         table.add_column(name, no_wrap=True, justify="right" if right else "left")
     for i, node in enumerate(nodes):
         mark = "" if selected is None else "> " if i == selected else "  "
+        pid = "-" if node.pid is None else str(node.pid)
         table.add_row(
             Text(mark + node.name, style=_COLOURS[i % len(_COLOURS)]),
             str(node.http_port),
-            *["-" if node.pid is None else str(node.pid)] * pids,
+            *([pid] if pids else []),
             Text(node.state.value, style=_STATE_STYLES[node.state]),
             "-" if node.peers is None else f"{node.reached}/{node.others(len(nodes))}",
             "-" if node.records is None else str(node.records),

@@ -23,14 +23,16 @@ _SWEEPER = "import sys; sys.stdin.buffer.read(); from dayfly.demo.folders import
 
 
 def child_environment() -> dict[str, str]:
-    """With it, a child finds all packages where this process found them."""
+    """Return an environment in which a child finds all packages where this process found them."""
     return {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
 
 
 class Folders:
-    """Attributes:
-    data: the parent of the nodes' data directories, unless the user names one.
-    pipe: a descriptor that each node must hold.
+    """The temporary folders of a demo.
+
+    Attributes:
+        data: the parent of the nodes' data directories, unless the user names one.
+        pipe: a descriptor that each node must hold.
     """
 
     def __init__(self) -> None:

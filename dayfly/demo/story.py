@@ -46,7 +46,7 @@ class State(Enum):
 
 @dataclass(frozen=True, slots=True)
 class NodeSnapshot:
-    """None means unknown.
+    """The state of one node of the demo. None means unknown.
 
     Attributes:
         command: the shell command that restarts the node.

@@ -113,5 +113,8 @@ def _veto_of(version_id: str) -> str:
 
 
 def _label(attributes: dict[str, str]) -> str:
-    """Unlike `write_label`, this keeps the attributes of later releases."""
+    """Return the label for these attributes.
+
+    Unlike `write_label`, this keeps the attributes of later releases.
+    """
     return "".join(f"{name}: {attributes[name]}\n" for name in sorted(attributes))

@@ -32,7 +32,10 @@ class When(msgspec.Struct, frozen=True):
     values: bool
 
     def query(self) -> dict[str, object]:
-        """Raises BadOption. The node judges the limits, the expression and the zone."""
+        """Return the schedule as query parameters.
+
+        Raises BadOption. The node judges the limits, the expression and the zone.
+        """
         if (self.within is None) == (self.cron is None):
             raise BadOption("give either --within, such as 26h, or --cron, such as '30 2 * * *'")
         remind = self.remind if self.remind in (None, "off") else _span("remind", self.remind)
@@ -74,7 +77,11 @@ class CheckRequests:
         attributes: Mapping[str, str],
         ttl: str | int | None,
     ) -> Plan:
-        """One request, as a rule: a failure that is sent as a value would end the check of its name."""
+        """Define a check, and report to it.
+
+        A failure goes in the same request, because one that is sent as a value would end the check of its
+        name.
+        """
         with self.saving(name, failure):
             query = when.query() | {"back": f"{name} reports again", "failure": failure}
             if raw is None:
@@ -129,7 +136,10 @@ class CheckRequests:
             response.read()
 
     def report(self, name: str, failure: str | None) -> None:
-        """With `rid`, a failover posts the failure once. One slash would reach a check named `NAME/0`."""
+        """Report a success or a failure to a check that exists.
+
+        With `rid`, a failover posts the failure once. One slash would reach a check named `NAME/0`.
+        """
         path = f"/v1/ping/{name_path(name)}//{'0' if failure is None else 'fail'}?rid={uuid4()}"
         with self._ask("PUT", path, "pings", (failure or "").encode(errors="replace")) as response:
             response.read()

@@ -52,7 +52,7 @@ class StateFile:
         return state
 
     def write(self, state: WatchState) -> None:
-        """Raises OSError."""
+        """Save the state. Raises OSError."""
         if state.earlier != self._blocks:
             blocks = [block.encode() for block in state.earlier]
             if blocks:

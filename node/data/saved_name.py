@@ -15,8 +15,9 @@ def name_of_host(hostname: str, http_port: int) -> str:
     label = hostname.partition(".")[0]
     if not http_port or label.lower() in ("", "localhost", "(none)") or label.isdigit():
         return ""
+    suffix = "" if http_port == 8080 else f"-{http_port}"
     try:
-        return values.name(label[:58] + f"-{http_port}" * (http_port != 8080))
+        return values.name(label[:58] + suffix)
     except ValueError:
         return ""
 

@@ -27,7 +27,9 @@ class SavedRegistry(SavedTable[RegistryEntry]):
     def _under_new_keys(
         self, data: bytes, saved_keys: list[str], entries: list[RegistryEntry]
     ) -> list[RegistryEntry]:
-        """Also bring back what a start with a wrong key, or without one, has set aside."""
+        """Return the entries that hold under this node's keys, with those that a start with a wrong key, or
+        without one, has set aside.
+        """
         if not saved_keys:  # anybody could link with the node, and write a rule that sends its records away
             entries = [entry for entry in entries if entry.key.partition("/")[0] != RULE]
         entries = super()._under_new_keys(data, saved_keys, entries)
@@ -41,7 +43,10 @@ class SavedRegistry(SavedTable[RegistryEntry]):
         return entries
 
     def _other_key_path(self, saved_keys: list[str]) -> Path:
-        """Each key has its own file, so that a second wrong start does not overwrite the first one's."""
+        """Return the file for entries that were saved under another key.
+
+        Each key has its own file, so that a second wrong start does not overwrite the first one's.
+        """
         return self.path.with_stem(f"{self.path.stem}-other-key-{crc32(saved_keys[0].encode()):08x}")
 
     def _valid_under_any_key(self, entries: list[RegistryEntry]) -> list[RegistryEntry]:
@@ -69,5 +74,5 @@ def read_member_id(data_dir: Path) -> str:
 
 
 def write_member_id(data_dir: Path, id: str) -> None:
-    """Raises OSError."""
+    """Save this machine's member id. Raises OSError."""
     replace_file(data_dir / MEMBER_NAME, msgspec.json.encode(_MemberFile(1, id)) + b"\n")

@@ -33,7 +33,7 @@ class _Header(msgspec.Struct, omit_defaults=True):
 
 
 class SavedTable(ABC, Generic[E]):
-    """`keys` returns the fingerprints of the node's cluster keys."""
+    """A replicated table in a file. `keys` returns the fingerprints of the node's cluster keys."""
 
     # The log lines for a file that is set aside.
     unreadable: str

@@ -87,7 +87,8 @@ def place_fields(data: bytes, names: Collection[str]) -> bytes:
 def place_or_ignore(
     data: bytes, names: Collection[str], error_of: Callable[[bytes], str], ignored: list[str]
 ) -> bytes:
-    """Like `place_fields`, but leave out each misplaced field that spoils an otherwise valid object.
+    """Place fields like `place_fields`, but leave out each misplaced field that spoils an otherwise valid
+    object.
 
     Args:
         error_of: returns why a placed object is invalid, or "". It may also raise msgspec's errors.

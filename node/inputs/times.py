@@ -106,7 +106,9 @@ def _clock(parts: dict[str, str]) -> time:
     if parts["half"]:
         if not 1 <= hour <= 12:
             raise ValueError
-        hour = hour % 12 + 12 * (parts["half"] == "p")
+        hour %= 12
+        if parts["half"] == "p":
+            hour += 12
     elif not parts["minute"]:  # `tomorrow 8` can be either half of the day
         raise ValueError
     return time(hour, int(parts["minute"] or 0), int(parts["second"] or 0))

@@ -28,9 +28,12 @@ class InviteView(msgspec.Struct, frozen=True):
 
 
 class RekeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`remove` names nodes, and `keep` tokens or notification rules, if need be as `token:NAME` or
-    `rule:NAME`. `dry_run` changes nothing. With `invitation`, which stands alone, the node takes the
-    inviter's key instead of making one."""
+    """A request to change the cluster key.
+
+    `remove` names nodes, and `keep` tokens or notification rules, if need be as `token:NAME` or `rule:NAME`.
+    `dry_run` changes nothing. With `invitation`, which stands alone, the node takes the inviter's key instead
+    of making one.
+    """
 
     remove: list[str] = []
     keep: list[str] = []
@@ -40,9 +43,12 @@ class RekeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RekeyView(msgspec.Struct):
-    """`key` is the new key's fingerprint, and `revoked` names tokens. `lines` has an invitation for each node
-    in `staying`. `unchanged` names the settings whose secrets still work. After an `invitation`, `linked`
-    names the peers that are linked again. `dropped_rules` and `kept_rules` name notification rules."""
+    """The result of a change of the cluster key.
+
+    `key` is the new key's fingerprint, and `revoked` names tokens. `lines` has an invitation for each node in
+    `staying`. `unchanged` names the settings whose secrets still work. After an `invitation`, `linked` names
+    the peers that are linked again. `dropped_rules` and `kept_rules` name notification rules.
+    """
 
     key: str
     revoked: list[str]

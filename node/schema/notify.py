@@ -106,6 +106,6 @@ class WarningView(msgspec.Struct, frozen=True):
 
 
 class WarningsView(msgspec.Struct, frozen=True):
-    """`notify` has the warnings about destinations."""
+    """The body of `/v1/warnings`. `notify` has the warnings about destinations."""
 
     notify: list[WarningView]

@@ -15,8 +15,11 @@ class CheckStatus(Check, frozen=True):
 
 
 class MachineStatus(msgspec.Struct, frozen=True):
-    """`state` is `up`, `down` (watched, and not reached), `away` (not watched, and not reached) or `paused`.
-    `since` says when it came or went, if that is known. `own` marks the machine that answers."""
+    """A machine of the cluster.
+
+    `state` is `up`, `down` (watched, and not reached), `away` (not watched, and not reached) or `paused`.
+    `since` says when it came or went, if that is known. `own` marks the machine that answers.
+    """
 
     name: str
     state: str

@@ -36,7 +36,10 @@ def sudo_problem(path: Path) -> str:
 
 
 def _owner_became_root(home: Path) -> bool:
-    """Ownership alone says too little: in a container, root's HOME is often a volume of another uid."""
+    """Return whether the owner of `home` runs this process as root.
+
+    Ownership alone says too little: in a container, root's HOME is often a volume of another uid.
+    """
     owner = home.stat().st_uid
     return owner != 0 and (os.environ.get("SUDO_UID") == str(owner) or is_login_owner(home))
 

@@ -43,7 +43,10 @@ class SetupError(Exception):
 
 
 class Watching(NamedTuple):
-    """`down_after` is empty if the machine is not watched. `why` follows "yes, " or "no, "."""
+    """Whether a set-up has this machine watched, and why.
+
+    `down_after` is empty if the machine is not watched. `why` follows "yes, " or "no, ".
+    """
 
     down_after: str
     why: str
@@ -86,7 +89,9 @@ def write_setup(
     files: Mapping[str, bytes] | None = None,
     hosts: Sequence[str] = (),
 ) -> Setup:
-    """Raises SetupError, or ConfigError for a wrong setting.
+    """Write the key, the certificate and `dayfly.toml` of a set-up.
+
+    Raises SetupError, or ConfigError for a wrong setting.
 
     Args:
         settings: by their keys in `dayfly.toml`. They win over those of a set-up.
@@ -240,8 +245,13 @@ def _changing(folder: Path) -> Generator[None]:
 
 
 def _unused(path: Path) -> Path:
-    """Earlier keys are never overwritten, and earlier records and tokens never reach the new cluster."""
-    numbered = (path.with_name(path.name + f"-{number}" * (number > 1)) for number in count(1))
+    """Return `path`, or the first free one of `path-2`, `path-3` and so on.
+
+    Earlier keys are never overwritten, and earlier records and tokens never reach the new cluster.
+    """
+    if not os.path.lexists(path):
+        return path
+    numbered = (path.with_name(f"{path.name}-{number}") for number in count(2))
     return next(found for found in numbered if not os.path.lexists(found))
 
 

@@ -27,7 +27,9 @@ RIGHTS = ("read", "post", "retract")
 
 
 def make_entry(key: bytes, name: str, rights: Mapping[str, Sequence[str]], **more: Any) -> Entry:
-    """`rights` has the prefixes as written, and `more` has `unifiedpush` and other fields of `Entry`.
+    """Return the entry for a token.
+
+    `rights` has the prefixes as written, and `more` has `unifiedpush` and other fields of `Entry`.
 
     Raises ValueError.
     """
@@ -63,7 +65,10 @@ def expiry_ms(duration: str, now_ms: int) -> int:
 def format_line(entry: Entry) -> str:
     words = [VERSION, entry.name, "anonymous" if entry.anonymous else f"sha256:{entry.key.hex()}"]
     words += [f"{right}={format_prefix(prefix)}" for right in RIGHTS for prefix in getattr(entry, right)]
-    words += ["encode"] * entry.encode + ["unifiedpush"] * entry.is_unifiedpush
+    if entry.encode:
+        words.append("encode")
+    if entry.is_unifiedpush:
+        words.append("unifiedpush")
     if entry.expires_ms is not None:
         words.append(f"expires={datetime.fromtimestamp(entry.expires_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}")
     return shlex.join(words)
@@ -86,8 +91,10 @@ def read_tokens_file(path: Path) -> list[Entry]:
 
 
 def _parse_line(line: str) -> Entry:
-    """The errors quote no unknown word: it may be a token."""
-    version, name, secret, *words = [*(given := _words(line)), *[""] * (3 - len(given))]
+    """Return the entry in a line. The errors quote no unknown word: it may be a token."""
+    given = _words(line)
+    version, name, secret = [*given, "", "", ""][:3]
+    words = given[3:]
     if version != VERSION:
         raise ValueError(
             f"this release reads lines that begin with {VERSION}; `dayfly token hash` prints one"
@@ -112,7 +119,10 @@ def _parse_line(line: str) -> Entry:
 
 
 def _words(line: str) -> list[str]:
-    """A comment may have a lone quote. `shlex` would also take the `#` inside a word for a comment."""
+    """Split a line into words, without its comment.
+
+    A comment may have a lone quote. `shlex` would also take the `#` inside a word for a comment.
+    """
     for comment in re.finditer(r"(?<!\\)\s#", line):
         with suppress(ValueError):  # this `#` is quoted
             return shlex.split(line[: comment.start()])

@@ -54,7 +54,8 @@ def _explained(error: str, content: str) -> str:
     if odd := re.match(r"[^\"'#]*?([^\S \t]|[\u200b\ufeff])", lines[number - 1]):
         return f"line {number} has the invisible character U+{ord(odd[1]):04X}; type the line again"
     if error.startswith("Cannot overwrite") and setting is not None:
-        return f"line {number}: {name} is set twice; keep one line{', with a list' * setting.many}"
+        fix = "keep one line, with a list" if setting.many else "keep one line"
+        return f"line {number}: {name} is set twice; {fix}"
     if error.startswith("Expected '='") or (not sign and error.startswith("Invalid statement")):
         return f'line {number} is not a setting; write name = "value", or begin a comment with #'
     if setting is not None and value and not re.search(r"[\"']", value):

@@ -151,7 +151,9 @@ def web_origin(text: str) -> str:
     if match is None:
         raise ValueError(f"{text!r} is not the address of a site; write for example https://page.example")
     scheme, host, port = match.groups(default="")
-    return f"{scheme}://{host}" + port * (port != {"http": ":80", "https": ":443"}[scheme])
+    if port == {"http": ":80", "https": ":443"}[scheme]:
+        port = ""
+    return f"{scheme}://{host}{port}"
 
 
 def public_url(text: str) -> str:

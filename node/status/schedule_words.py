@@ -14,7 +14,7 @@ def schedule_text(schedule: "Schedule | Check") -> str:
 
 
 def _cron_text(cron: str) -> str:
-    """Only the most common expressions have words."""
+    """Return a cron expression as a text for people. Only the most common expressions have words."""
     match cron.split():
         case [minute, hour, "*", "*", "*"] if minute.isdecimal() and hour.isdecimal():
             return f"daily at {hour:0>2}:{minute:0>2}"

@@ -95,7 +95,10 @@ class Ending(NamedTuple):
 
 
 class JournalFile:
-    """For one thread at a time. After any error, call `close`; the next use reopens the file."""
+    """The journal's SQLite file, for one thread at a time.
+
+    After any error, call `close`; the next use reopens the file.
+    """
 
     def __init__(self, path: Path, ttl_ms: int) -> None:
         self.path = path
@@ -144,7 +147,9 @@ class JournalFile:
         A caller that stops early must close the generator.
         """
         query = "SELECT * FROM record WHERE key >= ? AND key < ? ORDER BY key"
-        cursor = self._connection.execute(query + " DESC" * newest_first, (begin, end))
+        if newest_first:
+            query += " DESC"
+        cursor = self._connection.execute(query, (begin, end))
         # Otherwise SQLite keeps the file open. If a new journal then replaces this one, SQLite could delete
         # the write-ahead log of the new one.
         with contextlib.closing(cursor):
@@ -311,7 +316,10 @@ def _fill(path: Path, records: Iterable[Record]) -> None:
 
 
 def _connect(path: Path) -> sqlite3.Connection:
-    """Exclusive locking avoids SQLite's shared memory, with which a full disk could kill the process."""
+    """Open the journal's database.
+
+    Exclusive locking avoids SQLite's shared memory, with which a full disk could kill the process.
+    """
     # Without `mode=rw` SQLite would create an empty file if the journal is missing. `Path.as_uri` would
     # turn the server of a UNC path into an authority, which SQLite refuses.
     uri = f"file:{quote(os.fsencode(path), safe='')}?mode=rw"
@@ -331,7 +339,10 @@ def _connect(path: Path) -> sqlite3.Connection:
 
 
 def row_key(record: Record) -> bytes:
-    """Unlike `Record.key` of a record with its own TTL, this does not depend on `--ttl`."""
+    """Return the key of a record's row.
+
+    Unlike `Record.key` of a record with its own TTL, this does not depend on `--ttl`.
+    """
     return record.time_stamp.to_bytes(8, "big") + record.digest if record.cut_ms else record.key
 
 
@@ -341,7 +352,7 @@ def _set_version(connection: sqlite3.Connection, version: int) -> None:
 
 
 def _insert(connection: sqlite3.Connection, records: Sequence[Record]) -> None:
-    """Upgrades the schema at the first extended record."""
+    """Insert the records. The first extended record upgrades the schema."""
     extended = [record for record in records if isinstance(record, ExtendedRecord)]
     if extended:
         if connection.execute("PRAGMA user_version").fetchone()[0] < SCHEMA_VERSION:

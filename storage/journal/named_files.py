@@ -17,7 +17,7 @@ class NamedFiles:
         return content in self._rows
 
     def add(self, key: bytes, record: Record) -> None:
-        """Ignores records that are not files."""
+        """Count the file that a record names. Other records are ignored."""
         if key not in self._by_row and (manifest := manifest_of(record)) is not None:
             content = self._by_row[key] = manifest.content
             self._rows[content] += 1

@@ -100,7 +100,10 @@ class Restorer:
             self.report.damage = damage
 
     def _read(self, file: JournalFile) -> None:
-        """Raises sqlite3.DatabaseError if the journal is damaged or cannot be opened."""
+        """Restore the records of the journal.
+
+        Raises sqlite3.DatabaseError if the journal is damaged or cannot be opened.
+        """
         file.check()
         living_from = key_bound(self._wall_ms - self._ttl_ms + 1)
         self.report.expired, total = file.count(living_from)
@@ -130,7 +133,10 @@ class Restorer:
                 self.files.add(row_key(record), record)
 
     def _offer(self, records: list[Record]) -> None:
-        """The rows are younger than the default TTL, so only a shorter one can have run out."""
+        """Add restored records to the store.
+
+        The rows are younger than the default TTL, so only a shorter one can have run out.
+        """
         over = [record for record in records if record.cut_ms and self._is_over(record)]
         if over:
             self.over += over

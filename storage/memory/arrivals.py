@@ -30,7 +30,7 @@ class ArrivalLog:
         self.has_short_ttls = False  # to be set before the first record with `cut_ms` is added
 
     def extend(self, records: Mapping[int, Record]) -> None:
-        """The sequence numbers must ascend."""
+        """Append records, whose sequence numbers must ascend."""
         segment = self._segments[-1] if self._segments else None
         if segment is not None and len(segment) + len(records) <= self._segment_records_max:
             segment.update(records)  # the usual case, and faster than the loop
@@ -48,7 +48,7 @@ class ArrivalLog:
         return self._segments[bisect_right(self._firsts, seq) - 1].get(seq) if self._segments else None
 
     def remove(self, seq: int) -> None:
-        """Raises KeyError if `seq` is absent."""
+        """Remove a record. Raises KeyError if `seq` is absent."""
         i = bisect_right(self._firsts, seq) - 1
         segment = self._segments[i]
         del segment[seq]
@@ -67,7 +67,10 @@ class ArrivalLog:
                 return
 
     def after(self, seq: int, floor_ms: int = 0) -> Iterator[tuple[int, Record]]:
-        """Skips segments that are wholly older than `floor_ms`. The log must not change meanwhile."""
+        """Yield the records after `seq`, and skip segments that are wholly older than `floor_ms`.
+
+        The log must not change meanwhile.
+        """
         start = max(bisect_right(self._firsts, seq) - 1, bisect_left(self._peak_ms, floor_ms))
         for i in range(start, len(self._segments)):
             if self._reaches(i, floor_ms):
@@ -76,7 +79,7 @@ class ArrivalLog:
                         yield entry
 
     def before(self, seq: int, floor_ms: int = 0) -> Iterator[tuple[int, Record]]:
-        """Like `after`, but newest first."""
+        """Yield the records before `seq` like `after`, but newest first."""
         for i in reversed(range(bisect_left(self._peak_ms, floor_ms), bisect_left(self._firsts, seq))):
             if self._reaches(i, floor_ms):
                 for entry in reversed(self._segments[i].items()):

@@ -31,7 +31,7 @@ class DigestTable:
         return None
 
     def add(self, *records: Record) -> None:
-        """None of the records may be present."""
+        """Add records, none of which may be present."""
         shards, hash_of = self._shards, self._hash_of
         for record in records:
             number = hash_of(record.key[8:]) & _NUMBER_MASK
@@ -39,7 +39,7 @@ class DigestTable:
                 number += 1
 
     def remove(self, record: Record) -> None:
-        """The record must be present."""
+        """Remove a record, which must be present."""
         number = self._hash_of(record.key[8:]) & _NUMBER_MASK
         while self._shard(number)[number].key != record.key:
             number += 1

@@ -41,7 +41,7 @@ class SeqList:
         self._firsts.append(seq)
 
     def remove(self, seq: int) -> None:
-        """`seq` must be present."""
+        """Remove `seq`, which must be present."""
         i = bisect_right(self._firsts, seq) - 1
         seqs, tags = self.segments[i]
         at = bisect_left(seqs, seq)
@@ -59,7 +59,7 @@ class SeqList:
                 yield seqs[at]
 
     def before(self, seq: int, tag: int = 0) -> Iterator[int]:
-        """Highest first."""
+        """Yield the numbers below `seq` that have this tag, highest first."""
         for i in reversed(range(bisect_left(self._firsts, seq))):
             seqs, tags = self.segments[i]
             at = bisect_left(seqs, seq) if seqs[-1] >= seq else len(seqs)
@@ -92,7 +92,7 @@ class TopicIndex:
                 buckets[code & mask].append(seq, code >> 22)
 
     def remove(self, id: str, seq: int) -> None:
-        """The record must be present."""
+        """Remove a record, which must be present."""
         self._buckets[_place(id)[0]].remove(seq)
 
     def lists(self, prefixes: tuple[str, ...]) -> list[tuple[SeqList, int]]:

@@ -138,7 +138,7 @@ class MemoryStore:
         kinds: tuple[Kind, ...] = (),
         floor_ms: int = 0,
     ) -> list[tuple[int, Record]]:
-        """See `Candidates`. Prefixes help only if each has a slash."""
+        """Return the records that `Candidates` describes. Prefixes help only if each has a slash."""
         found: list[tuple[int, Record]] = []
         if count_max < 1:
             return found
@@ -177,7 +177,7 @@ class MemoryStore:
         )
 
     def close(self) -> None:
-        """There is nothing to close."""
+        """Do nothing: there is nothing to close."""
 
     def _listed(
         self, lists: list[tuple[SeqList, int]], seq: int, backwards: bool, floor_ms: int
@@ -274,7 +274,8 @@ class MemoryStore:
                 has_topics = True
             if type(record) is ExtendedRecord:
                 self._extended += 1
-                self._tombstones += record.is_tombstone
+                if record.is_tombstone:
+                    self._tombstones += 1
                 self._log.has_short_ttls |= record.cut_ms > 0
                 for kind in _kinds(record):
                     self._by_kind[kind].append(self._seq + len(keys))
@@ -295,7 +296,8 @@ class MemoryStore:
         self._bytes -= record.size_bytes
         if isinstance(record, ExtendedRecord):
             self._extended -= 1
-            self._tombstones -= record.is_tombstone
+            if record.is_tombstone:
+                self._tombstones -= 1
             for kind in _kinds(record):
                 self._by_kind[kind].remove(seq)
 
@@ -305,7 +307,7 @@ class MemoryStore:
 
 
 def _kinds(record: Record) -> tuple[Kind, ...]:
-    """May name too many, as it does not parse the label."""
+    """Return the kinds of a record. They may be too many, as the label is not parsed."""
     if not record.raw:
         return ("tombstone",)
     if not record.label:

@@ -27,7 +27,10 @@ _PATH = "/v1/admin/tokens"
 
 
 class _TokensAsSent(msgspec.Struct):
-    """`--json` prints these entries, so that it keeps the fields that a newer node adds."""
+    """The list of tokens, not decoded.
+
+    `--json` prints these entries, so that it keeps the fields that a newer node adds.
+    """
 
     tokens: list[object]
 
@@ -202,7 +205,9 @@ def _rights(entry: TokenView) -> str:
         return "send small messages to the topics of UnifiedPush"
     prefixes = {"read": entry.read, "post": entry.post, "retract": entry.retract}
     rights = [f"{right} {' '.join(prefixes[right])}" for right in RIGHTS if prefixes[right]]
-    return ", ".join(rights + ["encode"] * entry.encode)
+    if entry.encode:
+        rights.append("encode")
+    return ", ".join(rights)
 
 
 def _kind(entry: TokenView) -> str:

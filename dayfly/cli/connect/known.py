@@ -68,7 +68,7 @@ def login_connection(login: Login, timeout_s: float, ca: Path | None = None) -> 
 
 
 def require_pinned(login: Login, der: bytes) -> None:
-    """Raises CertificateChanged."""
+    """Raise CertificateChanged unless `der` is the certificate that the login has pinned."""
     if not is_pinned(login, der):
         raise CertificateChanged(
             f"the certificate of {login.url} has changed since the login, so nothing was sent.\n"

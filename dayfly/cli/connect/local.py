@@ -216,7 +216,7 @@ def ask_as_admin(
 def admin_response(
     node: LocalNode, method: str, path: str, body: object = None, timeout_s: float = RESPONSE_S_MAX
 ) -> NodeResponse:
-    """Like `ask_as_admin`, but return the complete response, which can be decoded more than once."""
+    """Ask like `ask_as_admin`, but return the complete response, which can be decoded more than once."""
     data, headers = (None, {}) if body is None else (msgspec.json.encode(body), {"content-type": JSON})
     address = NodeAddress(node.url, token=node.token)
     with closing(proved_connection(node, timeout_s)) as connection:

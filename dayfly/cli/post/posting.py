@@ -212,11 +212,10 @@ def _print_receipt(response: NodeResponse, name: str | None, wait: str | None, a
     else:
         what = "set" if name else "was already there" if receipt.result == "exists" else "posted"
         expires = datetime.fromtimestamp(receipt.expires_at / 1000).strftime("%a %H:%M:%S")
-        click.echo(
-            f"{plain(name or receipt.id)}  {what}, {receipt.size} bytes, expires {expires}"
-            + f" (in {time_span(receipt.expires_at - receipt.time_stamp)})" * bool(name)
-            + reached(receipt.reach)
-        )
+        line = f"{plain(name or receipt.id)}  {what}, {receipt.size} bytes, expires {expires}"
+        if name:
+            line += f" (in {time_span(receipt.expires_at - receipt.time_stamp)})"
+        click.echo(line + reached(receipt.reach))
     if receipt.warning:
         tell(receipt.warning)
     tell_lost(receipt.reach, "may lack the record")
@@ -267,7 +266,7 @@ def _text(words: tuple[str, ...], file: Path | None) -> str:
     try:
         text = decode(data)
     except NotText as error:
-        advice = "; to share a file, use dayfly send" * error.binary
+        advice = "; to share a file, use dayfly send" if error.binary else ""
         end(f"refused (bad-request): {name} {error}{advice}", EXIT_REFUSED)
     if len(text.encode()) > RAW_BYTES_MAX:
         _end_too_long(name)

@@ -137,7 +137,8 @@ def _retract_folder(
     finally:
         if not wants_json(as_json):
             for name, count in sorted(counts.items()):
-                click.echo(f"{plain(name)}  retracted" + f", {count:,} versions" * (count > 1))
+                versions = f", {count:,} versions" if count > 1 else ""
+                click.echo(f"{plain(name)}  retracted{versions}")
     if reach is not None and not wants_json(as_json):
         click.echo(f"{plain(prefix)}  retracted{reached(reach)}")
     for name in waiting:

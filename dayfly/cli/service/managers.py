@@ -191,7 +191,10 @@ class Systemd(Manager):
         return _run("journalctl", "--user", "-u", self._unit, *options, check=False).stdout.splitlines()
 
     def finish(self) -> str:
-        """Without lingering, systemd ends a user's units at the last logout, and starts none at boot."""
+        """Enable lingering, and return a text that says how long the service runs.
+
+        Without lingering, systemd ends a user's units at the last logout, and starts none at boot.
+        """
         user, lasts = str(system.user_id()), "It runs from boot on, and after you log out."
         try:
             shown = _run("loginctl", "show-user", user, "--property=Linger", check=False)
