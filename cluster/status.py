@@ -168,7 +168,8 @@ def _as_member(
     view: PeerView | None, machine: Machine, failure: tuple[str, str] | None, now: Now
 ) -> PeerView:
     """Add the registry's facts to a view. A member has none if the roster never had it, or has dropped it."""
-    value, known = machine.value, machine.known
+    value = machine.value
+    known = machine.known
     if view is None:
         code, error = failure or ("", "")
         error = error or (known.reason if known else "") or "it is off, or out of reach"

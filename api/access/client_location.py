@@ -54,7 +54,8 @@ class ClientLocation:
     @classmethod
     def of(cls, scope: HTTPScope | WebsocketScope, public_url: str) -> Self:
         headers = {name: value.decode("latin-1").lower() for name, value in scope["headers"]}
-        address, (server, port) = (scope["client"] or ("",))[0], scope["server"] or ("", 0)
+        address = (scope["client"] or ("",))[0]
+        server, port = scope["server"] or ("", 0)
         authority = headers.get(b"host") or format_address(server, port or 0)
         is_https = (
             scope["scheme"] == "https"

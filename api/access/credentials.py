@@ -62,7 +62,11 @@ class Credentials:
         if len(given) != 1 or len(given[0]) != 2:
             return False
         scheme, secret = given[0][0].lower(), given[0][1]
-        token = secret if scheme == b"bearer" else _basic_token(secret) if scheme == b"basic" else b""
+        token = b""
+        if scheme == b"bearer":
+            token = secret
+        elif scheme == b"basic":
+            token = _basic_token(secret)
         return _same(token, self.admin_token)
 
 

@@ -107,7 +107,8 @@ class Policies:
         views = list(views)
         for rule, view in views:
             start, variable, _ = rule.partition("<")
-            is_public, exemptions = Need.PUBLIC in needs_of(view), getattr(view, _KEY, ())
+            is_public = Need.PUBLIC in needs_of(view)
+            exemptions = getattr(view, _KEY, ())
             if is_public and variable:
                 for other, its_view in views:
                     if other.startswith(start) and Need.PUBLIC not in needs_of(its_view):

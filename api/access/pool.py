@@ -39,9 +39,11 @@ class Pool(AddressCounter):
     def refusal(self, address: str, amount: int = 1) -> str:
         """Return why `amount` more does not fit, or an empty text."""
         if self.total + amount > self._total_max:
-            most, where = self._total_max, self._node
+            most = self._total_max
+            where = self._node
         elif self.count(address) + amount > self._address_max:
-            most, where = self._address_max, "one address"
+            most = self._address_max
+            where = "one address"
         else:
             return ""
         return f"{most} {self._what} are the maximum for {where}; try again soon"

@@ -366,7 +366,8 @@ class Access:
 
     def is_publisher(self, headers: Headers) -> bool:
         """Return whether the flags make a client at `/websocket` publish records. If not, it gets them."""
-        known, given = self._credentials, [value for name, value in headers if name == b"authorization"]
+        known = self._credentials
+        given = [value for name, value in headers if name == b"authorization"]
         if known.protect_writing:
             return len(given) == 1 and known.right_of(given[0]) is EVERYTHING
         # The node needs no credentials. Then a client that sends some anyway wants to publish.

@@ -209,7 +209,9 @@ class ChunkCache:
         events: list[FeedEvent] = []
         seq, records, size, valid_until_ms = position.seq, 0, 0, 1 << 62
         floor_until, time = position.floor_until, position.start or floor_ms
-        backlog, start_ms, skips = self.backlog, position.start_ms, position.skips
+        backlog = self.backlog
+        start_ms = position.start_ms
+        skips = position.skips
         if floor_until == UNTIL_READY and not backlog.is_growing:
             floor_until = backlog.last_seq
             floor_ms = floor_ms if floor_until else 0

@@ -109,7 +109,8 @@ class LeanHTTP(TrioASGIHTTPConnection):
                     return None
                 piece = message["body"]
                 if keeps_end:
-                    piece, pieces = b"".join([*pieces, piece])[-min(PING_BYTES_MAX, size_max) :], []
+                    piece = b"".join([*pieces, piece])[-min(PING_BYTES_MAX, size_max) :]
+                    pieces = []
                     state.release_body(self._body_bytes, client_address(self.scope))
                     self._body_bytes = 0
                 if self._body_bytes + len(piece) > size_max:

@@ -72,7 +72,8 @@ class ServerState:
         self.waiting_count = 0
         most = limits.bodies_bytes_max
         self._bodies = Pool("bytes of requests in memory", most, share_of(most, limits.body_bytes_max))
-        most, one = limits.websocket_bytes_max, limits.websocket_message_bytes_max
+        most = limits.websocket_bytes_max
+        one = limits.websocket_message_bytes_max
         self.websocket_bytes = Pool("bytes of WebSocket messages", most, share_of(most, one))
         # The node checks the total, which includes the waits of other servers.
         self.awaited = Pool("records that wait for other nodes", math.inf, AWAITED_PER_ADDRESS_MAX)

@@ -137,7 +137,8 @@ class Broadcast:
 
 async def _copy(data: bytes, files: FormFiles, transfer: Transfer, upload: Upload | None) -> str:
     """Copy `data` and the rest of the file. If the spool overflows, return why."""
-    tee, reason = transfer.tee, ""
+    tee = transfer.tee
+    reason = ""
     while upload and data and not reason:
         try:
             await upload.write(data)

@@ -94,7 +94,8 @@ def make_blueprint(node: Node) -> Blueprint:
 
 async def answer_post(node: Node, body: bytes, content_type: str) -> Reply:
     # As in the legacy server, the media type is ignored, and names match in any letter case.
-    names, ignored = OriginalRecord.__struct_fields__, list[str]()
+    names = OriginalRecord.__struct_fields__
+    ignored: list[str] = []
     posted = parse_placed(node, body, _DECODER, names, _as_posted, ignored, "", content_type)
     try:
         _, is_new = await publish(node, _as_posted(posted))

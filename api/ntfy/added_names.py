@@ -25,7 +25,8 @@ def without_added(params: NtfyParams, json: bytes) -> Iterator[tuple[list[str], 
 
     `json` is the body of a post to `/`, or else empty.
     """
-    query, fields = params.query, dict[str, msgspec.Raw]()
+    query = params.query
+    fields: dict[str, msgspec.Raw] = {}
     if not isinstance(query, Query):
         return
     with suppress(ValueError, RecursionError):

@@ -69,9 +69,12 @@ async def send_later(
         detail = "a file cannot be sent later; send it now, or send a link to it in `Attach`"
         raise Problem("bad-request", detail, ntfy=40014)
     name = name_in(posted.id or "", (posted.attributes or {}).get("series", ""))
-    back, failure, check_schedule = "", "", None
+    back = ""
+    failure = ""
+    check_schedule = None
     if report_id is not None:
-        back, failure = params.value("back") or back_text(name), params.value("failure")
+        back = params.value("back") or back_text(name)
+        failure = params.value("failure")
         check_schedule = Schedule(period_ms(due_ms - now_ms))
         await await_registry(node)
     try:

@@ -71,7 +71,8 @@ class Publishing:
             if is_report(sent.params, sent.series):
                 series = sent.series or sent.params.value("sequence_id")
                 if is_name(sent.topic) and is_name(series) and sent.topic not in self._topics.paths.reserved:
-                    name, failure = f"{sent.topic}/{series}", sent.params.value("failure")
+                    name = f"{sent.topic}/{series}"
+                    failure = sent.params.value("failure")
                     await post_failure(self._node, name, failure, PostedRecord(""), problem)
             raise
 
@@ -108,7 +109,8 @@ class Publishing:
             params, body, content_type = params.with_fields(await read_form(body, content_type)), b"", ""
         if uses_template(params):
             params, body, content_type = apply_template(params, body, content_type), b"", ""
-        now_ms, ignored = self._node.wall_ms(), ignored_for_checks(params, series)
+        now_ms = self._node.wall_ms()
+        ignored = ignored_for_checks(params, series)
         if (due_ms := due_ms_of(params, now_ms)) is not None:
             posted = record_of(self._new_id(topic, due_ms), params, body, content_type, series)
             report_id = id if is_report(params, series) else None

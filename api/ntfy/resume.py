@@ -69,10 +69,12 @@ class ResumeIndex:
         latest: dict[str, tuple[int, int]] = {}
 
         def note(seq: int, record: Record) -> bool:
-            name, time_stamp = name_of(record), record.time_stamp
+            name = name_of(record)
+            time_stamp = record.time_stamp
             if record.is_tombstone:
                 if series := self._node.retracted_series(record.id):
-                    name, time_stamp = name_in(record.id, series.series), series.time_stamp
+                    name = name_in(record.id, series.series)
+                    time_stamp = series.time_stamp
             elif seq <= last_seen and not ending_of(record):
                 repeated.append((name, time_stamp, seq))
             if seq <= last_seen or name in latest:

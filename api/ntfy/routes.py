@@ -123,7 +123,8 @@ async def answer_poll(topics: TopicFeeds, poll: TopicPost) -> Reply | None:
     """Answer a poll of `/TOPIC/json` on the fast path."""
     headers = {name.decode(): value.decode("latin-1") for name, value in poll.headers}
     params = NtfyParams(headers, Query(poll.query, merged))
-    names, base_url = poll.path.split("/")[1], topics.base_url(poll.scope())
+    names = poll.path.split("/")[1]
+    base_url = topics.base_url(poll.scope())
     answer = await topics.answer(names, "json", params, client_address(poll.scope()), "", base_url)
     return answer if isinstance(answer, Reply) else None
 

@@ -97,7 +97,8 @@ def _render(field: str, template: str, data: object, bytes_max: int) -> str:
     parts, size = [first], 0
     for action in actions:
         inside, closed, after = action.partition("}}")
-        shown, marks = ("{{" + inside + closed)[:80], _ACTION.fullmatch(inside)
+        shown = ("{{" + inside + closed)[:80]
+        marks = _ACTION.fullmatch(inside)
         if not (closed and marks) or (steps := _steps(marks[2].strip())) is None:
             number = 40044 if _DISALLOWED.match(inside) else 40043
             raise _invalid(number, f"the {field} has {shown!r}, which is no field path; {_WORKS}")

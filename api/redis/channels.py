@@ -41,7 +41,8 @@ class SubscriberCounts:
         self._different.check(address, sum((host, name) not in self._users for name in set(names)))
 
     def count_pattern(self, address: str, name: bytes, change: int) -> None:
-        key, before = (counted_address(address), name), len(self._users)
+        key = (counted_address(address), name)
+        before = len(self._users)
         self._users[key] += change
         if not self._users[key]:
             del self._users[key]

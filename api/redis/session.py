@@ -295,7 +295,8 @@ class RedisSession:
             self._subscriptions.check(names, is_pattern)
             self._feeds.check_prefixes(len(names), self.address)
             if self.reader is None:
-                self.reader, self._seq = self._feeds.open("redis", self.address), newest
+                self.reader = self._feeds.open("redis", self.address)
+                self._seq = newest
                 self._watch = self.reader.watch(())
         except Problem as problem:
             return error(f"{problem.code} {problem.detail}")

@@ -65,8 +65,10 @@ def routes_of(app: QuartTrio, policies: Policies) -> Iterator["Route"]:
     from api.openapi.document import Route, openapi_path
 
     for rule in app.url_map.iter_rules():
-        view, declared = app.view_functions[rule.endpoint], _declared(app, rule)
-        path, text = openapi_path(rule.rule), inspect.getdoc(view) or ""
+        view = app.view_functions[rule.endpoint]
+        declared = _declared(app, rule)
+        path = openapi_path(rule.rule)
+        text = inspect.getdoc(view) or ""
         for method in sorted((rule.methods or set()) - {"HEAD", "OPTIONS"}):
             yield Route(path, method, text, declared, policies.of(method, path))
 

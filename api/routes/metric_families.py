@@ -60,7 +60,8 @@ def metric(name: str, help: str, value: float | Mapping[str, float], label: str 
 
 
 def _node(node: Node) -> Iterator[Metric]:
-    started_s, lag = node.started.wall_ms / 1000, node.lag.view()
+    started_s = node.started.wall_ms / 1000
+    lag = node.lag.view()
     dropped = log_output.dropped_total
     yield metric("dayfly_start_time_seconds", "When the node started, as Unix time.", started_s)
     yield metric("dayfly_ready", "1 if the node listens and has caught up with the cluster.", node.ready)
@@ -89,7 +90,8 @@ def _store(node: Node) -> Iterator[Metric]:
 
 
 def _admission(node: Node) -> Iterator[Metric]:
-    totals, refused = node.admission.totals, node.admission.refused
+    totals = node.admission.totals
+    refused = node.admission.refused
     yield metric("dayfly_accepted_total", "New records from clients.", totals["accepted"])
     yield metric("dayfly_relayed_total", "New records from peers.", totals["relayed"])
     yield metric("dayfly_duplicate_total", "Records that the node already held.", totals["duplicate"])
@@ -100,7 +102,8 @@ def _admission(node: Node) -> Iterator[Metric]:
 
 def _cluster(node: Node) -> Iterator[Metric]:
     status = node.cluster.status()
-    totals, states = status.totals, Counter(peer.state for peer in status.peers)
+    totals = status.totals
+    states = Counter(peer.state for peer in status.peers)
     by_state = {state: states[state] for state in PEER_STATES}
     sync = {"in": totals["sync_bytes_in"], "out": totals["sync_bytes_out"]}
     refused = totals["handshakes_refused_total"]
@@ -133,7 +136,8 @@ def _cluster(node: Node) -> Iterator[Metric]:
 
 def _files(node: Node) -> Iterator[Metric]:
     files = node.files.view()
-    totals, states = files.totals, {state: files.states.get(state, 0) for state in FILE_STATES}
+    totals = files.totals
+    states = {state: files.states.get(state, 0) for state in FILE_STATES}
     moved = {"in": totals["bytes_in"], "out": totals["bytes_out"]}
     bad = {
         "disk": totals["damaged_chunks"],
@@ -156,7 +160,8 @@ def _waiters(node: Node) -> Iterator[Metric]:
 
 
 def _plans(node: Node) -> Iterator[Metric]:
-    (waiting, late), totals = node.plans.counts(), node.plans.scheduler.totals
+    waiting, late = node.plans.counts()
+    totals = node.plans.scheduler.totals
     states = dict.fromkeys(get_args(State), 0)
     for status in node.checks.under("", "", node.wall_ms()):
         states[status.state] += 1
@@ -178,7 +183,8 @@ def _rules(node: Node) -> Iterator[Metric]:
 
 
 def _videos(node: Node) -> Iterator[Metric]:
-    view, worker = node.videos.view(), node.videos.worker
+    view = node.videos.view()
+    worker = node.videos.worker
     states = {state: view.states.get(state, 0) for state in JOB_STATES}
     yield metric("dayfly_jobs", "Videos of the cluster, by the state of their job.", states, "state")
     yield metric("dayfly_encoders_busy", "Videos that this node encodes now.", view.encoding)

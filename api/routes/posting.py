@@ -165,7 +165,8 @@ async def _post_batch(
     to_parse, to_finish = tee(_slices(lines))
 
     def encoded(receipts: list[Receipt]) -> bytes:
-        views, some = [view for view, _ in receipts], next(to_finish)
+        views = [view for view, _ in receipts]
+        some = next(to_finish)
         ended.extend([view.warning for view in views if view.warning])
         if ignored or notes_by_line:
             pairs = zip(views, some, strict=True)

@@ -141,7 +141,8 @@ def make_blueprint(node: Node) -> Blueprint:
 
         You can safely repeat the request."""
         check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
-        wait, posted = requested_wait(), posted_text(await body_bytes(), id)
+        wait = requested_wait()
+        posted = posted_text(await body_bytes(), id)
         return (await post_one(node, posted, wait, ignored_in_request())).response()
 
     @routes.delete("/v1/records/<any_id:id>")

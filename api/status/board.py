@@ -55,9 +55,11 @@ class Board:
 
     def answer(self, grant: Grant) -> tuple[bytes, str]:
         """Return the body and its tag."""
-        facts, key = self._gather(), (grant.read, grant.is_admin)
+        facts = self._gather()
+        key = (grant.read, grant.is_admin)
         if self._refresh_checks() or facts != self._facts or len(self._answers) > _ANSWERS_MAX:
-            self._facts, self._answers = facts, {}
+            self._facts = facts
+            self._answers = {}
         if key not in self._answers:
             body = encode_line(self._status(facts, grant)) + b"\n"
             self._answers[key] = body, sha256(body).hexdigest()[:32]
@@ -82,8 +84,10 @@ class Board:
 
     def _refresh_checks(self) -> bool:
         """Return whether the rows were made again."""
-        node, wall_ms = self._node, self._node.wall_ms()
-        version, failure_of = node.checks.version, self._failure_text
+        node = self._node
+        wall_ms = self._node.wall_ms()
+        version = node.checks.version
+        failure_of = self._failure_text
         if version != self._version or wall_ms not in self._valid_ms:
             self._statuses = list(node.checks.under("", "", wall_ms))
             times = (at for each in self._statuses for at in (each.report.due_at, each.paused_until))
@@ -112,8 +116,10 @@ class Board:
 
     def _machines(self, known: list[PeerView]) -> tuple[list[MachineStatus], bool]:
         """Return the rows, and whether this node may be cut off."""
-        node, wall_ms = self._node, self._node.wall_ms()
-        members, pauses = node.cluster.registry.machines, node.checks.pauses
+        node = self._node
+        wall_ms = self._node.wall_ms()
+        members = node.cluster.registry.machines
+        pauses = node.checks.pauses
         peers = [peer for peer in known if peer.id]
         self._note_departures(peers, wall_ms)
         started = {machine.id: machine.value.started for machine in members.others()}

@@ -11,7 +11,8 @@ from node.schema.status import Status
 
 
 def make_blueprint(node: Node) -> Blueprint:
-    routes, board = Blueprint("overview", __name__), Board(node)
+    routes = Blueprint("overview", __name__)
+    board = Board(node)
 
     @routes.get("/v1/status")
     @needs(Need.READ)

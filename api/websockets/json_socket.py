@@ -162,7 +162,8 @@ class JsonSession:
         self._reader.notify()
 
     def _parse(self, data: bytes) -> ClientMessage:
-        names, ignored = ClientMessage.__struct_fields__, list[str]()
+        names = ClientMessage.__struct_fields__
+        ignored: list[str] = []
         message = _checked(parse_placed(self._feeds.node, data, _DECODER, names, _what_it_posts, ignored))
         if ignored:
             return _WarnedMessage(**msgspec.structs.asdict(message), warning=warning_of(ignored))

@@ -44,7 +44,10 @@ class Batches:
 
     def take(self, peer: bytes, asked: set[Availability]) -> list[Availability]:
         """Return the next batch for a peer, without the files that others are `asked` for."""
-        offers, batch, seen, size = self._offers[peer], list[Availability](), list[Availability](), 0
+        offers = self._offers[peer]
+        batch: list[Availability] = []
+        seen: list[Availability] = []
+        size = 0
         for file in offers:
             seen.append(file)
             if file not in asked and file.state == FETCHING and file.peers[peer].bits & file.missing:

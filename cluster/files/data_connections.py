@@ -238,7 +238,8 @@ class DataConnections:
                 with suppress(LinkError, FrameError):  # the answers so far are still stored
                     await self._receive_all(partner, connection, nursery)
         finally:
-            partner.asking, partner.storing = None, 0
+            partner.asking = None
+            partner.storing = 0
             self._give_up(partner)
 
     async def _receive_all(self, partner: _Partner, connection: FrameStream, nursery: trio.Nursery) -> None:
@@ -268,7 +269,8 @@ class DataConnections:
         self, partner: _Partner, asks: list[AskPeer], answers: list[ChunkAnswer], turn: _Turn
     ) -> None:
         """Store the answer to one request, or to a batch, and report it to the swarm."""
-        is_right, peer = await self._store(asks, answers), partner.link.peer
+        is_right = await self._store(asks, answers)
+        peer = partner.link.peer
         if turn.previous is not None:
             await turn.previous.wait()
         if not is_right:
@@ -290,7 +292,8 @@ class DataConnections:
 
     async def _store(self, asks: list[AskPeer], answers: list[ChunkAnswer]) -> bool:
         """Return False if a chunk does not match its hash."""
-        ask, answer = asks[0], answers[0]
+        ask = asks[0]
+        answer = answers[0]
         if ask.in_batch:
             files = [(a.content, b.data) for a, b in zip(asks, answers, strict=True) if b.data is not None]
             return await self._chunk_store.write_small(files)
@@ -320,7 +323,8 @@ class DataConnections:
 
     def _take_small(self, asks: deque[AskChunk]) -> list[bytes]:
         """Take the first requests, as far as they are for small files that this node holds."""
-        contents, size = list[bytes](), 0
+        contents: list[bytes] = []
+        size = 0
         while asks and size < BATCH_BYTES:
             file = self.swarm.files.get(asks[0].content)
             if file is None or file.small_bytes is None or asks[0].number or not file.holds(0):

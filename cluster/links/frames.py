@@ -104,7 +104,9 @@ class FrameStream:
 
     def _read_bulk(self, descriptor: int) -> bool:
         """Read once; the rest of a large frame goes straight to its place. Return False at the end."""
-        reader, tls, data = self._reader, self.tls, b""
+        reader = self._reader
+        tls = self.tls
+        data = b""
         in_place = reader.is_filling or (reader.lacking > READ_BYTES and not reader.left)
         if in_place and tls is None:
             if not reader.fill(partial(read_socket_into, descriptor)):

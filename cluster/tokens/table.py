@@ -31,7 +31,9 @@ class TokenTable(Table[Entry]):
     """
 
     feature = TOKENS_FEATURE
-    hash_message, want_message, answer_message = TokenHash, TokenWant, TokenAnswer
+    hash_message = TokenHash
+    want_message = TokenWant
+    answer_message = TokenAnswer
     local: Container[bytes] = ()
 
     def bucket_of(self, key: bytes) -> int:

@@ -71,7 +71,8 @@ class _Bars:
         name = Text(plain(self._name), "bold")
         table.add_row(name, *_bar(progress.done, progress.size), Text(self._words(progress)))
         if progress.file is not None:
-            nodes, rows_max = progress.file.nodes, max(height - 4, 1)
+            nodes = progress.file.nodes
+            rows_max = max(height - 4, 1)
             if len(nodes) > rows_max:
                 nodes = sorted(nodes, key=lambda node: node.chunks)
             for node in sorted(nodes[:rows_max], key=lambda node: node.name):
@@ -86,7 +87,8 @@ class _Bars:
             return f"reading {byte_size(progress.done)}"
         if progress.done == progress.size:
             return "downloaded" if progress.step == "download" else "uploaded"
-        (first_s, first), (last_s, last) = self._drawn[0], self._drawn[-1]
+        first_s, first = self._drawn[0]
+        last_s, last = self._drawn[-1]
         if last == first:
             return f"{progress.step}ing"
         rate = (last - first) / (last_s - first_s)

@@ -94,7 +94,8 @@ def bridge(
     from dayfly.cli.watch_run import run_watch
     from node.delivery.sink import Sink
 
-    receives, sends = only_in or not only_out, only_out or not only_in
+    receives = only_in or not only_out
+    sends = only_out or not only_in
     who = (
         socket.gethostname(),
         [address.node for address in client.addresses],

@@ -51,7 +51,8 @@ def jobs(action: str | None, id: str | None, state: str | None, client: Client, 
 
 def wait_for_video(client: Client, id: str, timeout_s: float | None, as_json: bool) -> str:
     """Show progress until the job ends or times out. Return why the video is not ready; empty if it is."""
-    end_s, told = time.monotonic() + (math.inf if timeout_s is None else timeout_s), ""
+    end_s = time.monotonic() + (math.inf if timeout_s is None else timeout_s)
+    told = ""
     video = client.video(id)
     is_terminal = sys.stderr.isatty()
     while not video.is_settled and time.monotonic() < end_s:

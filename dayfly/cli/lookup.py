@@ -26,10 +26,12 @@ def current(client: Client, name: str) -> ReceivedRecord | None:
 
 def plain_record(client: Client, id: str) -> ReceivedRecord | None:
     """Return the record unless its node knows `id` as a name. One that is catching up answers at once."""
-    record, holder = None, copy(client)
+    record = None
+    holder = copy(client)
     try:
         with client.ask("GET", record_path(id)) as response:
-            record, holder.addresses = response.decode(ReceivedRecord), [response.address]
+            record = response.decode(ReceivedRecord)
+            holder.addresses = [response.address]
         return None if SeriesRequests(holder.ask, now_ms).state_of(id, caught_up=False) else record
     except NodeRefused as refused:
         if refused.status not in (400, 404, 410):  # also a node without series

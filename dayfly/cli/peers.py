@@ -35,7 +35,8 @@ class _Forgotten(msgspec.Struct):
 def peers(client: Client, as_json: bool) -> None:
     """List the other nodes. If a node cannot be reached, show the reason."""
     with client.ask("GET", "/v1/peers") as response:
-        found, shown = response.decode(Peers), response.decode(_PeersAsSent)
+        found = response.decode(Peers)
+        shown = response.decode(_PeersAsSent)
     if wants_json(as_json):
         for peer in shown.peers:
             click.echo(json.dumps(peer))
@@ -92,7 +93,8 @@ def forget(name: str, client: Client, as_json: bool) -> None:
     if not name:
         end("NAME is empty; `dayfly peers` lists the names", EXIT_USAGE)
     with client.ask("DELETE", f"/v1/peers/{quote(name, safe='')}") as response:
-        found, shown = response.decode(_Forgotten), response.decode(object)
+        found = response.decode(_Forgotten)
+        shown = response.decode(object)
     if wants_json(as_json):
         click.echo(json.dumps(shown))
     else:

@@ -45,7 +45,8 @@ def phone(topic: str | None, client: Client, as_json: bool) -> None:
     query = "" if topic is None else f"?topic={quote(topic.removesuffix('/'), safe='')}"
     try:
         with client.ask("GET", f"/v1/phone{query}") as response:
-            view, shown = response.decode(PhoneView), response.decode(dict[str, Any])
+            view = response.decode(PhoneView)
+            shown = response.decode(dict[str, Any])
     except NodeRefused as error:
         if error.status != 404:
             raise

@@ -64,7 +64,8 @@ def _matches(node: LocalNode, wanted: str) -> bool:
     if wanted in (node.name, str(node.pid)):
         return True
     try:
-        given, own = urlsplit(node_url(wanted)), urlsplit(node.url)
+        given = urlsplit(node_url(wanted))
+        own = urlsplit(node.url)
         return given.port == own.port and (given.hostname in (own.hostname, "localhost") or wanted.isdigit())
     except ValueError:
         return False

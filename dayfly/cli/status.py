@@ -24,7 +24,8 @@ def status(client: Client, as_json: bool) -> None:
     failing, and 3 if no node answers. What is paused, or away and not watched, is fine.
     """
     with CheckRequests(client.ask, now_ms).ask_status() as response:
-        found, as_sent = response.decode(Status), response.decode(object)
+        found = response.decode(Status)
+        as_sent = response.decode(object)
     if wants_json(as_json):
         click.echo(shown_json(msgspec.json.encode(as_sent)))
     else:

@@ -130,7 +130,8 @@ class _WatchRun:
         with trio.open_signal_receiver(*_SIGNALS) as signals:
             task_status.started()
             async for number in signals:
-                again, self.stopped_by = self.stopped_by is not None, number
+                again = self.stopped_by is not None
+                self.stopped_by = number
                 # The first signal gives running commands a grace period; the second does not.
                 if runner is None or again:
                     nursery.cancel_scope.cancel()
@@ -151,7 +152,8 @@ class _WatchRun:
             await trio.to_thread.run_sync(self._state.write, self._progress.state())
             self._save_error = ""
         except OSError as error:
-            before, self._save_error = self._save_error, error.strerror or str(error)
+            before = self._save_error
+            self._save_error = error.strerror or str(error)
             if self._save_error != before:
                 tell(f"cannot write {self._state.path}: {self._save_error}")
 

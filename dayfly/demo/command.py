@@ -95,7 +95,8 @@ def demo(
     down_after = _down_after(gathered) if count > 1 and config.validator != "ed25519" else ""
     shared["down_after"] = down_after or "off"
     folders = Folders()
-    command, logs = dayfly_command(short=True), folders.logs
+    command = dayfly_command(short=True)
+    logs = folders.logs
     plan = Plan(count, shared["ttl"], shared["cluster"], command, logs, links, tuple(taken), down_after)
     data = config.data_dir or (folders.data if down_after else None)
     nodes = plan_nodes(http_ports, peer_ports, shared, logs, data)

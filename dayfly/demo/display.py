@@ -116,7 +116,9 @@ def node_table(nodes: Sequence[NodeSnapshot], selected: int | None, *, pids: boo
         right = name in ("port", "pid", "peers", "records")
         table.add_column(name, no_wrap=True, justify="right" if right else "left")
     for i, node in enumerate(nodes):
-        mark = "" if selected is None else "> " if i == selected else "  "
+        mark = ""
+        if selected is not None:
+            mark = "> " if i == selected else "  "
         pid = "-" if node.pid is None else str(node.pid)
         table.add_row(
             Text(mark + node.name, style=_COLOURS[i % len(_COLOURS)]),

@@ -162,7 +162,9 @@ class DemoNode:
 
     def snapshot(self) -> NodeSnapshot:
         code = None if self.process is None else self.process.returncode
-        reason = "" if code is None else signal.Signals(-code).name if code < 0 else f"exit code {code}"
+        reason = ""
+        if code is not None:
+            reason = signal.Signals(-code).name if code < 0 else f"exit code {code}"
         return NodeSnapshot(
             name=self.name,
             http_port=self.http_port,

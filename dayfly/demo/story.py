@@ -140,7 +140,8 @@ class Plan:
 
     def tries(self, nodes: Sequence[NodeSnapshot]) -> list[str]:
         """Return shell commands for the user to try: post to the first node, and read from the last node."""
-        first, last = nodes[0], nodes[-1]
+        first = nodes[0]
+        last = nodes[-1]
         words = [*self.command, "post", "hello", "--node", first.url]
         return [
             f"{CURL} -d hello {first.url}/v1/records",
@@ -184,7 +185,8 @@ class Story:
         return events
 
     def _complete(self, node: NodeSnapshot) -> bool:
-        ready, others = node.state in (State.UP, State.BY_HAND), self._plan.count - 1
+        ready = node.state in (State.UP, State.BY_HAND)
+        others = self._plan.count - 1
         watches_all = not self._plan.down_after or node.watches >= others
         return ready and watches_all and node.peers is not None and node.peers >= others
 
@@ -232,7 +234,8 @@ class Story:
         return [Event(node.name, "status", text if ready else f"{text}, not ready yet", fields)]
 
     def _ready(self, nodes: Sequence[NodeSnapshot]) -> list[Event]:
-        tries, page = self._plan.tries(nodes), f"{nodes[0].url}/"
+        tries = self._plan.tries(nodes)
+        page = f"{nodes[0].url}/"
         start = f"all {len(nodes)} nodes are ready. Try:" if len(nodes) > 1 else "the node is ready. Try:"
         text = "\n  ".join([start, f"open {page} in a browser", *tries])
         events = [Event(DEMO, "ready", text, {"try": tries, "dashboard": page})]

@@ -66,7 +66,8 @@ class FileConflicts:
 
     def filter_incoming(self, records: list[Record], wall_ms: int) -> list[Record]:
         """Save the files that these records from a peer will replace. Return the records to store now."""
-        get, left_out = self._store.get, list[Record]()
+        get = self._store.get
+        left_out: list[Record] = []
         for record in records:
             if record.label and _is_file(record) and get(_veto_of(record.id), wall_ms) is not None:
                 self._admission.store_tombstone(record, wall_ms)

@@ -242,7 +242,9 @@ def _no_answer(address: NodeAddress, error: Exception) -> NodeUnreachable:
 def _refusal(response: http.client.HTTPResponse) -> NodeRefused:
     try:
         problem = json.loads(response.read(65536))
-        code, detail, subcode = problem["code"], problem["detail"], problem.get("subcode", "")
+        code = problem["code"]
+        detail = problem["detail"]
+        subcode = problem.get("subcode", "")
         return NodeRefused(response.status, code, detail, asked_pause_s(response), subcode=subcode)
     except (ValueError, KeyError, TypeError, RecursionError):
         return NodeRefused(response.status)

@@ -52,7 +52,8 @@ class SavedPeers:
     async def keep_callers(self, has_callers: Callable[[], bool]) -> None:
         if self._path is None:
             return
-        mark, saved = self._path.with_name(CALLERS_NAME), self.had_callers()
+        mark = self._path.with_name(CALLERS_NAME)
+        saved = self.had_callers()
         saver = Saver()  # it logs nothing, because the journal reports a bad disk
 
         async def save() -> None:

@@ -65,7 +65,8 @@ def duration_text(ms: int) -> str:
 def rough_duration_text(ms: int) -> str:
     """Return a duration for a sentence, such as 12 min."""
     seconds = max(ms, 0) // 1000
-    minutes, hours = seconds // 60, seconds // 3600
+    minutes = seconds // 60
+    hours = seconds // 3600
     if seconds < 120:
         return f"{seconds} s"
     if minutes < 120:

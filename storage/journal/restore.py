@@ -110,7 +110,9 @@ class Restorer:
         self._progress(0, total)
         with closing(file.records_under(PLAN_PREFIX, living_from)) as plans:
             self.report.expired_plans += plans
-        done, last, order = 0, living_from, ArrivalOrder()
+        done = 0
+        last = living_from
+        order = ArrivalOrder()
         with closing(file.records(living_from)) as rows:
             while some := list(islice(rows, READ_ROWS)):
                 records = [record for record in some if record is not None]

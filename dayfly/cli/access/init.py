@@ -120,7 +120,8 @@ def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
     """Say what was written and what to type next. `more` follows the paths."""
     from node.settings.setup import shared_hosts
 
-    config, hosts = setup.config, shared_hosts(setup.config)
+    config = setup.config
+    hosts = shared_hosts(setup.config)
     lines = [
         headline,
         f"Settings:    {setup.file}",

@@ -42,7 +42,8 @@ def login(url: str, token: str | None, fingerprint: str | None, ca: Path | None)
     An address without http:// means HTTPS. A certificate that no known authority has signed is pinned.
     Nothing is saved unless the node accepts the token. Afterwards, commands need no flags.
     """
-    url, logins = _complete(url), read_logins()
+    url = _complete(url)
+    logins = read_logins()
     NodeAddress(url, ca=ca).connection()  # judges the address and the file
     earlier = next((each for each in logins if same_port(each.url, url)), None)
     if url.startswith("https:"):
@@ -50,7 +51,8 @@ def login(url: str, token: str | None, fingerprint: str | None, ca: Path | None)
     elif fingerprint is not None or ca:
         raise BadOption(f"{url} has no certificate; write https://")
     else:
-        pinned, host = b"", urlsplit(url).hostname or ""
+        pinned = b""
+        host = urlsplit(url).hostname or ""
         if host != "localhost" and not is_loopback(host):
             tell("warning: with http://, the token crosses the network unencrypted")
     new = Login(

@@ -156,7 +156,8 @@ def revoke(name: str, wanted: str, as_json: bool) -> None:
         raise BadOption("NAME is empty; `dayfly token list` shows the names")
     response = admin_response(choose(wanted), "DELETE", f"{_PATH}/{quote(name, safe='')}")
     done = response.decode(RevokedView)
-    confirmation, count = done.confirmation, done.revoked
+    confirmation = done.confirmation
+    count = done.revoked
     if wants_json(as_json):
         click.echo(json.dumps(response.decode(object)))
     else:

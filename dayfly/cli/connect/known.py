@@ -90,13 +90,16 @@ class _Connection(http.client.HTTPConnection):
         super().__init__(usual.host, usual.port, timeout_s)
         self.default_port = usual.default_port
         self.source_address: tuple[str, int] | None = None
-        self._address, self._usual, self._timeout_s = address, usual, timeout_s
+        self._address = address
+        self._usual = usual
+        self._timeout_s = timeout_s
         self._token = ""
 
     def connect(self) -> None:
         opened, known = self._open()
         self._token = "" if self._address.only_given else known
-        self.sock, opened.sock = opened.sock, None
+        self.sock = opened.sock
+        opened.sock = None
         self.sock.settimeout(self._timeout_s)
 
     def request(self, method: str, url: str, body: Any = None, headers: Any = None, **more: Any) -> None:

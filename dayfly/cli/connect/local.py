@@ -68,7 +68,8 @@ class LocalNode(msgspec.Struct, frozen=True):
 
     def is_at(self, url: str) -> bool:
         try:
-            given, own = urlsplit(url), urlsplit(self.url)
+            given = urlsplit(url)
+            own = urlsplit(self.url)
             hosts = (own.hostname, "localhost") if own.hostname in ("127.0.0.1", "::1") else (own.hostname,)
             return given.port == own.port and given.hostname in hosts
         except ValueError:
@@ -256,7 +257,8 @@ def _has_certificate(sock: socket.socket, node: LocalNode) -> bool:
 
 
 def _knows_token(connection: http.client.HTTPConnection, node: LocalNode) -> bool:
-    challenge, (host, port, *_) = secrets.token_hex(16), connection.sock.getpeername()
+    challenge = secrets.token_hex(16)
+    host, port, *_ = connection.sock.getpeername()
     connection.request("GET", f"/v1/admin/proof?challenge={challenge}")
     with connection.getresponse() as response:
         if response.status in (429, 503):

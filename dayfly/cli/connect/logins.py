@@ -49,7 +49,8 @@ class _File(_Version):
 
 def same_port(one: str, other: str) -> bool:
     try:
-        a, b = urlsplit(one), urlsplit(other)
+        a = urlsplit(one)
+        b = urlsplit(other)
         ports = {url.port or (443 if url.scheme == "https" else 80) for url in (a, b)}
     except ValueError:
         return False

@@ -17,13 +17,15 @@ def certificate_findings(der: bytes, addresses: Sequence[str], wall_ms: int) -> 
     """
     try:
         certificate = x509.load_der_x509_certificate(der)
-        ours, hosts = is_ours(certificate), valid_hosts(certificate)
+        ours = is_ours(certificate)
+        hosts = valid_hosts(certificate)
     except ValueError:
         yield Finding("https", "warning", "the certificate could not be checked", "try the node with curl")
         return
     renew = "run `dayfly init --certificate` on the node's machine" if ours else "renew it where you got it"
     fix = f"{renew}, then restart the node"
-    start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    start = certificate.not_valid_before_utc
+    end = certificate.not_valid_after_utc
     now = datetime.fromtimestamp(wall_ms / 1000, UTC)
     missing = [address for address in addresses if ours and address not in hosts]
     if now > end:

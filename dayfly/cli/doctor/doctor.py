@@ -148,8 +148,11 @@ def _with_certificate(facts: Facts, node: NodeState) -> Facts:
 
     The certificate comes from the port, because the node serves a renewed file only after a restart.
     """
-    target, listener = urlsplit(facts.url), urlsplit(node.http[0])
-    host, own, der = target.hostname or "", own_addresses(), b""
+    target = urlsplit(facts.url)
+    listener = urlsplit(node.http[0])
+    host = target.hostname or ""
+    own = own_addresses()
+    der = b""
     port = target.port or (443 if target.scheme == "https" else 80)
     with suppress(NodeUnreachable):
         connection, der = any_certificate(f"https://{format_address(host, port)}", HTTP_TIMEOUT_S)
@@ -197,7 +200,8 @@ async def _send_beacon(config: Config, facts: Facts) -> None:
     announced_on = facts.responses.node.announced_on if facts.responses.node else []
     lan = config.lan or facts.lan or not all(map(is_loopback, announced_on))
     discovery = Discovery(*config.multicast, lan=lan, codec=codec)
-    ours, all_back = secrets.token_bytes(16), trio.Event()
+    ours = secrets.token_bytes(16)
+    all_back = trio.Event()
 
     def heard(beacon: Beacon, source: str) -> None:
         if beacon.node_id == ours and source not in facts.heard_on:

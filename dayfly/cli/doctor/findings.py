@@ -282,7 +282,8 @@ def _permission(facts: Facts) -> Iterator[Finding]:
 
 
 def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
-    known, linked = facts.responses.peers, _linked(facts.responses)
+    known = facts.responses.peers
+    linked = _linked(facts.responses)
     fault: Level = "warning" if linked else "bad"
     if linked:
         yield Finding("peers", "good", _reached([p.name for p in linked], known))
@@ -378,8 +379,10 @@ def _links(facts: Facts, node: NodeState) -> Finding:
 
 def _store(node: NodeState) -> Finding:
     limits = node.limits
-    records, records_max = node.records + node.withdrawals, limits.records_max
-    size, size_max = node.bytes, limits.bytes_max
+    records = node.records + node.withdrawals
+    records_max = limits.records_max
+    size = node.bytes
+    size_max = limits.bytes_max
     found = f"{records} of {records_max} records, {size / 2**20:.1f} of {size_max / 2**20:.0f} MiB"
     fix = "start the node with a larger --records-max or --bytes-max, or wait until records expire"
     if is_store_full(records, records_max, size, size_max):
@@ -414,8 +417,10 @@ def _files(files: FilesView) -> Iterator[Finding]:
     if files.mode == "off":
         yield Finding("files", "good", "the node keeps no files, as --files off says")
         return
-    states, keeps_all = files.states, files.mode == "all"
-    count, used = sum(states.values()), f"{byte_size(files.bytes)} of {byte_size(files.bytes_max)}"
+    states = files.states
+    keeps_all = files.mode == "all"
+    count = sum(states.values())
+    used = f"{byte_size(files.bytes)} of {byte_size(files.bytes_max)}"
     found = f"{states.get('complete', 0)} of {count} files are here, {used}"
     fix = "start the node with a larger --files-max, free space on its disk, or retract files"
     if left_out := states.get("no-room"):
@@ -433,7 +438,8 @@ def _files(files: FilesView) -> Iterator[Finding]:
 
 def _file_barriers(files: FilesView) -> Iterator[Finding]:
     for barrier in files.barriers:
-        name, behind = barrier.name, ", ".join(barrier.behind)
+        name = barrier.name
+        behind = ", ".join(barrier.behind)
         if barrier.state == "off":
             found = f"{name} keeps no files, so none get through it to or from {behind}"
             if files.no_source:
@@ -453,7 +459,8 @@ def _target(latest: TargetView) -> Finding:
 
 
 def _upstream(counts: UpstreamStatistics) -> Finding:
-    found, lost = f"{counts.url} took {counts.sent} poll requests", counts.failed + counts.dropped
+    found = f"{counts.url} took {counts.sent} poll requests"
+    lost = counts.failed + counts.dropped
     if counts.error:
         fix = "check --ntfy-upstream, --ntfy-upstream-token and that server's rate limit"
         return Finding("upstream", "warning", f"{counts.url} wakes no iPhones: {counts.error}", fix)
@@ -464,7 +471,8 @@ def _upstream(counts: UpstreamStatistics) -> Finding:
 
 
 def _videos(media: MediaView) -> Iterator[Finding]:
-    states, found = media.states, f"this node takes no jobs: {media.trouble}"
+    states = media.states
+    found = f"this node takes no jobs: {media.trouble}"
     if not media.trouble:
         yield Finding("videos", "good", f"this node encodes with {media.ffmpeg}")
     elif states.get("waiting") and not states.get("encoding"):

@@ -43,12 +43,14 @@ def _watched(node: NodeState, watched: Sequence[Peer]) -> Finding:
             " cluster with `dayfly forget`"
         )
     elif node.tier != "mesh":
-        why, fix = "the cluster is above --mesh-max", "raise --mesh-max on all nodes, or use Prometheus"
+        why = "the cluster is above --mesh-max"
+        fix = "raise --mesh-max on all nodes, or use Prometheus"
     elif observers := [peer.name for peer in watched if not peer.departed]:
         found = f"if this machine is missing for {node.down_after_s:.10g} s, a notice comes from"
         return Finding("watched", "good", f"{found} {listed(observers)}")
     elif watched:
-        why, fix = "no other watched machine is reached", f"start {listed([p.name for p in watched])}"
+        why = "no other watched machine is reached"
+        fix = f"start {listed([p.name for p in watched])}"
     else:
         why = "only another watched machine can report it"
         fix = "set --down-after 30s on another machine that stays on, or add one with `dayfly invite`"

@@ -206,11 +206,17 @@ def set_value(
 
 
 def _print_receipt(response: NodeResponse, name: str | None, wait: str | None, as_json: bool) -> None:
-    receipt, shown = response.decode(Receipt), response.decode(dict[str, Any])
+    receipt = response.decode(Receipt)
+    shown = response.decode(dict[str, Any])
     if wants_json(as_json):
         click.echo(json.dumps(shown))
     else:
-        what = "set" if name else "was already there" if receipt.result == "exists" else "posted"
+        if name:
+            what = "set"
+        elif receipt.result == "exists":
+            what = "was already there"
+        else:
+            what = "posted"
         expires = datetime.fromtimestamp(receipt.expires_at / 1000).strftime("%a %H:%M:%S")
         line = f"{plain(name or receipt.id)}  {what}, {receipt.size} bytes, expires {expires}"
         if name:
@@ -229,7 +235,8 @@ def _post_lines(
     """`common` has the attributes, TTL and id prefix of all records."""
     from dayfly.bridges.lines import post_lines
 
-    ids, sign = new_ids(now_ms), key_file and signing(key_file)
+    ids = new_ids(now_ms)
+    sign = key_file and signing(key_file)
     made_prefix = ""
     if not common["id"]:
         with suppress(NodeRefused, NodeUnreachable):  # the posts wait for the node, or report it
@@ -255,7 +262,8 @@ def _post_lines(
 
 def _text(words: tuple[str, ...], file: Path | None) -> str:
     if words and words != ("-",):
-        name, data = "the text", " ".join(words).encode("utf-8", "surrogateescape")
+        name = "the text"
+        data = " ".join(words).encode("utf-8", "surrogateescape")
     else:
         name = "standard input" if file in (None, Path("-")) else str(file)
         try:

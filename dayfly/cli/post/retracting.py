@@ -5,7 +5,7 @@ import sys
 from collections import Counter
 from datetime import datetime
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import click
 import msgspec
@@ -112,8 +112,10 @@ def _retract_folder(
 
     Checks and plans stay: an alarm that is cancelled by mistake goes unnoticed until it fails to ring.
     """
-    waiting, counts = waiting_below(client, prefix), Counter[str]()
-    reach, is_partial = cast("Reach | None", None), False
+    waiting = waiting_below(client, prefix)
+    counts = Counter[str]()
+    reach: Reach | None = None
+    is_partial = False
 
     def ask(client: Client, id: str) -> NodeResponse:
         return _ask_retract(client, id, key_file, {} if is_partial else query)  # one timeout is enough
@@ -128,7 +130,8 @@ def _retract_folder(
         # The indexes go last, because without them the files that they have outdated would return.
         indexes = _retract_indexes(client, prefix, {} if is_partial else query)
         if indexes.reach is not None:
-            reach, wanted = indexes.reach, query["wait"] or ""
+            reach = indexes.reach
+            wanted = query["wait"] or ""
             is_partial = reach.ok < (int(wanted) if wanted.isdigit() else reach.of)
     except (NodeRefused, NodeUnreachable):
         if counts:
@@ -216,7 +219,8 @@ def _ask_retract(
 
 
 def _print_retracted(response: NodeResponse, query: dict[str, str | None], as_json: bool) -> None:
-    receipt, shown = response.decode(Receipt), response.decode(dict[str, Any])
+    receipt = response.decode(Receipt)
+    shown = response.decode(dict[str, Any])
     if wants_json(as_json):
         click.echo(json.dumps(shown))
     else:

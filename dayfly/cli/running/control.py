@@ -43,7 +43,9 @@ class Control:
 
     def __init__(self, node: Node, stopping: trio.Event, *, listed: bool) -> None:
         self.token = secrets.token_hex(32)
-        self._node, self._stopping, self._listed = node, stopping, listed
+        self._node = node
+        self._stopping = stopping
+        self._listed = listed
         self._file = ExitStack()
         self._entry: LocalNode | None = None
         self.config = node.config
@@ -60,7 +62,9 @@ class Control:
 
         Each file counts alone: a broken one must not keep a withdrawn secret of another alive.
         """
-        config, done, failed = self.config, list[str](), list[str]()
+        config = self.config
+        done: list[str] = []
+        failed: list[str] = []
         steps: dict[str, Callable[[], str]] = {}
         if config.key_file is not None:
             steps["the cluster keys"] = self._reload_keys
@@ -128,7 +132,8 @@ class Control:
         """Write the node's file, once the HTTP port is bound. The node runs without it, too."""
         if not self._listed:
             return
-        node, bound = self._node, urlsplit(self._node.http_urls[0])
+        node = self._node
+        bound = urlsplit(self._node.http_urls[0])
         host = bound.hostname or ""
         url = f"{bound.scheme}://{format_address(WILDCARDS.get(host, host), bound.port or 0)}"
         try:

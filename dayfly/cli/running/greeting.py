@@ -55,7 +55,8 @@ def greeting(config: Config, name: str, url: str, peer_port: int, addresses: Seq
 
 
 def _phone(config: Config, url: str, addresses: Sequence[str]) -> str:
-    servers, listener = phone_urls(config, url, addresses), urlsplit(url)
+    servers = phone_urls(config, url, addresses)
+    listener = urlsplit(url)
     command = "dayfly phone"
     needs_https = listener.scheme == "https" and not config.http_plain
     if needs_https or listener.hostname not in (*WILDCARD_HOSTS, "127.0.0.1"):
@@ -80,7 +81,8 @@ def _who(config: Config) -> str:
 
 def start_warnings(config: Config) -> list[str]:
     """Return what other machines can do without credentials, each with the fix."""
-    found, endpoints = [], exposed_endpoints(config)
+    found = []
+    endpoints = exposed_endpoints(config)
     if not (config.key_file or config.key or config.open or is_local_only(config.peer)):
         found.append(
             "there is no cluster key: anybody who can reach the peer port can read and post;"
@@ -98,7 +100,8 @@ def start_warnings(config: Config) -> list[str]:
 
 def log_start(node: Node) -> None:
     """Greet on a terminal, log otherwise."""
-    config, status = node.config, node.cluster.status()
+    config = node.config
+    status = node.cluster.status()
     addresses = [] if is_loopback(config.http[0]) else own_addresses()
     if _is_watched(config):
         log_output.write(greeting(config, node.name, node.http_urls[0], node.cluster.port, addresses))
@@ -126,7 +129,9 @@ def log_start(node: Node) -> None:
 
 async def name_open_peers(node: Node) -> None:
     """Complete the greeting as peers appear. Runs until it is cancelled."""
-    config, linked, named = node.config, trio.Event(), set[tuple[str, NodeAccess | None]]()
+    config = node.config
+    linked = trio.Event()
+    named = set[tuple[str, NodeAccess | None]]()
     if config.access == NodeAccess() and not _is_watched(config):
         return
 

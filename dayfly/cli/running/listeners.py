@@ -48,9 +48,11 @@ async def start_listeners(
 
     Raises StartError if a port or the certificate cannot be used.
     """
-    config, http_stopped = node.config, trio.Event()
+    config = node.config
+    http_stopped = trio.Event()
     limits = fit_to_files(_limits(config))
-    feeds, statistics = Feeds(node, FeedLimits.within(limits)), ServerStatistics()
+    feeds = Feeds(node, FeedLimits.within(limits))
+    statistics = ServerStatistics()
     nursery.start_soon(feeds.run)
     access = _access(control.config, statistics, control.token)
     control.on_secrets.append(partial(_use_secrets, access))

@@ -90,7 +90,8 @@ class Members:
             return await self._make_key(path, request)
 
     async def _make_key(self, path: Path, request: RekeyRequest) -> RekeyView:
-        addresses, peers = self._addresses(request.addresses), self._node.cluster.status().peers
+        addresses = self._addresses(request.addresses)
+        peers = self._node.cluster.status().peers
         removed = self._with_addresses(request.remove, path)
         for name in request.remove:
             if name == self._node.name:
@@ -101,7 +102,8 @@ class Members:
                     f"no peer is called {name!r} (known: {known}); if it is long gone, leave out its name"
                 )
         staying = [p.name or p.address for p in peers if not any(map(p.is_called, _marks(removed)))]
-        kept, count = self._kept(request.keep), min(len(staying), INVITATIONS_MAX)
+        kept = self._kept(request.keep)
+        count = min(len(staying), INVITATIONS_MAX)
         if request.dry_run:
             dropped, left = map(sorted, split_names(self._node.cluster.registry.table, kept.rules))
             revoked = self._names_besides(kept.tokens)
@@ -132,7 +134,8 @@ class Members:
     async def _change_key(
         self, path: Path, keys: Sequence[ClusterKey], kept: _Kept, removed: _Removed
     ) -> RekeyView:
-        node, cluster = self._node, self._node.cluster
+        node = self._node
+        cluster = self._node.cluster
         inviters = cluster.joins_to(_marks(removed))
         # A client that hangs up must not stop this halfway.
         with trio.CancelScope(shield=True):
@@ -189,7 +192,8 @@ class Members:
 
     def _with_addresses(self, names: Sequence[str], path: Path) -> _Removed:
         """Leave out an address that a staying node has too, as when it has replaced a member that is off."""
-        peers, earlier = self._node.cluster.status().peers, _removed(path)
+        peers = self._node.cluster.status().peers
+        earlier = _removed(path)
         taken = {p.address for p in peers if p.id and not any(map(p.is_called, names))}
         found = {n: [p.address for p in peers if p.is_called(n)] or earlier.get(n, []) for n in names}
         return {name: [a for a in addresses if a not in taken] for name, addresses in found.items()}
@@ -212,7 +216,8 @@ class Members:
 
     def _kept(self, names: Sequence[str]) -> _Kept:
         """A name must be unambiguous, since the removed machine can revoke a token and reuse its name."""
-        kept, known = _Kept(set(), set()), rule_names(self._node.cluster.registry.table)
+        kept = _Kept(set(), set())
+        known = rule_names(self._node.cluster.registry.table)
         for text in names:
             kind, name = text.split(":", 1) if text.startswith(("token:", "rule:")) else ("", text)
             tokens = [entry for entry in self._shared_entries() if entry.name == name and kind != "rule"]
@@ -253,7 +258,8 @@ class Members:
         return path
 
     def _addresses(self, given: Sequence[str]) -> tuple[str, ...]:
-        host, port = self._node.config.peer[0], self._node.cluster.port
+        host = self._node.config.peer[0]
+        port = self._node.cluster.port
         hosts = [host]
         if host in WILDCARD_HOSTS:
             hosts = [a for a in own_addresses() if ":" not in a or host == "::"] or ["127.0.0.1"]
@@ -289,7 +295,8 @@ class Members:
     def _welcome(self, signing_keys: str, guest: Guest) -> Reply:
         from node.settings.setup import shared_hosts  # loads cryptography
 
-        node, config = self._node, self._node.config
+        node = self._node
+        config = self._node.config
         keys = [key.line for key in node.cluster.security.keys]
         if not guest.member_of:
             settings = {

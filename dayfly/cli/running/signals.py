@@ -23,7 +23,8 @@ async def follow_signals(
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Set `stopping` on a signal. SIGHUP reloads keys and tokens instead, unless the terminal was closed."""
-    had_terminal, outlives = system.has_terminal(), system.ignores_hangup()
+    had_terminal = system.has_terminal()
+    outlives = system.ignores_hangup()
     numbers = (*system.STOP_SIGNALS, *system.QUIT_SIGNALS, *system.HANGUP_SIGNALS)
     with trio.open_signal_receiver(*numbers) as signals:
         task_status.started()

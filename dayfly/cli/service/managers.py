@@ -195,7 +195,8 @@ class Systemd(Manager):
 
         Without lingering, systemd ends a user's units at the last logout, and starts none at boot.
         """
-        user, lasts = str(system.user_id()), "It runs from boot on, and after you log out."
+        user = str(system.user_id())
+        lasts = "It runs from boot on, and after you log out."
         try:
             shown = _run("loginctl", "show-user", user, "--property=Linger", check=False)
             if shown.stdout.strip() == "Linger=yes":
@@ -213,7 +214,8 @@ class Systemd(Manager):
 class _WithLogFile(Manager):
     def __init__(self, service: Service) -> None:
         super().__init__(service)
-        self._log, self._log_start = log_file(service.name), 0
+        self._log = log_file(service.name)
+        self._log_start = 0
         self.log = str(self._log)
 
     def _begin_log(self) -> None:
