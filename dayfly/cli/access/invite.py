@@ -72,8 +72,8 @@ def invite(addresses: tuple[str, ...], expires: str, for_member: bool, wanted: s
     "--keep",
     multiple=True,
     metavar="NAME",
-    help="Keep this token, which the machine must never have seen, or this rule of `dayfly notify`, whose "
-    "URL it knows. If both have the name, write token:NAME or rule:NAME.",
+    help="Keep this token, which the machine must never have seen, or this destination, whose URL it "
+    "knows. If both have the name, write token:NAME, or rule:NAME for the destination.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @_address_option
@@ -85,8 +85,8 @@ def rekey(
 
     Run it on a machine that stays. It prints one line to paste on each other machine that stays. Records and
     settings are kept, and no node restarts. All named tokens and accounts are revoked, because the removed
-    machine may have added or seen any of them. For the same reason, the rules of `dayfly notify` are dropped,
-    so their alerts stop.
+    machine may have added or seen any of them. For the same reason, the destinations of `dayfly notify` are
+    dropped, so their alerts stop.
     """
     node = own_node(wanted)
     lists = list(remove), list(keep), list(addresses)

@@ -244,7 +244,7 @@ def test_levels_change_at_their_limits(shown: dict[str, Any]) -> None:
     """Doctor's warnings start exactly at their limits. A value just below a limit is good."""
 
     def lag(ms: float) -> str:
-        return of("loop lag", facts(shown, loop_lag={"recent_ms": ms}))[0][0]
+        return of("loop lag", facts(shown, loop_lag=shown["loop_lag"] | {"recent_ms": ms}))[0][0]
 
     assert [lag(ms) for ms in (LAG_WARN_MS - 1, LAG_WARN_MS, LAG_BAD_MS - 1, LAG_BAD_MS)] == [
         *("good", "warning", "warning", "bad")
