@@ -1,11 +1,19 @@
 """Test the tests: each planted bug must make its catcher fail, and the catcher must pass without it."""
 
+import re
+from pathlib import Path
+
 import pytest
 
 from tests.planted.bug import Bug, Catcher
 from tests.planted.bugs import BUGS
 
 CATCHERS = {bug.catcher.name: bug.catcher for bug in BUGS}
+
+
+def test_no_bug_names_anything_private():
+    for path in Path(__file__).parent.glob("of_*.py"):
+        assert re.findall(r"""[."]_[a-zA-Z]\w*""", path.read_text()) == [], path.name
 
 
 @pytest.mark.heavy
