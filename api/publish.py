@@ -131,10 +131,11 @@ def _require_retract(id: str, grant: Grant | None = None) -> None:
 
 async def publish(node: Node, posted: PostedRecord) -> tuple[Record, bool]:
     """Store one record, and return it and whether it is new when it may be acknowledged. Raises Problem."""
-    published = accepted(node, node.submit_many((permitted(node, posted),))[0])
-    if error := await node.wait_until_safe(published[:1]):
-        raise _not_saved(error)
-    return published
+    record, is_new = accepted(node, node.submit_many((permitted(node, posted),))[0])
+    error = await node.wait_until_safe((record,))
+    if error:
+        raise _not_saved(error, take_warning(node, record))
+    return record, is_new
 
 
 async def publish_with_receipt(node: Node, posted: PostedRecord, wait: Wait | None = None) -> ReceiptView:
@@ -216,10 +217,14 @@ async def _plan(node: Node, act: Callable[[], Scheduled | Submission], wait: Wai
         digest = made.records[-1].digest
         warning = take_warning(node, made.records[-1])
         waiter.ask([digest])
-        if error := await node.wait_until_safe(made.records, hand_off=_needs_handoff(wait)):
-            raise _not_saved(error)
+        error = await node.wait_until_safe(made.records, hand_off=_needs_handoff(wait))
+        if error:
+            raise _not_saved(error, warning)
         if made.plan.expects:
             await wait_for_registry(node)
+        if made.failure_refused is not None:
+            problem = Problem(made.failure_refused.code, made.failure_refused.reason)
+            raise partly_done(problem, "the check is failed, but the failure was not posted")
         await waiter.wait()
         return Planned(made.plan, waiter.reaches(timed=wait is not None)[digest], warning)
 
@@ -346,13 +351,21 @@ def accepted(node: Node, submission: Submission) -> tuple[Record, bool]:
     return record, submission.result is PostResult.STORED
 
 
-async def wait_until_saved(node: Node, record: Record, wait: Wait | None = None) -> None:
+async def wait_until_saved(node: Node, record: Record, wait: Wait | None = None, warning: str = "") -> None:
     """Wait until a record may be acknowledged; see `Node.wait_until_safe`.
 
-    Raises Problem if the disk cannot be written. The node still holds the record in memory.
+    Raises Problem if the disk cannot be written. The node still holds the record in memory, so the text
+    includes the record's warning. Pass that as `warning` if it is taken already.
     """
-    if error := await node.wait_until_safe((record,), hand_off=_needs_handoff(wait)):
-        raise _not_saved(error)
+    error = await node.wait_until_safe((record,), hand_off=_needs_handoff(wait))
+    if error:
+        raise _not_saved(error, warning or take_warning(node, record))
+
+
+def partly_done(refusal: Problem, done: str) -> Problem:
+    """Return the refusal of a later step of a request. It says what was `done`, not that nothing was."""
+    cause = refusal.detail.partition("; nothing was ")[0]
+    return Problem(refusal.code, f"{cause}; {done}")
 
 
 @contextmanager
@@ -392,7 +405,7 @@ async def _settle(node: Node, act: Callable[[], Submission], wait: Wait | None) 
         view, record = _receipt(node, act())
         if waiter is not None:
             waiter.ask([record.digest])
-        await wait_until_saved(node, record, wait)
+        await wait_until_saved(node, record, wait, view.warning)
         if waiter is not None:
             await waiter.wait()
             ((view, _),) = _with_reach(waiter, [(view, record)])
@@ -403,11 +416,11 @@ def _needs_handoff(wait: Wait | None) -> bool:
     return wait is None or wait.nodes == 1
 
 
-def _not_saved(error: str) -> Problem:
-    return Problem(
-        "not-durable",
-        f"{error}; the node holds the record in memory; repeat the request to learn whether it was saved",
-    )
+def _not_saved(error: str, warning: str) -> Problem:
+    detail = f"{error}; the node holds the record in memory; repeat the request to learn whether it was saved"
+    if warning:  # Such a record has had its effect, as that of ending a check.
+        detail += f"; {warning}"
+    return Problem("not-durable", detail)
 
 
 def _store(node: Node, sent: Sequence[Post], grant: Grant | None) -> list[Receipt]:
@@ -449,7 +462,7 @@ def _receipt(node: Node, submission: Submission) -> tuple[ReceiptView, Record]:
 
 def _refuse_unsaved(node: Node, receipts: list[Receipt], error: str) -> list[Receipt]:
     return [
-        (refusal(record.id, _not_saved(error)), record)
+        (refusal(record.id, _not_saved(error, view.warning)), record)
         if record is not None and node.commit_number((record,))
         else (view, record)
         for view, record in receipts

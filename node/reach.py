@@ -20,11 +20,10 @@ class Reach(msgspec.Struct, frozen=True, omit_defaults=True):
         of: how many nodes the cluster had when the record was posted.
         ms: how long the client has waited, in milliseconds.
         scope: `tree` in a large cluster, where nodes ask each other; otherwise empty.
-        peers: the other nodes that hold the record, the fastest first. Empty for several records or a large
-            cluster.
+        peers: the other nodes that hold the record, the fastest first. Empty for a batch or a large cluster.
         isolated: this node should have peers and has none. `of` is then at least 2.
         lost: the names of nodes that left without a goodbye. They may still run, and no longer count in `of`.
-            Empty for several records.
+            Empty for a batch.
     """
 
     ok: int

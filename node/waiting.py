@@ -193,15 +193,26 @@ class Waiter:
         self._settled.notify()
 
     def reaches(self, *, timed: bool = True) -> dict[bytes, Reach]:
-        """Return the current reach by digest. With `timed`, a complete one enters the histogram."""
+        """Return the current reach by digest. With `timed`, a complete one enters the histogram.
+
+        Nodes are named only if the request has a single record, so that the answer to a batch stays small.
+        """
+        return self._reaches(timed=timed, names_nodes=self._records == 1)
+
+    def least_reach(self) -> Reach:
+        """Return the reach of the record that the fewest nodes hold, with the names of the nodes."""
+        return min(self._reaches(timed=True, names_nodes=True).values(), key=lambda reach: reach.ok)
+
+    def _reaches(self, *, timed: bool, names_nodes: bool) -> dict[bytes, Reach]:
         took_s = self._waiters.clock().s - self._start_s
+        isolated = self._cluster.isolated
+        lost = self._cluster.lost if names_nodes else []
         found: dict[bytes, Reach] = {}
-        isolated, lost = self._cluster.isolated, self._cluster.lost if self._records == 1 else []
         for question, digests in self._questions.items():
             counts, of = self._cluster.quorum.counts(question)
             holders = self._cluster.quorum.holders(question)
             scope = "tree" if holders is None else ""
-            named = holders if holders and self._records == 1 and any(counts) else []
+            named = holders if holders and names_nodes and any(counts) else []
             peers = [PeerReach(name, round((s - self._start_s) * 1000, 3), via) for name, via, s in named]
             for digest, count in zip(digests, counts, strict=True):
                 found[digest] = Reach(

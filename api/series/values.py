@@ -16,7 +16,7 @@ from api.feeds.encodings import record_view
 from api.http.params import Query, check_utf8, parse_limit
 from api.http.reply import json_response, not_modified
 from api.openapi.declare import JSON, TEXT
-from api.publish import SLICE_LINES, Wait, accepted, begin_wait, wait_for_registry
+from api.publish import SLICE_LINES, Wait, accepted, begin_wait, partly_done, wait_for_registry
 from api.routes.catching_up import require_ready, require_ready_if_preferred
 from api.routes.listing import PAGE_BYTES_MAX, PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.records import record_response, visible_value
@@ -24,6 +24,7 @@ from api.series.views import HistoryView, RetractedSeriesView
 from node.admission import PostedRecord
 from node.new_id import new_member
 from node.node import Node
+from node.waiting import Waiter
 from validator import ID_BYTES_MAX, Record
 from validator.label import CONTROL
 from validator.series import Rank, name_in, rank_of
@@ -104,45 +105,72 @@ def page_of(views: Iterable[_View], limit: int) -> tuple[list[_View], bool]:
 
 
 async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int, RetractedSeriesView]:
-    """Return the HTTP status and the result. The oldest goes first, so no old value becomes the newest."""
+    """End the check of a name, cancel its plan and retract its values. Return the HTTP status and the result.
+
+    Raises Problem. If something has changed by then, its text says what.
+    """
     check_name(name)
     current_grant().require_retract(name)
     await require_ready(node)  # or values that have not arrived yet would stay
-    values, plan_ids = (
-        [v.id for v in node.series.history(name)[::-1]],
-        node.plans.scheduler.tracker.records.ids(name),
-    )
-    has_plan, stored = node.plans.get(name) is not None, list[Record]()
-    with begin_wait(node, len(values) + len(plan_ids) + 1, wait) as waiter:
+    # The oldest goes first, so that no old value becomes the newest.
+    value_ids = [value.id for value in reversed(node.series.history(name))]
+    plan_ids = node.plans.scheduler.tracker.records.ids(name)
+    has_plan = node.plans.get(name) is not None
+    status = 200
+    reach = None
+    with begin_wait(node, len(value_ids) + len(plan_ids) + 1, wait) as waiter:
+        refusal = node.plans.cancel_refusal(name)
+        if refusal is not None:
+            accepted(node, refusal)
         keys = node.plans.end_check(name)
-        if (cancelled := node.plans.cancel(name)) is not None:
-            if cancelled.verdict is not None and cancelled.verdict.code == "store-full":
-                await _retract_all(node, values)  # their tombstones need no room
-            stored.append(accepted(node, cancelled)[0])
-            # The scheduler would erase them too, but the answer must wait for the disk and the peers.
-            stored += await _retract_all(node, plan_ids, own=True)
-        stored += await _retract_all(node, values)
-        if waiter is not None:
-            waiter.ask([record.digest for record in stored])
-        if error := await node.wait_until_safe(stored):
-            raise Problem("not-durable", f"{error}; the values are gone from memory, but not from the disk")
-        reach, status = None, 200
+        try:
+            stored = await _retract_records(node, name, value_ids, plan_ids, waiter)
+        except Problem as problem:
+            if not keys:
+                raise
+            raise partly_done(problem, "the check has ended all the same; repeat the request") from None
         if waiter is not None and stored:
             await waiter.wait()
-            reach = min(waiter.reaches().values(), key=lambda reach: reach.ok)
-            status = 202 if waiter.falls_short(reach) else 200
-    unconfirmed = list[str]()
+            reach = waiter.least_reach()
+            if waiter.falls_short(reach):
+                status = 202
+    unconfirmed: list[str] = []
     if keys:
         await wait_for_registry(node)
         unconfirmed += (await node.cluster.registry.confirm(keys)).unconfirmed
-    return status, RetractedSeriesView(name, len(values), has_plan or bool(keys), reach, unconfirmed)
+    return status, RetractedSeriesView(name, len(value_ids), has_plan or bool(keys), reach, unconfirmed)
+
+
+async def _retract_records(
+    node: Node, name: str, value_ids: list[str], plan_ids: list[str], waiter: Waiter | None
+) -> list[Record]:
+    """Store the cancel and the tombstones, and return them when they are safe. Raises Problem."""
+    stored: list[Record] = []
+    cancelled = node.plans.cancel(name)
+    if cancelled is not None:
+        try:
+            stored.append(accepted(node, cancelled)[0])
+        except Problem as problem:
+            if problem.code != "store-full" or not value_ids:
+                raise
+            await _retract_all(node, value_ids)  # Their tombstones need no room.
+            raise partly_done(problem, "the values are retracted, but no plan is cancelled") from None
+        # The scheduler would erase them too, but the answer must wait for the disk and the peers.
+        stored += await _retract_all(node, plan_ids, own=True)
+    stored += await _retract_all(node, value_ids)
+    if waiter is not None:
+        waiter.ask([record.digest for record in stored])
+    error = await node.wait_until_safe(stored)
+    if error:
+        raise Problem("not-durable", f"{error}; the values are gone from memory, but not from the disk")
+    return stored
 
 
 async def _retract_all(node: Node, ids: list[str], *, own: bool = False) -> list[Record]:
-    """Return the tombstones. Raises Problem."""
+    """Retract these ids, and return the tombstones. Raises Problem."""
     tombstones = list[Record]()
     for count, id in enumerate(ids):
-        if count and not count % SLICE_LINES:
+        if count > 0 and count % SLICE_LINES == 0:
             await node.wait_for_peers()
             await trio.lowlevel.checkpoint()
         tombstones.append(accepted(node, node.admission.retract(id, None, node.wall_ms(), own=own))[0])

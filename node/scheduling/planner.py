@@ -36,10 +36,14 @@ class Scheduled(NamedTuple):
     The last record holds the plan, or its message if that is sent already. Before it comes the text `back` or
     `failure`, if one was posted. For a repeated failure, that text is the only record. A warning for the
     client is in `Checks.warnings`, under the digest of the last record.
+
+    `failure_refused` says why the store has not taken the failure. The check has noted it all the same, but
+    the client must learn that nobody was told.
     """
 
     plan: Plan
     records: tuple[Record, ...]
+    failure_refused: Verdict | None = None
 
 
 class Planner:
@@ -187,7 +191,7 @@ class Planner:
         if posted.verdict is None and posted.record is not None:
             return Scheduled(plan, (posted.record, stored.record))
         if failure:
-            return posted  # The sender must learn that nobody was told.
+            return Scheduled(plan, (stored.record,), posted.verdict)
         # Without room for the recovery, the alarm stays the newest value, and the next report posts it.
         return Scheduled(plan, (stored.record,))
 
@@ -221,11 +225,27 @@ class Planner:
             return plan
         return self._checks.create(name, check, at_ms)
 
+    def cancel_refusal(self, name: str) -> Submission | None:
+        """Return the refusal that `cancel` would meet after `end_check`, unless the store is full."""
+        wall_ms = self._wall_ms()
+        refusal = self._admission.write_error(wall_ms)
+        if refusal is not None:
+            return refusal
+        status = self._checks.status(name, wall_ms)
+        plan = self._index.get(name)
+        if status is None or status.fault or plan is None or not plan.id:
+            return None
+        verdict = self._order_error(name, wall_ms)
+        return None if verdict is None else self._admission.refuse(verdict)
+
     def end_check(self, name: str) -> list[str]:
-        """End the check of this name, if any, and return the keys that were written. Then call `cancel`."""
+        """End the check of this name, if any, and return the keys that were written.
+
+        Ask `cancel_refusal` before, so that a refused request ends nothing, and call `cancel` after.
+        """
         wall_ms = self._wall_ms()
         status = self._checks.status(name, wall_ms)
-        if status is None or self._admission.clock_error(wall_ms):
+        if status is None:
             return []
         if status.fault and self._index.get(name) is not None:
             self.scheduler.tracker.forget(name)  # No cancel could outrank a plan from the future.

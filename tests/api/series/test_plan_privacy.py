@@ -47,7 +47,10 @@ async def test_a_full_store_refuses_the_cancellation_but_retracts_the_values(mon
         monkeypatch.setattr(MemoryStore, "_capacity_left", lambda self: (0, 0))
         monkeypatch.setattr(MemoryStore, "_ensure_capacity", only_replace)
         answer = await ask(it, "DELETE", "/v1/series/home/code")
-        assert (json.loads(answer.body).get("code"), it.node.series.count("home/code")) == ("store-full", 0)
+        problem = json.loads(answer.body)
+        assert problem["code"] == "store-full"
+        assert "the values are retracted" in problem["detail"]
+        assert it.node.series.count("home/code") == 0
 
 
 async def test_a_repeated_failure_shows_the_plan_of_another_only_to_a_reader():

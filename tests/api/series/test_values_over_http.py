@@ -11,7 +11,7 @@ from node.client.signing import KeyFileSigner
 from node.new_id import new_member
 from node.settings.signing_keys import new_keys
 from tests.api.nodes import lone_node
-from tests.processes import cluster
+from tests.processes import cluster, wait_until
 
 TUS = {"tus_resumable": "1.0.0"}
 
@@ -238,6 +238,20 @@ def test_a_node_that_is_catching_up_denies_no_value():
         receipt = late.ask("DELETE", "/v1/files/f").json()
         assert (receipt["status"], "later versions" in receipt["warning"]) == (200, True)
         assert "warning" not in late.ask("DELETE", "/v1/files/f?exact=1").json()
+
+
+def test_the_cancel_of_a_message_for_later_names_the_peers_that_hold_it_and_the_lost_ones():
+    with cluster() as c:
+        a, b, gone = (c.add("--name", name) for name in ("a", "b", "gone"))
+        for node in (a, b, gone):
+            node.wait_ready()
+        c.wait_linked()
+        assert a.ask("PUT", f"{path('bins')}?in=1h&wait=all", "put them out").status == 201
+        gone.kill()
+        wait_until(lambda: len(a.peers) == 1, "a misses its peer")
+        reach = json.loads(a.ask("DELETE", f"{path('bins')}?wait=2").body)["reach"]
+        assert [peer["name"] for peer in reach["peers"]] == ["b"]
+        assert reach["lost"] == ["gone"]
 
 
 @pytest.mark.heavy

@@ -99,7 +99,7 @@ def test_only_a_late_report_says_that_it_is_back():
 )
 def test_an_ended_plan_stays_ended_for_a_node_that_returns_days_later(end):
     a, away = Host(), Host()
-    plan, records = a.expect(3 * TTL_MS)
+    plan, records, _ = a.expect(3 * TTL_MS)
     away.take(*records)
     end(a, plan)
     for _ in range(71):

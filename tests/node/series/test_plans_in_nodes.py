@@ -58,7 +58,7 @@ async def test_linked_nodes_show_one_message(tmp_path, no_minimum):
         running(Node(config(tmp_path, join=a.peer_address))) as b,
     ):
         await until(lambda: a.cluster.links and b.cluster.links)
-        plan, _ = a.plans.schedule("home/bins", PostedRecord("put them out"), a.wall_ms() + 300)
+        plan = a.plans.schedule("home/bins", PostedRecord("put them out"), a.wall_ms() + 300).plan
         await until(lambda: a.get(plan.id) and b.get(plan.id))
         assert a.get(plan.id).key == b.get(plan.id).key
         assert a.plans.waiting() == b.plans.waiting() == []
@@ -85,7 +85,7 @@ async def test_a_message_that_all_nodes_fire_wakes_a_phone_once(tmp_path, no_min
                 nursery.start_soon(upstream.run, stopped)
             # A node counts its turn only from when it is ready.
             await until(lambda: all(len(node.cluster.links) == 2 and node.cluster.ready for node in nodes))
-            plan, _ = c.plans.schedule("home/bins", PostedRecord("put them out"), c.wall_ms() + 10_000_000)
+            plan = c.plans.schedule("home/bins", PostedRecord("put them out"), c.wall_ms() + 10_000_000).plan
             await until(lambda: all(node.plans.get("home/bins") for node in nodes))
             # Without a checkpoint between them, so that no node hears of another's message first.
             for node in nodes[1:]:
@@ -120,7 +120,7 @@ async def test_a_plan_that_expired_in_the_journal_is_still_sent(tmp_path, autoju
     due_ms = T0 + down_h * 3_600_000 - 1000
     store, node = start(T0)
     with store:
-        plan, _ = node.plans.schedule("home/bins", PostedRecord("put them out"), due_ms)
+        plan = node.plans.schedule("home/bins", PostedRecord("put them out"), due_ms).plan
     store, node = start(due_ms + 1000)
     with store:
         assert node.store_statistics().records == 0
@@ -158,7 +158,7 @@ async def test_a_young_node_does_not_wait_for_a_dead_one_that_it_has_heard(tmp_p
             running(Node(config(tmp_path, join=join))) as c,
         ):
             await until(lambda: all(len(node.cluster.links) == 2 for node in (a, b, c)))
-            plan, _ = a.plans.schedule("a/alive", PostedRecord("dead"), a.wall_ms() + 3_000)
+            plan = a.plans.schedule("a/alive", PostedRecord("dead"), a.wall_ms() + 3_000).plan
             await until(lambda: b.plans.get("a/alive") and c.plans.get("a/alive"))
             life.cancel()
             await until(lambda: b.get(plan.id) and c.get(plan.id))  # gives up before the minute is over
