@@ -14,7 +14,7 @@ ALLOWED = {
     "client": set(),
     "checks": {"plans"},
     "members": {"plans", "checks"},
-    "notify": {"plans", "checks", "members", "client"},
+    "notify": {"plans", "checks", "members"},
     "scheduling": {"plans", "checks", "series"},
 }
 PARTS = {*ALLOWED, "node"}
