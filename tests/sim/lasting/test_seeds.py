@@ -7,7 +7,7 @@ import pytest
 from tests.sim.lasting.seeds import CalmRun, Run
 
 COUNT = int(os.environ.get("CHECK_SEEDS", "20"))
-SEEDS = [0, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(1, COUNT))]
+SEEDS = [0, 1, 2, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(3, COUNT))]
 
 
 # In seed 63, a value is reported just after a suspend and just before a power cut.

@@ -9,6 +9,8 @@ from tests.sim.members.seeds import Run
 SEEDS = int(os.environ.get("MEMBER_SEEDS", "12"))
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(1, SEEDS))])
+@pytest.mark.parametrize(
+    "seed", [0, 1, 2, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(3, SEEDS))]
+)
 def test_the_promises_hold_under_random_faults(seed):
     Run(seed).run()
