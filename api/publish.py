@@ -179,7 +179,7 @@ async def schedule(
 async def report(
     node: Node, name: str, check: Check, failure: str = "", run: str = "", wait: Wait | None = None
 ) -> Planned:
-    """Like `schedule`, under a definition (see `Planner.report`)."""
+    """Report to a defined check (see `Planner.report`). Otherwise it is like `schedule`."""
     if (grant := CURRENT_GRANT.get(None)) is not None:
         grant.require_post(name)
     return await _plan(node, lambda: node.plans.report(name, check, failure, run), wait)
@@ -207,6 +207,7 @@ async def wait_for_registry(node: Node) -> None:
 
 
 async def _plan(node: Node, act: Callable[[], Scheduled | Submission], wait: Wait | None) -> Planned:
+    """Store a plan by `act`, and wait for the disk and for peers. Raises Problem."""
     brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
     with begin_wait(node, 1, wait or brief) as waiter:
         assert waiter is not None

@@ -74,7 +74,7 @@ def system_clock() -> Now:
 
 
 def system_wall_ms() -> int:
-    """For commands: `system_clock` needs an event loop."""
+    """Return the wall clock for commands, which lack the event loop that `system_clock` needs."""
     return _wall_ms()
 
 
@@ -132,7 +132,8 @@ class Node(StoreReplica):
         if data_dir is not None:
             self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
             self.cluster.registry.use_disk(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
-        registry, index = self.cluster.registry, PlanIndex()
+        registry = self.cluster.registry
+        index = PlanIndex()
         self.checks: Checks = Checks(registry.table, registry.write, index, admission, config.ttl_ms)
         self.plans = self._make_planner(index)
         context = NodeContext(
@@ -304,7 +305,7 @@ class Node(StoreReplica):
         return "" if self._commits is None else await self._commits.wait_until_saved(number)
 
     async def wait_for_peers(self) -> None:
-        """Backpressure: call between the batches of a large post, so that slow peers catch up."""
+        """Wait until slow peers have caught up. Call it between the batches of a large post."""
         await self.cluster.backpressure.wait_for_peers()
 
     @property
@@ -376,10 +377,13 @@ class Node(StoreReplica):
 
     def arrivals_tag(self) -> str:
         """Return a cache validator that changes with each arrival, expiry and restart."""
-        held, wall_ms = self._store.statistics(), self.wall_ms()
+        held = self._store.statistics()
+        wall_ms = self.wall_ms()
+        tag = f"{self.boot}-{held.seq}-{held.records}"
         # Until the sweep removes an expired record, the tag changes every millisecond.
-        is_over = held.next_end_ms is not None and held.next_end_ms <= wall_ms
-        return f"{self.boot}-{held.seq}-{held.records}" + f"-{wall_ms}" * is_over
+        if held.next_end_ms is not None and held.next_end_ms <= wall_ms:
+            return f"{tag}-{wall_ms}"
+        return tag
 
     def ends_at(self, record: Record) -> int:
         return record.ends_at(self.config.ttl_ms)
@@ -395,7 +399,7 @@ class Node(StoreReplica):
     # --- for the cluster --------------------------------------------------------------------------------
 
     def has(self, digest: bytes) -> bool:
-        """Also true for the `Manifest.content` of a complete file."""
+        """Return whether the store has this record, or this is the `Manifest.content` of a complete file."""
         return self._store.has(digest) or self.files.is_whole(digest)
 
     def _cluster_config(self) -> ClusterConfig:

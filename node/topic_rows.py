@@ -40,9 +40,10 @@ class TopicRows:
 
     def read_piece(self, count_max: int) -> bool:
         """Take in the next arrivals. Return whether more may be left."""
-        node, allowed = self._node, self._allowed
+        node = self._node
         arrived = node.arrivals(self._seq, count_max, prefix=self._under)
-        rows, names = list[Record](), dict[str, None]()
+        rows: list[Record] = []
+        names: dict[str, None] = {}  # an ordered set
         for _, record in arrived:
             if record is None:
                 continue
@@ -50,7 +51,7 @@ class TopicRows:
                 names[name_of(record)] = None
                 if ending_of(record) == "delete":
                     self._deletes[record.id] = record
-            elif record.id.startswith(allowed) and not (record.label and ending_of(record)):
+            elif record.id.startswith(self._allowed) and not (record.label and ending_of(record)):
                 rows.append(record)
         self._add(rows)
         for name in names:
@@ -60,8 +61,9 @@ class TopicRows:
         return is_full
 
     def removed(self, id: str) -> None:
-        """A record with this id has left the store."""
-        if (delete := self._deletes.get(id)) is not None and not self._node.has(delete.digest):
+        """Drop the row of a record that has left the store, and show the value that it hid, if any."""
+        delete = self._deletes.get(id)
+        if delete is not None and not self._node.has(delete.digest):
             self._settle(name_of(self._deletes.pop(id)))
         row = self.topics.get(_prefix(id), {}).get(id)
         if row is not None and not self._node.has(row.digest):
@@ -84,11 +86,13 @@ class TopicRows:
                 self._values[name] = newest
 
     def _add(self, records: Iterable[Record]) -> None:
-        topics, keys = self.topics, list[bytes]()
+        topics = self.topics
+        keys: list[bytes] = []
         for record in records:
             prefix = _prefix(record.id)
             rows = topics[prefix] = topics.pop(prefix, {})
-            if (before := rows.pop(record.id, None)) is not None:
+            before = rows.pop(record.id, None)
+            if before is not None:
                 self.keys.discard(before.key)
             rows[record.id] = record
             keys.append(record.key)
@@ -96,7 +100,8 @@ class TopicRows:
 
     def _discard(self, record: Record) -> None:
         if self.keys.discard(record.key):
-            rows = self.topics[prefix := _prefix(record.id)]
+            prefix = _prefix(record.id)
+            rows = self.topics[prefix]
             del rows[record.id]
             if not rows:
                 del self.topics[prefix]

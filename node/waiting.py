@@ -40,7 +40,7 @@ REACH_BOUNDS_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0
 
 
 class Histogram:
-    """`bounds` are inclusive upper bounds, as in Prometheus. The last count is for larger values."""
+    """Counts values by inclusive upper `bounds`, as Prometheus does. The last count is for larger ones."""
 
     def __init__(self, bounds: Sequence[float]) -> None:
         self.bounds = tuple(bounds)
@@ -64,7 +64,9 @@ class Waiters:
         self.waiting_records = 0
         self.closing = False
         self._failed_peers: frozenset[bytes] = frozenset()  # emptied by any confirmation
-        self._failed_s = self._confirmed_s = self._probed_s = -math.inf
+        self._failed_s = -math.inf  # when they failed a handoff, which pauses handoffs to them
+        self._confirmed_s = -math.inf  # when any peer last confirmed a record
+        self._probed_s = -math.inf  # when `_probe` last asked them
         self._probe = ExitStack()
         self.reach = Histogram(REACH_BOUNDS_S)
         cluster.quorum.on_counts = self._counts_changed
@@ -162,7 +164,7 @@ class Waiter:
         return not self._open
 
     def ask(self, digests: Sequence[bytes]) -> None:
-        """Call right after the records were stored."""
+        """Ask the peers whether they hold these records. Call it right after they were stored."""
         for start in range(0, len(digests), CONFIRM_DIGESTS_MAX):
             part = digests[start : start + CONFIRM_DIGESTS_MAX]
             question = self._cluster.quorum.ask(part, max(self._end_s - self._waiters.clock().s, 0.0))

@@ -38,21 +38,27 @@ CHECK_PARAMETERS: Final = tuple(
 
 
 def implies_back(query: Query) -> bool:
-    """Whether the request defines a check even without `back`."""
+    """Return whether the request defines a check even without `back`."""
     return "cron" in query or "remind" in query or is_on(query, "values")
 
 
 def requested_schedule(query: Query, delay_ms: int | None) -> Schedule:
-    """`delay_ms` is None with `cron`. The planner checks the bounds. Raises Problem."""
+    """Return the schedule in a query. Raises Problem, but the planner checks the bounds.
+
+    `delay_ms` is the time until the next report, or None with `cron`.
+    """
     remind_ms = 0 if query.get("remind", "").lower() == "off" else span_ms(query, "remind", DAY_MS)
     values = is_on(query, "values")
     if delay_ms is not None:
-        if name := next((name for name in ("grace", "tz") if name in query), ""):
-            raise Problem("bad-request", f"`{name}` belongs to `cron`; add that, or remove `{name}`")
+        for name in ("grace", "tz"):
+            if name in query:
+                raise Problem("bad-request", f"`{name}` belongs to `cron`; add that, or remove `{name}`")
         return Schedule(period_ms(delay_ms), remind_ms=remind_ms, values=values)
-    if name := next((name for name in ("cron", "tz") if not query.get(name, "-").strip()), ""):
-        raise Problem("bad-delay", f"`{name}` is empty; give it a value, or leave it out")
-    cron, grace_ms = " ".join(query["cron"].split()), span_ms(query, "grace", GRACE_MS_DEFAULT)
+    for name in ("cron", "tz"):
+        if name in query and not query[name].strip():
+            raise Problem("bad-delay", f"`{name}` is empty; give it a value, or leave it out")
+    cron = " ".join(query["cron"].split())
+    grace_ms = span_ms(query, "grace", GRACE_MS_DEFAULT)
     return Schedule(0, cron, grace_ms, query.get("tz", ""), remind_ms, values)
 
 
@@ -62,7 +68,7 @@ def period_ms(delay_ms: int) -> int:
 
 
 def span_ms(query: Query, name: str, default_ms: int = 0) -> int:
-    """A given span is never 0, which means "none" in a schedule. Raises Problem."""
+    """Return the duration in a parameter. It is at least 1, because 0 means "none". Raises Problem."""
     if name not in query:
         return default_ms
     try:
@@ -94,7 +100,8 @@ async def post_failure(node: Node, name: str, failure: str, sent: PostedRecord, 
     if refusal.status not in (400, 413) or not failure.strip():
         return
     note = ""
-    if (status := node.checks.status(name, node.wall_ms())) is not None:  # a value would end this check
+    status = node.checks.status(name, node.wall_ms())
+    if status is not None:  # A value would end this check.
         with suppress(Problem):
             await report(node, name, status.check, failure, sent.id or "")
             note = "noted, but the check is paused" if status.paused_until else "posted"

@@ -45,13 +45,15 @@ ONE_COPY: Final = (
 
 
 def wants_later() -> bool:
+    """Return whether the current request is a message for later or a report, and not a plain value."""
     query = Query(request.query_string)
     return bool(_delay_names()) or "back" in query or "failure" in query or implies_back(query)
 
 
 async def answer_later(node: Node, name: str, body: bytes) -> Response:
     """Replace the plan of `name` with that of the current request. Raises Problem."""
-    query, posted = Query(request.query_string), PostedRecord("", request.headers.get("dayfly-id"))
+    query = Query(request.query_string)
+    posted = PostedRecord("", request.headers.get("dayfly-id"))
     await await_registry(node)
     try:
         posted = posted_text(body)
@@ -62,46 +64,56 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
 
 
 async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> Response:
-    back, failure = query.get("back", back_text(name) if implies_back(query) else None), query.get("failure")
-    (due_ms, check_schedule), wait = (
-        _timing(query, node.wall_ms(), is_report=back is not None),
-        requested_wait(),
-    )
-    if back is not None and not back.strip():
-        raise Problem("empty-field", "`back` is empty; write the text for a late report, or leave it out")
-    if failure is not None and not (back and failure.strip()):
-        raise Problem("empty-field", "`failure` needs a text, and `back` for the next good report")
+    is_report = "back" in query or implies_back(query)
+    due_ms, check_schedule = _timing(query, node.wall_ms(), is_report=is_report)
+    wait = requested_wait()
+    back, failure = _report_texts(query, name, is_report=is_report)
     report_id = None
     if not posted.signature:  # the planner refuses signatures
         # A report's id is for what it posts now. The alarm gets a new one: a repeat may come after it rang.
-        if back:
-            report_id, posted = as_value(name, posted, node.wall_ms()).id, replace(posted, id=None)
+        if is_report:
+            report_id = as_value(name, posted, node.wall_ms()).id
+            posted = replace(posted, id=None)
         posted = as_value(name, posted, due_ms)
-    may_repeat = node.get((report_id if failure else posted.id) or "") is not None
-    made = await schedule(
-        node, name, posted, due_ms, back or "", wait, failure or "", report_id, check_schedule
-    )
-    shown, status = plan_view(made.plan), node.checks.status(name, node.wall_ms())
-    check = check_view(status) if back and status else None
-    if not current_grant().may_read(name):
+    repeated_id = report_id if failure else posted.id
+    may_repeat = repeated_id is not None and node.get(repeated_id) is not None
+    made = await schedule(node, name, posted, due_ms, back, wait, failure, report_id, check_schedule)
+    shown = plan_view(made.plan)
+    status = node.checks.status(name, node.wall_ms())
+    check = check_view(status) if is_report and status else None
+    if not current_grant().may_read(name):  # Such a client sees only what it has sent itself.
         if may_repeat:
             shown = _as_requested(node, made.plan, posted, due_ms, report_id if failure else None)
         if check and check_schedule:
             own = msgspec.structs.asdict(check_schedule)
             check = replace(check, **own, last_report=shown.planned, due_at=shown.due_at, results=[])
-    reserved = current_app.extensions["topic_paths"].reserved
-    notes = warning_of([made.warning, unheard_warning(name, made.plan.id, reserved) if back else ""])
-    warning = warning_of([notes, ONE_COPY if made.reach.ok < 2 and node.journal is None else ""])
+    notes = [made.warning]
+    if is_report:
+        reserved = current_app.extensions["topic_paths"].reserved
+        notes.append(unheard_warning(name, made.plan.id, reserved))
+    header = warning_of(notes)
+    has_one_copy = made.reach.ok < 2 and node.journal is None
     view = ScheduledView(
         **msgspec.structs.asdict(shown),
         name=name,
-        warning=warning,
+        warning=warning_of([header, ONE_COPY if has_one_copy else ""]),
         reach=made.reach if wait else None,
         check=check,
     )
-    response = json_response(view, warned({"content-type": JSON}, notes))
+    response = json_response(view, warned({"content-type": JSON}, header))
     response.status_code = 202 if _falls_short(made.reach, wait) else 201
     return response
+
+
+def _report_texts(query: Query, name: str, *, is_report: bool) -> tuple[str, str]:
+    """Return `back` and `failure`. Each is empty if the request has none. Raises Problem."""
+    back = query.get("back", back_text(name)) if is_report else ""
+    if is_report and not back.strip():
+        raise Problem("empty-field", "`back` is empty; write the text for a late report, or leave it out")
+    failure = query.get("failure", "")
+    if "failure" in query and not (is_report and failure.strip()):
+        raise Problem("empty-field", "`failure` needs a text, and `back` for the next good report")
+    return back, failure
 
 
 def _as_requested(
@@ -116,26 +128,33 @@ def _as_requested(
 
 
 def refuse_delay() -> None:
-    """Raises Problem if the current request has a time."""
-    if names := _delay_names():
+    """Raise Problem if the current request has a time."""
+    names = _delay_names()
+    if names:
         raise Problem("bad-request", f"this route cannot act later, so nothing was done; remove `{names[0]}`")
 
 
 async def warn_of_ignored_delay(response: Response) -> Response:
-    """Run after every view. It cannot refuse: released programs may use these names for their own ends."""
-    if request.method in ("POST", "PUT", "PATCH", "DELETE") and (names := _delay_names()):
-        view = current_app.view_functions.get(request.endpoint or "")
-        declared = view and operation_of(view)
-        if response.status_code < 300 and not (
-            declared and any(p.name == IN.name for p in declared.parameters)
-        ):
-            fix = "to send a text later, use PUT /v1/series/NAME?in=30m"
-            response.headers["warning"] = f'299 - "{names[0]} was ignored, and the node acted at once; {fix}"'
+    """Add a warning to the answer of any route that has ignored a time.
+
+    It cannot refuse instead, because released programs may use these names for their own ends.
+    """
+    if request.method not in ("POST", "PUT", "PATCH", "DELETE") or response.status_code >= 300:
+        return response
+    names = _delay_names()
+    if not names:
+        return response
+    view = current_app.view_functions.get(request.endpoint or "")
+    declared = view and operation_of(view)
+    if declared and any(parameter.name == IN.name for parameter in declared.parameters):
+        return response
+    fix = "to send a text later, use PUT /v1/series/NAME?in=30m"
+    response.headers["warning"] = f'299 - "{names[0]} was ignored, and the node acted at once; {fix}"'
     return response
 
 
 def _delay_names() -> list[str]:
-    """Unlike `_delays`, it decodes no value, so it never raises."""
+    """Return the names under which the request gives a time. It decodes no value, so it never raises."""
     return [
         *(name for name in map(str.lower, request.args) if name in DELAY_NAMES),
         *(name.decode() for name, _ in request.scope["headers"] if name in DELAY_HEADERS),
@@ -147,7 +166,7 @@ def _falls_short(reach: Reach, wait: Wait | None) -> bool:
 
 
 def _delays() -> list[tuple[str, str]]:
-    """Empty ones count too: `?in=$UNSET` must not send at once."""
+    """Return the request's times by name, also empty ones: `?in=$UNSET` must not send at once."""
     query = Query(request.query_string)
     return [
         *((name, query[name]) for name in DELAY_NAMES if name in query),
@@ -161,7 +180,9 @@ def _delays() -> list[tuple[str, str]]:
 
 def _timing(query: Query, now_ms: int, *, is_report: bool) -> tuple[int, Schedule | None]:
     """Return the due time, and the schedule that a report defines."""
-    delays = _delays() + [("cron", "")] * ("cron" in query)
+    delays = _delays()
+    if "cron" in query:
+        delays.append(("cron", ""))
     if not delays:
         raise Problem(
             "bad-request",
@@ -179,4 +200,6 @@ def _timing(query: Query, now_ms: int, *, is_report: bool) -> tuple[int, Schedul
         due_ms = future_ms(text, now_ms)
     except ValueError as error:
         raise Problem("bad-delay", f"{name}: {error}") from None
-    return due_ms, requested_schedule(query, due_ms - now_ms) if is_report else None
+    if not is_report:
+        return due_ms, None
+    return due_ms, requested_schedule(query, due_ms - now_ms)

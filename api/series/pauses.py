@@ -17,7 +17,7 @@ from api.series.checks import span_ms
 from api.series.later import refuse_delay
 from api.series.values import FRESH, check_name
 from node.checks.entries import ENTRIES_MAX
-from node.checks.pauses import covers
+from node.checks.pauses import covers, is_prefix
 from node.checks.schedule import span_error
 from node.inputs.duration import duration_text
 from node.members.notices import series_name
@@ -113,6 +113,7 @@ def add_pause_routes(routes: Blueprint, node: Node) -> None:
 
 
 async def _prepare(node: Node, name: str) -> None:
+    """Raise Problem unless this client may change the pauses of this name, and this node can."""
     check_name(name)
     current_grant().require_retract(name)
     refuse_delay()
@@ -124,11 +125,14 @@ async def _prepare(node: Node, name: str) -> None:
 async def _pause(node: Node, name: str, query: Query) -> PausedView:
     if "for" not in query:
         raise Problem("bad-request", "a pause needs its length; add for example for=2h")
-    if error := span_error("the pause", length_ms := span_ms(query, "for")):
+    length_ms = span_ms(query, "for")
+    error = span_error("the pause", length_ms)
+    if error:
         raise Problem("bad-delay", error)
     checks, machines = _covered(node, name)
     now_ms = node.wall_ms()
-    if not (keys := node.checks.pause(name, now_ms + length_ms, now_ms)):
+    keys = node.checks.pause(name, now_ms + length_ms, now_ms)
+    if not keys:
         raise Problem("cannot-pause", f"the cluster has {ENTRIES_MAX} pauses; resume some, or pause a prefix")
     await wait_for_registry(node)
     confirmation = await node.cluster.registry.confirm(keys)
@@ -137,27 +141,32 @@ async def _pause(node: Node, name: str, query: Query) -> PausedView:
 
 
 async def _resume(node: Node, name: str) -> ResumedView:
-    now_ms, unconfirmed = node.wall_ms(), list[str]()
-    if keys := node.checks.resume(name, now_ms):
+    now_ms = node.wall_ms()
+    unconfirmed: list[str] = []
+    keys = node.checks.resume(name, now_ms)
+    if keys:
         await wait_for_registry(node)
         unconfirmed += (await node.cluster.registry.confirm(keys)).unconfirmed
     for prefix, pause in node.checks.pauses.over(name, now_ms).items():
         left = f"for {duration_text(pause.until - now_ms)}, by the pause of {prefix!r}"
-        own = "its own pause has ended, but " * bool(keys)
+        own = "its own pause has ended, but " if keys else ""
         raise Problem("still-paused", f"{own}{name[:80]!r} stays paused {left}; resume that prefix")
     if not keys:
-        _covered(node, name)
+        _covered(node, name)  # for its refusal of an unknown name
     return ResumedView(name, len(keys), unconfirmed)
 
 
 def _covered(node: Node, name: str) -> tuple[int, int]:
     """Count the checks and the machines. Raises Problem if a name that is no prefix has neither."""
-    members, now_ms = node.cluster.registry.machines, node.wall_ms()
-    values = filter(None, (members.own, *(machine.value for machine in members.others())))
-    machines = sum(covers(name, series_name(value.name)) for value in values)
-    if name.endswith("/"):
-        return sum(1 for _ in node.checks.under(name, "", now_ms)), machines
-    if not ((checks := int(node.checks.status(name, now_ms) is not None)) or machines):
+    members = node.cluster.registry.machines
+    machine_names = [machine.value.name for machine in members.others()]
+    if members.own is not None:
+        machine_names.append(members.own.name)
+    machines = len([each for each in machine_names if covers(name, series_name(each))])
+    if is_prefix(name):
+        return sum(1 for _ in node.checks.under(name, "", node.wall_ms())), machines
+    checks = 0 if node.checks.status(name, node.wall_ms()) is None else 1
+    if not checks and not machines:
         fix = "`dayfly list --waiting` lists checks; a machine is nodes/NAME, and a prefix ends with /"
         raise Problem("not-found", f"{name[:80]!r} is neither a check nor a machine; {fix}")
     return checks, machines

@@ -67,13 +67,18 @@ async def _plot(node: Node, name: str) -> PlotView:
     unit: str | None = None
     before: Rank | None = None
     for _ in range(VALUES_MAX // _PIECE_VALUES):
-        if not (piece := node.series.history(name, before, _PIECE_VALUES)):
+        piece = node.series.history(name, before, _PIECE_VALUES)
+        if not piece:
             break
         for record in piece:
-            if number := number_in(record.raw):
-                unit = number[1] if unit is None else unit
-                if number[1] == unit:
-                    spans.add(PointView(record.time_stamp, number[0], number[0]))
+            number = number_in(record.raw)
+            if number is None:
+                continue
+            value, its_unit = number
+            if unit is None:
+                unit = its_unit
+            if its_unit == unit:
+                spans.add(PointView(record.time_stamp, value, value))
         before = rank_of(piece[-1])
         await trio.lowlevel.checkpoint()
     return PlotView(spans.points(), unit or "")

@@ -177,7 +177,9 @@ def make_blueprint(node: Node) -> Blueprint:
 
 
 def _page(node: Node, query: Query) -> SeriesPageView:
-    prefix, after, limit = query.get("prefix", ""), query.get("after", ""), page_limit(query)
+    prefix = query.get("prefix", "")
+    after = query.get("after", "")
+    limit = page_limit(query)
     waiting = is_on(query, "waiting")
 
     def numeric_names(prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
@@ -194,7 +196,8 @@ def _page(node: Node, query: Query) -> SeriesPageView:
 
 
 def _row(node: Node, name: str, chars_max: int | None) -> SeriesView:
-    newest, plan = node.series.newest(name), node.plans.get(name)
+    newest = node.series.newest(name)
+    plan = node.plans.get(name)
     status = node.checks.status(name, node.wall_ms())
     return SeriesView(
         name,

@@ -38,9 +38,10 @@ _View = TypeVar("_View")
 
 
 def check_name(name: str) -> None:
-    """A member's id may hold only the beginning of its name, so the rules for ids do not cover it."""
+    """Raise Problem for a bad name. The rules for ids do not suffice: an id may hold only its beginning."""
     check_utf8(request.scope["raw_path"], "bad-id", "name in the path")
-    if (size := len(name.encode())) > ID_BYTES_MAX:
+    size = len(name.encode())
+    if size > ID_BYTES_MAX:
         raise Problem("too-large", f"the name has {size} bytes; at most {ID_BYTES_MAX} are allowed")
     if CONTROL.search(name):
         raise Problem("bad-id", "the name has a control character, such as a tab or a line break; remove it")
@@ -60,22 +61,27 @@ def as_value(name: str, posted: PostedRecord, wall_ms: int) -> PostedRecord:
     if posted.id is None and posted.signature is not None:
         fix = f"sign an id such as {id!r} with the attribute series, and send it as Dayfly-Id"
         raise Problem("bad-request", f"a signature covers the id: {fix}, or use `dayfly set --sign`")
-    id, series = id if posted.id is None else posted.id, attributes.get("series", series)
-    if (other := name_in(id, series)) != name:
+    if posted.id is not None:
+        id = posted.id
+    series = attributes.get("series", series)
+    other = name_in(id, series)
+    if other != name:
         fix = "leave out `id` and `series`"
         raise Problem("bad-request", f"this would be a value of {other[:80]!r}, not of {name[:80]!r}; {fix}")
-    if posted.signature is None and (grant := CURRENT_GRANT.get(None)) and not grant.may_post(id):
+    grant = CURRENT_GRANT.get(None)
+    if posted.signature is None and grant is not None and not grant.may_post(id):
         id = f"{name}~{id.rpartition('/')[2]}"  # ntfy's form, `home/ID`, is not under `home/temp*`
     return replace(posted, id=id, attributes={**attributes, "series": series})
 
 
 async def answer_value(node: Node, name: str) -> Response:
-    """The newest value, or the history. Use it inside `misses_need_ready`."""
+    """Return the newest value, or the history. Use it inside `misses_need_ready`."""
     check_name(name)
     current_grant().require_read(name)
     await require_ready_if_preferred(node)  # what the node holds may not be the newest
     query = Query(request.query_string)
-    limit, before = page_limit(query), _parse_rank(query.get("before"))
+    limit = page_limit(query)
+    before = _parse_rank(query.get("before"))
     if not is_on(query, "history"):
         return record_response(node, visible_value(node, name))
     values = node.series.history(name, before, limit + 1)
@@ -95,7 +101,8 @@ def page_limit(query: Query) -> int:
 
 def page_of(views: Iterable[_View], limit: int) -> tuple[list[_View], bool]:
     """Return the views that fit into a page, at least one, and whether there are more."""
-    page, size = list[_View](), 0
+    page: list[_View] = []
+    size = 0
     for view in views:
         if len(page) == limit or size >= PAGE_BYTES_MAX:
             return page, True
@@ -180,6 +187,7 @@ async def _retract_all(node: Node, ids: list[str], *, own: bool = False) -> list
 def _parse_rank(text: str | None) -> Rank | None:
     if text is None:
         return None
-    if (found := RANK.fullmatch(text)) is None:
+    found = RANK.fullmatch(text)
+    if found is None:
         raise Problem("bad-request", f"before={text[:40]!r} is not valid; send the `next` of a page")
     return int(found[1]), bytes.fromhex(found[2])

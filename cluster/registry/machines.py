@@ -89,7 +89,10 @@ class Machine:
 
 
 class Machines:
-    """`own_id` is empty on a node that is no member. Its driver saves it when it changes."""
+    """The members as this node sees them.
+
+    `own_id` is empty on a node that is no member. Its driver saves it when it changes.
+    """
 
     def __init__(
         self,
@@ -120,7 +123,7 @@ class Machines:
 
     @property
     def has_others(self) -> bool:
-        return len(self._values) > (self.own_id in self._values)
+        return any(id != self.own_id for id in self._values)
 
     def others(self) -> list[Machine]:
         if not self.has_others:
@@ -136,7 +139,8 @@ class Machines:
             if id != self.own_id:
                 node = present.get(id) or departed.get(id) or value.node
                 key = bytes.fromhex(node)
-                if known := roster.present.get(key) or roster.departed.get(key):
+                known = roster.present.get(key) or roster.departed.get(key)
+                if known is not None:
                     self._known[id] = known
                 elif id in present:  # above `--mesh-max` there is no roster
                     self._known.pop(id, None)
@@ -154,9 +158,10 @@ class Machines:
         return found
 
     def follow(self, own_address: str, now: Now) -> list[RegistryEntry]:
-        """Call this after each change of the table or the graph. Return what this node must write."""
+        """Update the members after a change of the table or the graph. Return what this node must write."""
         before = self._values
-        if (entries := self._table.of_kind(MEMBER)) != self._entries:
+        entries = self._table.of_kind(MEMBER)
+        if entries != self._entries:
             self._entries = dict(entries)
             ids = sorted(id for id in entries if 0 < len(id) <= ID_CHARS_MAX)
             self._values = {id: v for id in ids if (v := read_value(entries[id], MemberValue))}
@@ -179,12 +184,17 @@ class Machines:
                 self._candidates.forget(self._roster.forget(value.node), value.address)
 
     def _enrol(self, own_address: str, now: Now) -> list[RegistryEntry]:
+        """Return this node's own entry, if the table lacks it or has it otherwise."""
         if self._enrolment is None:
             return []
-        started = self._started_ms = now.wall_ms if self._started_ms is None else self._started_ms
+        if self._started_ms is None:
+            self._started_ms = now.wall_ms
+        started = self._started_ms
         held = self.own
         if held and self._node in held.earlier and (held.started, held.node) < (started, self._node):
-            self.own_id, held = self._node[:16], None
+            # A twin that started earlier runs with a copy of this data directory.
+            self.own_id = self._node[:16]
+            held = None
         if held is None and len(self._values) >= MEMBERS_MAX:
             return []
         earlier: tuple[str, ...] = ()

@@ -15,9 +15,10 @@ from cluster.tables.service import TableService
 
 
 class Registry(TableService[RegistryEntry]):
-    """Each of `listeners` gets the entries that have changed, or none if a member has come or gone.
+    """The registry of a running node.
 
-    A listener must not block.
+    Each of `listeners` gets the entries that have changed, or none if a member has come or gone. A listener
+    must not block.
     """
 
     def __init__(

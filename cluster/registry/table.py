@@ -41,7 +41,7 @@ _Value = TypeVar("_Value", bound=msgspec.Struct)
 
 
 def read_value(entry: RegistryEntry | None, kind: type[_Value]) -> _Value | None:
-    """Return None for a missing entry, a tombstone, and a value that this release cannot use."""
+    """Return the entry's value; None for no entry, a tombstone, or a value that this release cannot use."""
     if entry is not None and entry.value:
         with suppress(ValueError, RecursionError):
             return msgspec.json.decode(entry.value, type=kind)
@@ -66,12 +66,14 @@ class RegistryTable(Table[RegistryEntry]):
         """Return the entry that sets these fields, and keeps those of later releases. Nothing is merged."""
         fields: dict[str, object] = msgspec.to_builtins(value)
         data = msgspec.json.encode(fields)
-        if (held := self.get(key)) is not None and held.value:
+        held = self.get(key)
+        if held is not None and held.value:
             with suppress(ValueError, RecursionError):
                 both = msgspec.json.encode(
                     msgspec.json.decode(held.value, type=dict[str, msgspec.Raw]) | fields
                 )
-                data = both if len(both) <= VALUE_BYTES_MAX else data
+                if len(both) <= VALUE_BYTES_MAX:
+                    data = both
         return RegistryEntry(key, self._next_version(key, time_ms), data)
 
     def tombstone(self, key: str, time_ms: int) -> RegistryEntry:
@@ -104,9 +106,9 @@ class RegistryTable(Table[RegistryEntry]):
             # A tombstone that would be dropped at once must not count as a change, or it would circle.
             is_full = len(self._tombstones) >= TOMBSTONES_MAX
             return held is not None or not is_full or (new.version, new.key) > self._tombstones[0]
-        return (held is not None or len(self) < MERGED_MAX) and (
-            growth <= 0 or self._bytes + growth <= MERGED_BYTES_MAX
-        )
+        if held is None and len(self) >= MERGED_MAX:
+            return False
+        return growth <= 0 or self._bytes + growth <= MERGED_BYTES_MAX
 
     def to_wire(self, entry: RegistryEntry) -> RegistryEntry:
         return entry
@@ -121,7 +123,8 @@ class RegistryTable(Table[RegistryEntry]):
         return poll.wanted
 
     def holds(self, wanted: KeyVersion) -> bool:
-        return (held := self.get(wanted.key)) is not None and held.version >= wanted.version
+        held = self.get(wanted.key)
+        return held is not None and held.version >= wanted.version
 
     def _insert(self, entry: RegistryEntry) -> None:
         super()._insert(entry)

@@ -37,7 +37,7 @@ class Confirmation:
 
 
 def is_complete(answers: Mapping[bytes, Answer], views: Sequence[PeerView], old: set[str]) -> bool:
-    """Whether all nodes that can answer have done so."""
+    """Return whether all nodes that can answer have done so."""
     return all(bytes.fromhex(v.id) in answers for v in views if v.state in _REACHED and v.id not in old)
 
 
@@ -50,18 +50,27 @@ def summarise(
     count: int,
     gone: Iterable[str] = (),
 ) -> Confirmation:
-    """`views` must include this node. `cut_off`: it has reason to expect more nodes than it reaches.
-    `gone`: the names of former members, which `views` lacks in a cluster with partial views.
+    """Return how far a change has come.
+
+    Args:
+        views: all known nodes, with this one.
+        cut_off: this node has reason to expect more nodes than it reaches.
+        gone: the names of former members, which `views` lacks in a cluster with partial views.
     """
     names = {node: answer.name for node, answer in answers.items()}
     access = {node: access_of(answer.access) for node, answer in answers.items()}
-    unconfirmed, unable = list[str](), list[str]()
+    unconfirmed: list[str] = []
+    unable: list[str] = []
     for view in views:
-        node, name = bytes.fromhex(view.id), view.name or view.address or view.id[:8]
-        if node not in answers:
-            (unable if view.id in old else unconfirmed).append(name)
+        node = bytes.fromhex(view.id)
+        name = view.name or view.address or view.id[:8]
+        if node not in answers and view.id in old:
+            unable.append(name)
+        elif node not in answers:
+            unconfirmed.append(name)
         if view.state in _REACHED:
-            names[node], access[node] = names.get(node) or name, access.get(node) or view.access
+            names[node] = names.get(node) or name
+            access[node] = access.get(node) or view.access
     held = {node for node, answer in answers.items() if answer.state in (SAVED, IN_MEMORY)}
     unconfirmed += [names[node] for node in answers if node not in held]
     unconfirmed += set(gone).difference(names.values(), unconfirmed)

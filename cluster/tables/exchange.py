@@ -31,7 +31,7 @@ class Exchange(Generic[E]):
         self._peers: dict[bytes, float] = {}  # when each may next be answered
         self.polls = Polls(node_id, self.table, self._peers.keys())
         self.awaited: set[bytes] = set()
-        self.deadline_s: float | None = None
+        self.deadline_s: float | None = None  # when the peers next get the hash; None without peers
 
     def restore(self, entries: Iterable[E]) -> None:
         """Load what the disk holds, before the first link. From now on, changes are saved."""
@@ -103,12 +103,15 @@ class Exchange(Generic[E]):
         return self._merge(entries, peer)
 
     def _merge(self, entries: Sequence[E], sender: bytes | None) -> list[Effect]:
-        changed, replaced = list[E](), list[E]()
+        """Merge entries from a peer, or our own if `sender` is None. Flood and save those that were new."""
+        changed: list[E] = []
+        replaced: list[E] = []
         for entry in entries:
             held = self.table.get(entry.key)
             if self.table.merge(entry, bounded=sender is not None):
                 changed.append(entry)
-                replaced += [] if held is None else [held]
+                if held is not None:
+                    replaced.append(held)
         if not changed:
             return []
         wire = [self.table.to_wire(entry) for entry in changed]

@@ -42,7 +42,10 @@ class _Poll:
 
 
 class Polls:
-    """`saved_version` is the version of the table on the disk, or None on a node without one."""
+    """The open polls of one table, our own and those that this node passes on.
+
+    `saved_version` is the version of the table on the disk, or None on a node without one.
+    """
 
     def __init__(self, node_id: bytes, table: Table[Any], peers: Collection[bytes]) -> None:
         self._node_id = node_id
@@ -68,7 +71,7 @@ class Polls:
         return [] if known else self._open(message, peer, now)
 
     def link_up(self, peer: bytes, now: Now) -> list[Effect]:
-        """A node that links while a user waits is asked too."""
+        """Send the latest polls to a new peer, because a user may still wait for its answer."""
         self.expire(now)
         return [io.Send(peer, poll.message) for poll in list(self._polls.values())[-16:]]
 
@@ -124,7 +127,8 @@ class Polls:
             state = NOT_SAVED
         else:
             return []
-        poll.answered, asked = True, poll.message
+        poll.answered = True
+        asked = poll.message
         return self.answered(
             self._table.answer_message(
                 asked.origin, asked.number, self._node_id, self._name, state, self._access

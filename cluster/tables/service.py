@@ -25,11 +25,15 @@ from eventbus.wakeup import Wakeup
 
 _log = structlog.get_logger("dayfly.cluster")
 
-# A change waits so long for a starting node to become ready, and then so long for the answers.
-READY_S, CONFIRM_S = 4.0, 4.0
+# A change waits so long for a starting node to become ready.
+READY_S = 4.0
+# It then waits so long for the answers to its poll.
+CONFIRM_S = 4.0
 # Readiness and lost links are noticed this late.
 RECHECK_S = 0.05
+# The time until the next attempt, after the disk has refused the table.
 SAVE_AGAIN_S = 5.0
+# A node that stops waits so long for its last write.
 LAST_SAVE_S = 2.0
 # Lazy changes are saved this often. Until then the journal has the records that they follow from.
 FLUSH_S = 600.0
@@ -39,7 +43,10 @@ class Disk(Protocol[E]):
     def read(self) -> list[E]: ...
 
     def write(self, entries: Sequence[E], next_keys: Sequence[str] = ()) -> None:
-        """`next_keys`: fingerprints of cluster keys under which the entries hold too. Raises OSError."""
+        """Replace the saved entries. Raises OSError.
+
+        `next_keys` are the fingerprints of cluster keys under which the entries hold too.
+        """
 
 
 class TableService(ABC, Generic[E]):
@@ -58,7 +65,8 @@ class TableService(ABC, Generic[E]):
         self._own_view = PeerView(engine.node_id.hex(), config.name, "", "", "up", access=config.access)
         self._table, self._polls = exchange.table, exchange.polls
         self._disk: Disk[E] | None = None
-        self._writing, self._written = threading.Lock(), 0
+        self._writing = threading.Lock()
+        self._written = 0  # the version of the table that the disk has
         failed = f"cannot save the {self._table.feature}; a restart would undo changes"
         self._saver = Saver(lambda why: _log.error(failed, error=why))
         self._news = Wakeup()
@@ -130,7 +138,7 @@ class TableService(ABC, Generic[E]):
     # --- the disk ---------------------------------------------------------------------------------------
 
     def use_disk(self, disk: Disk[E]) -> None:
-        """Call this before `run`."""
+        """Load the saved entries, and save all changes from now on. Call this before `run`."""
         self._disk = disk
         self._exchange.restore(disk.read())
 

@@ -33,7 +33,7 @@ E = TypeVar("E", bound=Keyed)
 
 
 class Table(ABC, Generic[E]):
-    """A subclass supplies the merge rule, the limits and the wire format.
+    """A replicated map. A subclass supplies the merge rule, the limits and the wire format.
 
     Attributes:
         feature: in the `Hello` of a node that has this table. It also names the table in `engine_io`.
@@ -70,7 +70,7 @@ class Table(ABC, Generic[E]):
 
     @abstractmethod
     def from_wire(self, wire: Any) -> E:
-        """Raises ValueError."""
+        """Return the entry that a peer has sent. Raises ValueError."""
 
     @abstractmethod
     def hashes_in(self, hello: Hello) -> bytes: ...
@@ -95,26 +95,29 @@ class Table(ABC, Generic[E]):
         return int.from_bytes(sha256(msgspec.msgpack.encode(self.to_wire(entry))).digest()[:HASH_BYTES])
 
     def merge(self, entry: E, *, bounded: bool) -> bool:
-        """Return whether the table changed."""
+        """Take the entry if it wins, and return whether it did. With `bounded` it must also have room."""
         held = self.get(entry.key)
-        if (held is not None and not self.supersedes(entry, held)) or (
-            bounded and not self.has_room(entry, held)
-        ):
+        if held is not None and not self.supersedes(entry, held):
+            return False
+        if bounded and not self.has_room(entry, held):
             return False
         if held is not None:
             self._remove(held)
         self._insert(entry)
-        self._has_lazy = self.is_lazy(entry) or self._has_lazy
-        self.version += not self.is_lazy(entry)
+        if self.is_lazy(entry):
+            self._has_lazy = True
+        else:
+            self.version += 1
         return True
 
     def is_lazy(self, entry: E) -> bool:
-        """Whether each node derives this entry by itself, so that it need not be flooded or saved at once."""
+        """Return whether each node derives this entry, so that it need not be flooded or saved at once."""
         return False
 
     def flush(self) -> None:
         """Count the lazy changes as one, so that the table is due to be saved."""
-        self.version += self._has_lazy
+        if self._has_lazy:
+            self.version += 1
         self._has_lazy = False
 
     def _insert(self, entry: E) -> None:

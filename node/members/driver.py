@@ -21,17 +21,20 @@ _log = structlog.get_logger("dayfly.node")
 
 
 def enrolment_of(config: Config, data_dir: Path | None, name: str, new_id: str) -> Enrolment | None:
-    """Return None if this node is no member. A machine that has been one stays one.
+    """Return what makes this node a member, and save a new id. Return None if it is no member.
 
-    A disk alone is not enough, because the container image always has one.
+    A machine that has been one stays one. A disk alone is not enough, because the container image always
+    has one.
     """
     if data_dir is None:
         return None
-    if not (id := read_member_id(data_dir)):
+    id = read_member_id(data_dir)
+    if not id:
         if not (config.key or config.key_file or config.down_after_s):
             return None
+        id = new_id
         try:
-            write_member_id(data_dir, id := new_id)
+            write_member_id(data_dir, id)
         except OSError as error:  # with an id that is not saved, each start would add a member
             _log.error(
                 "cannot save this machine's id, so it is neither remembered nor watched; restart the node",
@@ -45,7 +48,9 @@ async def run_monitor(
     monitor: Monitor, cluster: ClusterService, data_dir: Path, clock: Callable[[], Now]
 ) -> None:
     """Run until cancelled. While all members are present, it sleeps."""
-    machines, wakeup, limit = cluster.registry.machines, Wakeup(), LogLimit()
+    machines = cluster.registry.machines
+    wakeup = Wakeup()
+    limit = LogLimit()
     saver = Saver(lambda why: _log.error("cannot save this machine's new id", error=why))
     saved_id = machines.own_id
     cluster.registry.listeners.append(lambda _: wakeup.notify())
@@ -54,7 +59,8 @@ async def run_monitor(
             await wakeup.take()
         if cluster.is_leaving:  # the links end because this node stops
             return
-        if (id := machines.own_id) != saved_id and await saver.write(partial(write_member_id, data_dir, id)):
+        id = machines.own_id
+        if id != saved_id and await saver.write(partial(write_member_id, data_dir, id)):
             saved_id = id
             _log.warning("another machine runs with a copy of this data directory; this one is a new member")
         now = clock()

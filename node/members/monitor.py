@@ -55,22 +55,29 @@ STALE_MS = 360_000
 
 # A member that went back to a release without a registry cannot say that it is back. After this time,
 # another member does.
-STAND_IN_S = 30.0
+ANSWER_FOR_OTHERS_S = 30.0
 
-# While a notice waits for peers, and after the store has refused one.
-POLL_S, RETRY_S = 0.2, 5.0
+# The time between ticks while a notice waits for peers.
+POLL_S = 0.2
+# The time until the next attempt, after the store has refused a notice.
+RETRY_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
 class _Missed:
+    """Since when this node misses a member. `unseen`: it did not see the member go."""
+
     since: Now
     unseen: bool
 
 
 class Monitor:
-    """Attributes:
-    wait_s: after a `tick`, when to call it again.
-    stored, refusal: after a `tick`, the texts of the notices that it stored, and why it could not store one.
+    """Watches the other members for this node, and ends this node's own absence.
+
+    Attributes:
+        wait_s: after a `tick`, when to call it again.
+        stored: the texts of the notices that the last `tick` has stored.
+        refusal: why it could not store one, if so.
     """
 
     def __init__(self, table: RegistryTable, machines: Machines, admission: Admission, ttl_ms: int) -> None:
@@ -83,43 +90,71 @@ class Monitor:
         self._admission = admission
         self._stale_ms = min(STALE_MS, ttl_ms // 2)
         self._missed: dict[str, _Missed] = {}  # by member id
-        self._stand_in_s: dict[str, float] = {}
+        # When to answer for each member that runs without its entry. Set when it is first seen so.
+        self._answer_for_s: dict[str, float] = {}
+        # `Contacts.awake_s` at the first tick. A later value means that this node was paused.
         self._first_awake_s: float | None = None
-        self._is_cut_off = False
-        self._held_s = inf  # since when a notice has been due
+        self._is_cut_off = False  # This node reaches nobody, and has written an absence about itself.
+        # Since when a notice has been due while this node waits for its peers, or infinity.
+        self._waiting_since_s = inf
 
     def tick(self, contacts: Contacts, now: Now, *, ready: bool, partial: bool) -> list[io.Input]:
-        """Return the inputs for the engine. `partial`: the cluster is above `--mesh-max`."""
-        self.wait_s, self.stored, self.refusal = inf, [], ""
-        own, others = self._machines.own, self._machines.others()
+        """Take the steps that are due, and return the inputs for the engine.
+
+        Args:
+            partial: the cluster is above `--mesh-max`, where nobody is missed.
+        """
+        self.wait_s = inf
+        self.stored = []
+        self.refusal = ""
+        own = self._machines.own
         if own is None:
             return []
-        observes = bool(own.down_after_ms) and not partial
-        missing = [m for m in others if observes and m.value.down_after_ms and not m.is_present]
-        self._follow(missing, contacts, now)
-        if unnoted := self._unnoted(now):  # before a link can bring the end of the absence
+        others = self._machines.others()
+        missing: list[Machine] = []
+        if own.down_after_ms and not partial:
+            missing = [m for m in others if m.value.down_after_ms and not m.is_present]
+        self._note_missing(missing, contacts, now)
+        # These come first, before a link can bring the end of the absence.
+        repairs = self._missing_notice_entries(now)
+        if repairs:
             self._wake_in(POLL_S)
-            return [io.ChangeTable(REGISTRY_FEATURE, unnoted)]
-        if not ready or self._admission.clock_error(now.wall_ms):
-            self._wake_in(POLL_S if not ready else RETRY_S)
+            return [io.ChangeTable(REGISTRY_FEATURE, repairs)]
+        if not ready:
+            self._wake_in(POLL_S)
+            return []
+        if self._admission.clock_error(now.wall_ms):
+            self._wake_in(RETRY_S)
             return []
         changes: list[RegistryEntry] = []
         if contacts.peers or not missing:
             for id in (self._machines.own_id, *self._predecessors(own.name)):
-                changes += self._return(id, contacts, now)
-        changes += self._stand_in(others, contacts, now)
-        due_at: int | None = None
+                changes += self._end_absence(id, contacts, now)
+        changes += self._answer_for_others(others, contacts, now)
+        due_times_ms: list[int] = []
         for id, proposed in self._overdue(missing, others, contacts, now):
-            written, waits_for = self._report(id, proposed, contacts, now)
+            written, due_ms = self._report(id, proposed, contacts, now)
             changes += written
-            due_at = min(filter(None, (due_at, waits_for)), default=None)
-        self._held_s = inf if due_at is None else max(min(self._held_s, now.s), contacts.awake_s)
-        inputs: list[io.Input] = [io.ChangeTable(REGISTRY_FEATURE, changes)] if changes else []
-        if due_at is not None and (probe := firing.probe(contacts, now, due_at, self._held_s)):
+            if due_ms is not None:
+                due_times_ms.append(due_ms)
+        inputs: list[io.Input] = []
+        if changes:
+            inputs.append(io.ChangeTable(REGISTRY_FEATURE, changes))
+        probe = self._ask_peers(due_times_ms, contacts, now)
+        if probe is not None:
             inputs.append(probe)
         return inputs
 
+    def _ask_peers(self, due_times_ms: list[int], contacts: Contacts, now: Now) -> io.Probe | None:
+        """Return what to ask the peers, for the notices with these due times that wait for them."""
+        if not due_times_ms:
+            self._waiting_since_s = inf
+            return None
+        self._waiting_since_s = max(min(self._waiting_since_s, now.s), contacts.awake_s)
+        return firing.probe(contacts, now, min(due_times_ms), self._waiting_since_s)
+
     def _wake_in(self, seconds: float) -> None:
+        """Ask for the next tick after this time at the latest."""
         self.wait_s = min(self.wait_s, max(seconds, 0.0))
 
     def _read(self, kind: str, id: str) -> Absence | None:
@@ -127,62 +162,73 @@ class Monitor:
 
     # --- who is missed ----------------------------------------------------------------------------------
 
-    def _follow(self, missing: Sequence[Machine], contacts: Contacts, now: Now) -> None:
+    def _note_missing(self, missing: Sequence[Machine], contacts: Contacts, now: Now) -> None:
+        """Start the wait for each member that is newly missing, and end it for those that are back."""
         if self._first_awake_s is None:
             self._first_awake_s = contacts.awake_s
-        is_blind = contacts.awake_s != self._first_awake_s and now.s < contacts.awake_s + AFTER_PAUSE_S
-        if self._is_cut_off and contacts.peers:  # the links return one by one
-            self._missed, is_blind = {}, True
+        was_paused = contacts.awake_s != self._first_awake_s
+        saw_them_go = not was_paused or now.s >= contacts.awake_s + AFTER_PAUSE_S
+        if self._is_cut_off and contacts.peers:
+            # The links return one by one, so the waits start anew.
+            self._missed = {}
+            saw_them_go = False
         self._is_cut_off = not contacts.peers and self._machines.own_id in self._table.of_kind(ABSENCE)
         self._missed = {
-            m.id: self._missed.get(m.id) or _Missed(now, is_blind or not m.known) for m in missing
+            m.id: self._missed.get(m.id) or _Missed(now, unseen=not (saw_them_go and m.known))
+            for m in missing
         }
 
-    def _end_s(self, machine: Machine) -> float:
+    def _wait_ends_s(self, machine: Machine) -> float:
+        """Return the monotonic time at which a missing member counts as down."""
         missed = self._missed[machine.id]
-        factor = (
-            STOPPED_FACTOR
-            if machine.known and machine.known.stopped
-            else UNSEEN_FACTOR
-            if missed.unseen
-            else 1
-        )
+        if machine.known and machine.known.stopped:
+            factor = STOPPED_FACTOR
+        elif missed.unseen:
+            factor = UNSEEN_FACTOR
+        else:
+            factor = 1
         return missed.since.s + factor * machine.value.down_after_ms / 1000
 
     def _overdue(
         self, missing: Sequence[Machine], others: Sequence[Machine], contacts: Contacts, now: Now
     ) -> list[tuple[str, Absence]]:
         """Return whom to report, each with the absence to write if the registry has none."""
-        own_id, own, overdue = self._machines.own_id, self._machines.own, list[Machine]()
+        overdue: list[Machine] = []
         for machine in missing:
-            if (left_s := self._end_s(machine) - AHEAD_S - now.s) > 0:
+            left_s = self._wait_ends_s(machine) - AHEAD_S - now.s
+            if left_s > 0:
                 self._wake_in(left_s)
             elif not self._is_paused(machine.value.name, now):
                 overdue.append(machine)
+        own = self._machines.own
         if own is None or not overdue:
             return []
-        names = {m.id: m.value.name for m in others} | {own_id: own.name}
-        uses = Counter(names.values())
-        names = {id: f"{name[:64]}-{id[:4]}" if uses[name] > 1 else name for id, name in names.items()}
-        newly = [m for m in missing if self._read(NOTICE, m.id) is None]
-        causes = [m for m in overdue if self._read(NOTICE, m.id) is None]
-        if self._is_cut_off or (not contacts.peers and len(newly) > 1 and causes):
+        own_id = self._machines.own_id
+        names = _distinct({m.id: m.value.name for m in others} | {own_id: own.name})
+        newly_missing = [m for m in missing if self._read(NOTICE, m.id) is None]
+        newly_overdue = [m for m in overdue if self._read(NOTICE, m.id) is None]
+        if self._is_cut_off or (not contacts.peers and len(newly_missing) > 1 and newly_overdue):
             if self._is_paused(own.name, now):
                 return []
             text = f"{names[own_id]} has lost contact with all other machines"
-            return [(own_id, self._absence(own_id, names[own_id], text, (causes or overdue)[0], now))]
+            return [(own_id, self._absence(own_id, names[own_id], text, (newly_overdue or overdue)[0], now))]
         doubt = "" if contacts.peers else f", or {names[own_id]} is cut off"
         return [
             (m.id, self._absence(m.id, names[m.id], f"{names[m.id]} is down{doubt}", m, now)) for m in overdue
         ]
 
     def _is_paused(self, name: str, now: Now) -> bool:
-        if until_ms := self._pauses.until(series_name(name), now.wall_ms):
-            self._wake_in(min((until_ms - now.wall_ms) / 1000, RETRY_S))  # the wall clock may jump
-        return bool(until_ms)
+        """Return whether the notices about this machine are paused. If so, ask for a tick at the end."""
+        until_ms = self._pauses.until(series_name(name), now.wall_ms)
+        if not until_ms:
+            return False
+        self._wake_in(min((until_ms - now.wall_ms) / 1000, RETRY_S))  # The wall clock may jump.
+        return True
 
     def _absence(self, id: str, name: str, text: str, cause: Machine, now: Now) -> Absence:
-        missed, last = self._missed[cause.id], self._table.get(f"{NOTICE}/{id}")
+        """Return a new absence of member `id`, which began when this node first missed `cause`."""
+        missed = self._missed[cause.id]
+        last = self._table.get(f"{NOTICE}/{id}")
         # The notice must rank after the last "back", which a faster clock may have stamped.
         after_ms = 0 if last is None else min(last.version + 1, now.wall_ms + FUTURE_MS_MAX)
         due_at = max(now.wall_ms + int(AHEAD_S * 1000), after_ms)
@@ -193,8 +239,9 @@ class Monitor:
     def _report(
         self, id: str, proposed: Absence, contacts: Contacts, now: Now
     ) -> tuple[list[RegistryEntry], int | None]:
-        """Take the next step. Return what to write, and the due time if the notice waits for peers."""
-        if (reported := self._read(NOTICE, id)) is not None:
+        """Take step 1 or 2. Return what to write, and the due time if the notice waits for peers."""
+        reported = self._read(NOTICE, id)
+        if reported is not None:
             # Entries overtake records, so the notice may have died with the observer that stored it.
             self._store(down_notice(id, reported), now, is_repeat=True)
             return [], None
@@ -205,7 +252,7 @@ class Monitor:
         if now.wall_ms < absence.due_at:
             self._wake_in((absence.due_at - now.wall_ms) / 1000)
             return [], None
-        is_informed = firing.is_informed(contacts, now, min(self._held_s, now.s))
+        is_informed = firing.is_informed(contacts, now, min(self._waiting_since_s, now.s))
         if not is_informed or firing.horizon_ms(contacts, now) < absence.due_at:
             self._wake_in(POLL_S)
             return [], absence.due_at
@@ -213,18 +260,19 @@ class Monitor:
             return [], None
         return [self._table.edit(f"{NOTICE}/{id}", absence, absence.due_at)], None
 
-    def _unnoted(self, now: Now) -> list[RegistryEntry]:
+    def _missing_notice_entries(self, now: Now) -> list[RegistryEntry]:
         """Return the entries for notices that a crash has left in the journal, but not in the registry."""
-        return [
-            self._table.edit(f"{NOTICE}/{id}", absence, absence.due_at)
-            for id in self._table.of_kind(ABSENCE)
-            if (absence := self._read(ABSENCE, id))
-            and not self._table.holds(KeyVersion(f"{NOTICE}/{id}", absence.due_at))
-            and self._admission.holds(down_notice(id, absence).id, now.wall_ms)
-        ]
+        entries: list[RegistryEntry] = []
+        for id in self._table.of_kind(ABSENCE):
+            absence = self._read(ABSENCE, id)
+            if absence is None or self._table.holds(KeyVersion(f"{NOTICE}/{id}", absence.due_at)):
+                continue
+            if self._admission.holds(down_notice(id, absence).id, now.wall_ms):
+                entries.append(self._table.edit(f"{NOTICE}/{id}", absence, absence.due_at))
+        return entries
 
     def _store(self, draft: Draft, now: Now, *, is_repeat: bool = False) -> bool:
-        """Return whether the store has the notice, or had it until it was retracted."""
+        """Store a notice. Return whether the store has it, or had it until it was retracted."""
         submission = self._admission.store_own(*draft, now.wall_ms)
         if submission.result is PostResult.STORED:
             self.stored.append(draft.raw)
@@ -243,7 +291,7 @@ class Monitor:
         forgotten = self._table.of_kind(NOTICE).keys() - self._table.of_kind(MEMBER).keys()
         return sorted(id for id in forgotten if (notice := self._read(NOTICE, id)) and notice.name == name)
 
-    def _return(self, id: str, contacts: Contacts, now: Now) -> list[RegistryEntry]:
+    def _end_absence(self, id: str, contacts: Contacts, now: Now) -> list[RegistryEntry]:
         """Return the tombstones that end an absence, after storing the answer to its notice."""
         kinds = [kind for kind in (ABSENCE, NOTICE) if id in self._table.of_kind(kind)]
         if not kinds:
@@ -252,23 +300,37 @@ class Monitor:
             self._wake_in(POLL_S)
             return []
         time_ms = now.wall_ms
-        if (reported := self._read(NOTICE, id)) is not None:
+        reported = self._read(NOTICE, id)
+        if reported is not None:
             draft = back_notice(id, reported, now.wall_ms)
             if not self._store(draft, now):
                 return []
             time_ms = draft.time_stamp
         return [self._table.tombstone(f"{kind}/{id}", time_ms) for kind in kinds]
 
-    def _stand_in(self, others: Sequence[Machine], contacts: Contacts, now: Now) -> list[RegistryEntry]:
-        """Of the members that could answer for another, only the one with the lowest id does."""
-        mute = [m.id for m in others if m.is_present and m.node != m.value.node]
-        self._stand_in_s = {id: self._stand_in_s.get(id, now.s + STAND_IN_S) for id in mute}
-        if any(m.is_present and m.id not in mute and m.id < self._machines.own_id for m in others):
+    def _answer_for_others(
+        self, others: Sequence[Machine], contacts: Contacts, now: Now
+    ) -> list[RegistryEntry]:
+        """End the absences of members that run, but have not written their entry. Return the tombstones.
+
+        Of the members that could do that, only the one with the lowest id does.
+        """
+        without_entry = [m.id for m in others if m.is_present and m.node != m.value.node]
+        self._answer_for_s = {
+            id: self._answer_for_s.get(id, now.s + ANSWER_FOR_OTHERS_S) for id in without_entry
+        }
+        if any(m.is_present and m.id not in without_entry and m.id < self._machines.own_id for m in others):
             return []
         changes: list[RegistryEntry] = []
-        for id, at_s in self._stand_in_s.items():
+        for id, at_s in self._answer_for_s.items():
             if now.s < at_s:
                 self._wake_in(at_s - now.s)
             else:
-                changes += self._return(id, contacts, now)
+                changes += self._end_absence(id, contacts, now)
         return changes
+
+
+def _distinct(names: dict[str, str]) -> dict[str, str]:
+    """Return the names by member id. A name that several have gets four digits of each id."""
+    uses = Counter(names.values())
+    return {id: f"{name[:64]}-{id[:4]}" if uses[name] > 1 else name for id, name in names.items()}

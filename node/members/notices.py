@@ -43,9 +43,11 @@ def down_notice(member_id: str, absence: Absence) -> Draft:
 
 
 def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:
-    """Its id does not depend on `wall_ms`, so that an absence is answered only once."""
+    """Return the notice that a member is back. Its id does not depend on `wall_ms`, so it comes once."""
     time_stamp = max(wall_ms, absence.due_at + 1)
-    span = "more than " * absence.unseen + rough_duration_text(time_stamp - absence.since)
+    span = rough_duration_text(time_stamp - absence.since)
+    if absence.unseen:
+        span = f"more than {span}"
     text = f"{absence.name} is back after {span}"
     return _draft(member_id, absence, absence.due_at + 1, text, {"tags": RECOVERED_TAG}, time_stamp)
 

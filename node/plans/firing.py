@@ -16,7 +16,7 @@ DIFFERENCE_S_MAX = 5.0
 
 # The longest wait for steady links and finished comparisons. Links that break again and again, or a transfer
 # that does not end, delay an alarm but do not silence it.
-HELD_S_MAX = 300.0
+WAITING_S_MAX = 300.0
 
 
 def horizon_ms(contacts: Contacts, now: Now) -> int:
@@ -24,21 +24,22 @@ def horizon_ms(contacts: Contacts, now: Now) -> int:
     return min([now.wall_ms, *(peer.clock_ms - _margin_ms(contacts) for peer in contacts.peers)])
 
 
-def is_informed(contacts: Contacts, now: Now, held_s: float) -> bool:
-    """Whether this node would have heard of a renewal by now, or has waited as long as it may.
+def is_informed(contacts: Contacts, now: Now, waiting_since_s: float) -> bool:
+    """Return whether this node would have heard of a renewal by now, or has waited as long as it may.
 
-    `held_s` is the monotonic time since which a plan has been due without any firing.
+    `waiting_since_s` is the monotonic time since which a plan has been due, and none has fired.
     """
     if not is_awake(contacts, now):
         return False
-    return now.s >= held_s + HELD_S_MAX or (
-        links_are_steady(contacts, now)
-        and all(is_compared(peer, contacts, now) and agrees(peer, now, held_s) for peer in contacts.peers)
-    )
+    if now.s >= waiting_since_s + WAITING_S_MAX:
+        return True
+    if not links_are_steady(contacts, now):
+        return False
+    return all(is_compared(p, contacts, now) and agrees(p, now, waiting_since_s) for p in contacts.peers)
 
 
 def is_awake(contacts: Contacts, now: Now) -> bool:
-    """Whether the node has caught up after its start or last pause.
+    """Return whether the node has caught up after its start or last pause.
 
     It first looks for peers, and hears every node that it knows of. After `WAKING_S` it stops waiting for
     those that stay silent.
@@ -56,7 +57,7 @@ def links_are_steady(contacts: Contacts, now: Now) -> bool:
 
 
 def is_compared(peer: Contact, contacts: Contacts, now: Now) -> bool:
-    """Whether this node has fetched the records that it lacked when the link came up or the node woke.
+    """Return whether this node has fetched the records that it lacked when the link came up or it woke.
 
     A new link needs a finished comparison. On a link older than `WAKING_S`, the periodic anti-entropy has had
     its turn, so it is enough that no comparison is running.
@@ -65,17 +66,17 @@ def is_compared(peer: Contact, contacts: Contacts, now: Now) -> bool:
     return not peer.comparing and (is_old or peer.compared_s > contacts.awake_s)
 
 
-def agrees(peer: Contact, now: Now, held_s: float) -> bool:
-    """Whether the peer seems to hold no renewal that this node lacks.
+def agrees(peer: Contact, now: Now, waiting_since_s: float) -> bool:
+    """Return whether the peer seems to hold no renewal that this node lacks.
 
     A pong alone does not show that, because it overtakes queued records. But its fingerprint then differs
     from this node's, and the node waits for a comparison, or for `DIFFERENCE_S_MAX`.
     """
-    return peer.in_sync or peer.compared_s >= held_s or now.s >= held_s + DIFFERENCE_S_MAX
+    return peer.in_sync or peer.compared_s >= waiting_since_s or now.s >= waiting_since_s + DIFFERENCE_S_MAX
 
 
 def needs_ping(peer: Contact, contacts: Contacts, now: Now, due_at: int | None) -> bool:
-    """Whether the peer has yet to answer after a start or pause, or to show that the plan is due."""
+    """Return whether the peer has yet to answer after a start or pause, or to show that the plan is due."""
     if not peer.answered and now.s < contacts.awake_s + WAKING_S:
         return True
     # A peer whose clock is behind is asked only when its answer can help.
@@ -84,7 +85,7 @@ def needs_ping(peer: Contact, contacts: Contacts, now: Now, due_at: int | None) 
     )
 
 
-def probe(contacts: Contacts, now: Now, due_at: int | None, held_s: float) -> Probe | None:
+def probe(contacts: Contacts, now: Now, due_at: int | None, waiting_since_s: float) -> Probe | None:
     """Return what to ask the peers. `due_at` is that of the first plan, if it is due."""
     ping = [peer.node_id for peer in contacts.peers if needs_ping(peer, contacts, now, due_at)]
     compare = [
@@ -92,7 +93,7 @@ def probe(contacts: Contacts, now: Now, due_at: int | None, held_s: float) -> Pr
         for peer in contacts.peers
         if due_at is not None
         and not peer.comparing
-        and not (is_compared(peer, contacts, now) and agrees(peer, now, held_s))
+        and not (is_compared(peer, contacts, now) and agrees(peer, now, waiting_since_s))
     ]
     return Probe(ping, compare) if ping or compare else None
 

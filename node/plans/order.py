@@ -8,7 +8,7 @@ from validator.series import ending_of, is_member, is_planned
 
 
 def outranks(new: Plan, old: Plan) -> bool:
-    """Whether `new` takes the place of `old`, of the same name. The order is total, so all nodes agree.
+    """Return whether `new` takes the place of `old`, of the same name. The order is total.
 
     The later `planned` wins. At equal times an empty plan wins, because it is what became of the other one
     when that was sent or retracted. The due time and the text only break the remaining ties.
@@ -19,7 +19,7 @@ def outranks(new: Plan, old: Plan) -> bool:
 
 
 def replaces_plans(record: Record) -> bool:
-    """Whether this record ends the older plans of its name.
+    """Return whether this record ends the older plans of its name.
 
     A new value in the series does, and so do a delete and the message of a plan. A clear only dismisses a
     notification, so an alarm stays set. A plain record whose id is the name leaves the plan alone too.
@@ -55,7 +55,7 @@ def sent(plan: Plan) -> Plan:
 
 
 def disproves(newer: Plan, planned: int, due_at: int) -> bool:
-    """Whether `newer` proves that the plan from `planned` was replaced before `due_at`.
+    """Return whether `newer` proves that the plan from `planned` was replaced before `due_at`.
 
     If that plan is older than the run that `newer` sums up, the post at `since` followed it. If it lies
     within the run, another post followed within `gap`. In both cases, so did `newer` itself.

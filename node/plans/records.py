@@ -37,7 +37,9 @@ class PlanRecord(NamedTuple):
 
 @dataclass(slots=True)
 class _Name:
-    cancelled_ms: int = -1
+    """The records of the plans of one name."""
+
+    cancelled_ms: int = -1  # the rank of its last cancel
     kept: dict[str, PlanRecord] = field(default_factory=dict[str, PlanRecord])  # by id, in order of arrival
     renewed: bytearray = field(default_factory=bytearray)  # of `_PACKED`, in order of arrival
     last_report: tuple[PlanRecord, int] | None = None  # the first record of the newest, and its due time
@@ -47,6 +49,11 @@ class _Name:
         return [PlanRecord(PLAN_PREFIX + id.decode(), at, at, "", forget_ms) for id, at, forget_ms in rows]
 
 
+class _Kept(NamedTuple):
+    entry: _Name
+    record: PlanRecord
+
+
 class PlanRecords:
     """An index of the plans' records by name. It has no texts, and may list records that the store lacks."""
 
@@ -54,7 +61,7 @@ class PlanRecords:
         self.to_erase = deque[PlanRecord]()
         self._ttl_ms = ttl_ms
         self._names: dict[str, _Name] = {}
-        self._by_message: dict[str, tuple[_Name, PlanRecord]] = {}  # the one that is forgotten last
+        self._by_message: dict[str, _Kept] = {}  # the one that is forgotten last
 
     def ids(self, name: str) -> list[str]:
         """Return the ids of the kept records of all plans of a name."""
@@ -62,11 +69,9 @@ class PlanRecords:
         return [*(each.id for each in entry.unpacked()), *entry.kept]
 
     def add(self, record: Record, plan: Plan, wall_ms: int, *, is_leftover: bool) -> None:
+        """Keep a record that holds this plan. Queue it for erasure if it is a leftover, or is cancelled."""
         entry = self._entry(plan.name)
-        while (oldest := next(iter(entry.kept.values()), None)) and oldest.forget_ms <= wall_ms:
-            self._forget(entry, oldest)
-        while entry.renewed and _PACKED.unpack_from(entry.renewed)[2] <= wall_ms:
-            del entry.renewed[: _PACKED.size]
+        self._forget_expired(entry, wall_ms)
         if record.id in entry.kept:
             return
         forget_ms = max(record.ends_at(self._ttl_ms), wall_ms) + LINGER_MS
@@ -75,12 +80,27 @@ class PlanRecords:
             self.to_erase.append(held)
             return
         entry.kept[record.id] = held
-        if (last := self._by_message.get(plan.id)) is None or last[1].forget_ms <= forget_ms:
-            self._by_message[plan.id] = entry, held
-        if plan.expects and len(record.id.encode()) == len(PLAN_PREFIX) + 24:
+        last = self._by_message.get(plan.id)
+        if last is None or last.record.forget_ms <= forget_ms:
+            self._by_message[plan.id] = _Kept(entry, held)
+        is_first_record = len(record.id.encode()) == len(PLAN_PREFIX) + 24  # The id of a copy has a suffix.
+        if plan.expects and is_first_record:
             self._renew(entry, held, plan.due_at)
 
+    def _forget_expired(self, entry: _Name, wall_ms: int) -> None:
+        while entry.kept:
+            oldest = next(iter(entry.kept.values()))
+            if oldest.forget_ms > wall_ms:
+                break
+            self._forget(entry, oldest)
+        while entry.renewed:
+            _, _, forget_ms = _PACKED.unpack_from(entry.renewed)
+            if forget_ms > wall_ms:
+                break
+            del entry.renewed[: _PACKED.size]
+
     def _renew(self, entry: _Name, held: PlanRecord, due_at: int) -> None:
+        """Note the first record of a report, and pack that of the report before if this one is in time."""
         last, last_due_at = entry.last_report or (held, 0)
         if last.planned < held.planned < last_due_at and last.id in entry.kept:
             self._forget(entry, last)
@@ -101,11 +121,14 @@ class PlanRecords:
 
     def retract(self, message_id: str) -> None:
         """Queue for erasure the records of the plans whose message has this id."""
-        if found := self._by_message.get(message_id):
-            self._queue(found[0], [each for each in found[0].kept.values() if each.message_id == message_id])
+        found = self._by_message.get(message_id)
+        if found is not None:
+            kept = found.entry.kept.values()
+            self._queue(found.entry, [each for each in kept if each.message_id == message_id])
 
     def drop(self, name: str) -> None:
-        if entry := self._names.pop(name, None):
+        entry = self._names.pop(name, None)
+        if entry is not None:
             for held in list(entry.kept.values()):
                 self._forget(entry, held)
 
@@ -119,5 +142,6 @@ class PlanRecords:
 
     def _forget(self, entry: _Name, held: PlanRecord) -> None:
         del entry.kept[held.id]
-        if (last := self._by_message.get(held.message_id)) and last[1] is held:
+        last = self._by_message.get(held.message_id)
+        if last is not None and last.record is held:
             del self._by_message[held.message_id]

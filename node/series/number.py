@@ -23,11 +23,16 @@ _FORMS: Final = (
 
 def number_in(raw: str) -> tuple[float, str] | None:
     """Return the number and its unit, which may be empty; None if the text is anything else."""
-    if text := _TEXT.fullmatch(raw):
-        sign, digits, exponent, unit = text.groups("")
-        for form in _FORMS:
-            if parts := form.fullmatch(digits):
-                whole = "".join(filter(str.isdigit, parts[1]))
-                value = float(f"{whole}.{parts[2] or 0}{exponent}")
-                return value if sign in ("", "+") else -value, unit
+    text = _TEXT.fullmatch(raw)
+    if text is None:
+        return None
+    sign, digits, exponent, unit = text.groups("")
+    for form in _FORMS:
+        parts = form.fullmatch(digits)
+        if parts is not None:
+            whole = "".join(filter(str.isdigit, parts[1]))
+            value = float(f"{whole}.{parts[2] or 0}{exponent}")
+            if sign not in ("", "+"):
+                value = -value
+            return value, unit
     return None

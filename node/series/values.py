@@ -65,7 +65,8 @@ class Values:
 
     def last_value(self, name: str) -> Record | None:
         """Return the value with the highest rank, even if `ends: delete` came after it."""
-        last, plain = self._last(self._values, name), self.plain(name)
+        last = self._last(self._values, name)
+        plain = self.plain(name)
         if last is None or plain is None:
             return last or plain
         return max(last, plain, key=rank_of)
@@ -92,7 +93,8 @@ class Values:
 
     def history(self, name: str, before: Rank | None = None, count_max: int | None = None) -> list[Record]:
         """Return the values that rank below `before`, newest first, also those before a delete."""
-        values, plain = self._values.get(name, []), self.plain(name)
+        values = self._values.get(name, [])
+        plain = self.plain(name)
         end = len(values) if before is None else bisect_left(values, before, key=rank_of)
         found: Iterator[Record] = filter(self._lives, map(values.__getitem__, reversed(range(end))))
         if plain and (before is None or rank_of(plain) < before):
