@@ -40,7 +40,7 @@ class BadIndex(ValueError):
 
 
 class IndexedFile(msgspec.Struct, frozen=True, gc=False):
-    """`id` is that of the version that was sent."""
+    """A file of a folder. `id` is that of the version that was sent."""
 
     path: str
     id: Annotated[str, Meta(min_length=1, max_length=ID_BYTES_MAX)]
@@ -51,7 +51,7 @@ class IndexedFile(msgspec.Struct, frozen=True, gc=False):
 
 
 class IndexedFolder(msgspec.Struct, frozen=True, gc=False):
-    """The empty path is the folder itself."""
+    """A folder inside a folder. The empty path is the folder itself."""
 
     path: str
     mode: Mode | None = None
@@ -107,21 +107,21 @@ class FolderView(msgspec.Struct):
 
 
 def parse_view(data: bytes, prefix: str) -> FolderView:
-    """Raises BadIndex."""
+    """Decode and check a node's view of a folder. Raises BadIndex."""
     view = decode_limited(data, FolderView)
     check_entries(view.files, view.folders, prefix)
     return view
 
 
 def parse_index(data: bytes, prefix: str) -> FolderIndex:
-    """Raises BadIndex."""
+    """Decode and check a client's index. Raises BadIndex."""
     index = decode_limited(data, FolderIndex)
     check_index(index, prefix)
     return index
 
 
 def decode_limited(data: bytes, type: type[_T]) -> _T:
-    """Raises BadIndex. Counting the commas first spares building millions of objects."""
+    """Decode JSON within the limits. Counting commas spares millions of objects. Raises BadIndex."""
     if len(data) > INDEX_BYTES_MAX or data.count(b",") > 10 * INDEX_ENTRIES_MAX - 10:
         raise BadIndex(_TOO_MANY)
     try:
@@ -131,7 +131,7 @@ def decode_limited(data: bytes, type: type[_T]) -> _T:
 
 
 def check_index(index: FolderIndex, prefix: str) -> None:
-    """Raises BadIndex."""
+    """Raise BadIndex if the index breaks a rule."""
     if not prefix.endswith("/"):
         raise BadIndex(f"its prefix {prefix[:80]!r} does not end with a slash")
     check_entries(index.files, index.folders, prefix)
@@ -143,7 +143,7 @@ def check_index(index: FolderIndex, prefix: str) -> None:
 
 
 def check_entries(files: list[IndexedFile], folders: list[IndexedFolder], prefix: str) -> None:
-    """Raises BadIndex."""
+    """Raise BadIndex if a path or an id leads out of the folder, or if there are too many."""
     check_paths([file.path for file in files])
     check_paths([folder.path for folder in folders if folder.path])
     for file in files:
@@ -152,7 +152,7 @@ def check_entries(files: list[IndexedFile], folders: list[IndexedFolder], prefix
 
 
 def check_paths(paths: Iterable[str]) -> None:
-    """Raises BadIndex."""
+    """Raise BadIndex if a path leads out of the folder, or if there are too many."""
     for count, path in enumerate(paths):
         if count == INDEX_ENTRIES_MAX:
             raise BadIndex(_TOO_MANY)

@@ -39,13 +39,16 @@ def add_batch_download(routes: Blueprint, node: Node) -> None:
         ids = list(filter(None, request.args.get("ids", "").split("\n")))
         if len(ids) > BATCH_FILES_MAX:
             raise Problem("too-large", f"a batch may have at most {BATCH_FILES_MAX} files; ask for fewer")
-        contents, room = dict[int, bytes](), CHUNK_BYTES
+        contents = dict[int, bytes]()
+        room = CHUNK_BYTES
         for number, id in enumerate(ids):
-            if (file := _whole(node, id)) and file.manifest.size <= room:
+            file = _whole(node, id)
+            if file and file.manifest.size <= room:
                 contents[number] = file.manifest.content
                 room -= file.manifest.size
         read = await node.files.copies.read_small(list(contents.values())) if contents else []
-        found, parts = dict(zip(contents, read, strict=True)), list[bytes]()
+        found = dict(zip(contents, read, strict=True))
+        parts = list[bytes]()
         for number, id in enumerate(ids):
             data = found.get(number)
             is_sent = data is not None and node.get(id) is not None  # it may be retracted by now
@@ -54,7 +57,7 @@ def add_batch_download(routes: Blueprint, node: Node) -> None:
 
 
 def _whole(node: Node, id: str) -> File | None:
-    """Return None alike for a file that is absent, incomplete here, or not the client's to read."""
+    """Return a file, or None alike if it is absent, incomplete here, or not the client's to read."""
     with suppress(Problem, FileError):
         file = visible_file(node, id)
         node.files.content(file)

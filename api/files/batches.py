@@ -70,9 +70,12 @@ def add_batches(routes: Blueprint, receiver: Receiver) -> None:
 
 
 async def _read_all(read: Read) -> bytes:
-    most, pieces, size = BATCH_BYTES_MAX + BATCH_LINES_BYTES_MAX, list[bytes](), 0
+    most = BATCH_BYTES_MAX + BATCH_LINES_BYTES_MAX
+    pieces = list[bytes]()
+    size = 0
     while max(size, request.content_length or 0) <= most:
-        if not (piece := await read()):
+        piece = await read()
+        if not piece:
             return b"".join(pieces)
         pieces.append(piece)
         size += len(piece)
@@ -81,9 +84,12 @@ async def _read_all(read: Read) -> bytes:
 
 def parse_batch(body: bytes) -> list[tuple[BatchFile, bytes | None]]:
     """Return each line with the bytes that follow it. Raises Problem if the body is malformed."""
-    files, at, sent = list[tuple[BatchFile, bytes | None]](), 0, 0
+    files = list[tuple[BatchFile, bytes | None]]()
+    at = 0
+    sent = 0
     while at < len(body):
-        which, end = f"file {len(files) + 1} of the batch", body.find(b"\n", at) + 1 or len(body)
+        which = f"file {len(files) + 1} of the batch"
+        end = body.find(b"\n", at) + 1 or len(body)
         if len(files) == BATCH_FILES_MAX or end - sent > BATCH_LINES_BYTES_MAX:
             most = f"{BATCH_FILES_MAX} files, and {BATCH_LINES_BYTES_MAX} bytes of JSON"
             raise Problem("too-large", f"a batch may have at most {most}; send several")
@@ -94,7 +100,8 @@ def parse_batch(body: bytes) -> list[tuple[BatchFile, bytes | None]]:
         if line.size < 0 or not _SHA256.fullmatch(line.sha256):
             raise Problem("bad-request", f"{which} needs its size, and its sha256 in lower-case hex")
         size = 0 if line.held else line.size
-        at, sent = end + size, sent + size
+        at = end + size
+        sent = sent + size
         if size > CHUNK_BYTES or sent > BATCH_BYTES_MAX:
             most = f"{CHUNK_BYTES} bytes for a file, and {BATCH_BYTES_MAX} for all"
             raise Problem("too-large", f"{which} is too large: the limit is {most}; upload it to /v1/files")
@@ -107,7 +114,7 @@ def parse_batch(body: bytes) -> list[tuple[BatchFile, bytes | None]]:
 
 
 def _posted(line: BatchFile) -> PostedFile:
-    """Raises Problem."""
+    """Return what a line asks to store. Raises Problem."""
     if line.mtime_ms is not None and abs(line.mtime_ms) > MTIME_MS_MAX:
         raise Problem("bad-request", f"mtime_ms must lie between -{MTIME_MS_MAX} and {MTIME_MS_MAX}")
     if line.mode is not None and line.mode < 0:
@@ -134,10 +141,12 @@ async def _store(
     receiver: Receiver, sent: list[tuple[BatchFile, bytes | None]]
 ) -> tuple[list[BatchRow], dict[int, File]]:
     """Return the rows, and the stored files by the number of their row, once all are durable."""
-    node, access = receiver.node, Exchange.of(request.scope).state.access
+    node = receiver.node
+    access = Exchange.of(request.scope).state.access
     # The server has counted the request as one record.
     access.charge_records(client_address(request.scope), len(sent) - 1, trio.current_time())
-    rows, items = dict[int, BatchRow](), dict[int, Item]()
+    rows = dict[int, BatchRow]()
+    items = dict[int, Item]()
     for number, (line, data) in enumerate(sent):
         try:
             items[number] = Item(receiver.permitted(_posted(line)), line.size, data)
@@ -154,7 +163,8 @@ async def _store(
     dropped = await receiver.dropped.among(
         [name_of(each.record) for each in results if each.record and each.result is PostResult.EXISTS]
     )
-    files, grant = dict[int, File](), current_grant()
+    files = dict[int, File]()
+    grant = current_grant()
     for number, item in items.items():
         try:
             if isinstance(item.result, FileError):
@@ -182,7 +192,10 @@ def _refusal(id: str, problem: Problem) -> BatchRow:
 
 
 async def _spread(receiver: Receiver, rows: list[BatchRow], files: dict[int, File], wait: Wait) -> BatchView:
-    """A node that has the bytes under another name may lack the record, so both are counted."""
+    """Wait for other nodes, and add their count to the rows.
+
+    A node that has the bytes under another name may lack the record, so both are counted.
+    """
     keys = {number: (file.manifest.content, file.record.digest) for number, file in files.items()}
     asked = list(dict.fromkeys(key for pair in keys.values() for key in pair))
     reaches = await receiver.wait_for_all(list(files.values()), asked, wait)

@@ -79,7 +79,10 @@ def make_blueprint(receiver: Receiver) -> Blueprint:
             raise Problem("not-found", "nodes with --validator ed25519 cannot sign an index, and keep none")
         await _require_indexes(node)
         file = await indexes.put(prefix, index, request.args.get("ttl"))
-        reach, is_enough = (None, True) if wait is None else await receiver.wait_for_nodes(file, wait)
+        reach = None
+        is_enough = True
+        if wait is not None:
+            reach, is_enough = await receiver.wait_for_nodes(file, wait)
         # The index may end with files that the client cannot read.
         expires_at = node.ends_at(file.record) if current_grant().may_read(prefix) else 0
         return _answer(IndexReceipt(expires_at, reach), is_enough)
@@ -215,7 +218,8 @@ class _Indexes:
             accepted(node, node.admission.retract(file.record.id, None, node.wall_ms(), own=True))[0]
             for file in files
         ]
-        if tombstones and (error := await node.wait_until_safe(tombstones)):
+        error = await node.wait_until_safe(tombstones) if tombstones else ""
+        if error:
             raise Problem("not-durable", f"{error}; an old index is gone from memory, but not from the disk")
         return tombstones
 

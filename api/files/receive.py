@@ -114,7 +114,7 @@ class FormFiles:
         if self._count == 1:
             return fields
         for name in late:
-            advice = "put it before the files" + ", or use ?ttl=" * (name == "ttl")
+            advice = "put it before the files, or use ?ttl=" if name == "ttl" else "put it before the files"
             ignore(name, Problem("bad-request", f"the field {name} comes too late; {advice}"))
         return before
 
@@ -383,7 +383,8 @@ def posted_file(id: str | None, name: str, type: str, fields: Mapping[str, str] 
     check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
     check_utf8(request.query_string, "bad-request", "query")
     form = dict(fields)
-    if (encode := form.pop("encode", "yes")) not in ("yes", "no"):
+    encode = form.pop("encode", "yes")
+    if encode not in ("yes", "no"):
         ignore("encode", _bad_encode(encode))
         encode = "yes"
     encode = request.args.get("encode", encode)
@@ -425,7 +426,8 @@ def described(path: str, declared: str, signature: str | None) -> tuple[str, str
 
 def _mode_and_time() -> tuple[int | None, int | None]:
     """Invalid values are no error: programs may already send parameters of these names."""
-    mode, mtime = request.args.get("mode"), request.args.get("mtime_ms")
+    mode = request.args.get("mode")
+    mtime = request.args.get("mtime_ms")
     if mode is not None and not re.fullmatch("[0-7]{3,4}", mode):
         ignore("mode", Problem("bad-request", f"mode={mode[:40]!r} is not valid; write it in octal, as 600"))
         mode = None
@@ -436,7 +438,7 @@ def _mode_and_time() -> tuple[int | None, int | None]:
 
 
 def _manifest_with(fields: Mapping[str, str]) -> PostedRecord:
-    """The signature is left out, because it is for a text that is not known yet."""
+    """Return a stand-in for a file's record. It has no signature, because its text is not known yet."""
     attributes = {name: text for name, text in fields.items() if name != "signature"}
     return PostedFile("", "", None, None, attributes, attributes.pop("ttl", None)).record("{}")
 

@@ -150,7 +150,8 @@ class _Tus:
         node.tokens.on_revoked(lambda _: node.uploads.sweep())
 
     def _is_orphan(self, upload: Upload) -> bool:
-        tokens, creator = self._receiver.node.tokens, upload.details.get("creator", "")
+        tokens = self._receiver.node.tokens
+        creator = upload.details.get("creator", "")
         if not creator or not tokens.is_ready:
             return False
         if creator == "anonymous":

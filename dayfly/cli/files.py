@@ -152,7 +152,10 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
 def _tell_stop(failures: list[str], path: Path, rest: tuple[Path, ...]) -> None:
     for sentence in failures:
         tell(sentence)
-    tell(f"stopped at {_shown(path)}" + f"; not sent: {', '.join(map(_shown, rest))}" * bool(rest))
+    stop = f"stopped at {_shown(path)}"
+    if rest:
+        stop += f"; not sent: {', '.join(map(_shown, rest))}"
+    tell(stop)
 
 
 def _check_usage(paths: tuple[Path, ...], options: dict[str, Any]) -> None:
@@ -174,7 +177,8 @@ def _check_usage(paths: tuple[Path, ...], options: dict[str, Any]) -> None:
 
         name = os.path.basename(os.path.abspath(path))
         name = f"{name}/" if _is_folder(path) else sent_name(name).lstrip(".")
-        if not (other := taken.setdefault(name, path)).samefile(path):
+        other = taken.setdefault(name, path)
+        if not other.samefile(path):
             end(f"{other} and {path} would both be {name}; send one with --name or --prefix", EXIT_USAGE)
 
 
@@ -191,26 +195,32 @@ def _send_folder(
 ) -> tuple[list[FileView], list[str], list[str]]:
     """Return the files that the node holds, and sentences on what is left out and on too few nodes."""
     from dayfly.cli.folders.reports import print_sent, warn_if_inbox  # slow imports
-    from dayfly.cli.folders.sending import FolderSender
+    from dayfly.cli.folders.sending import FolderSender, SendOptions
 
+    given = SendOptions(**{name: value for name, value in options.items() if name != "id"})
     warn_if_inbox(path)
-    with _bars(options["name"] or _shown(path)) as draw:
-        outcome = FolderSender(client, path, options, _resume_dir()).send(draw)
+    with _bars(given.name or _shown(path)) as draw:
+        outcome = FolderSender(client, path, given, _resume_dir()).send(draw)
     print_sent(outcome, as_json)
     if outcome.stop is not None:
         raise outcome.stop
-    left_out = [f"{_shown(path)} is not complete on the nodes: {len(outcome.problems):,} left out"]
-    files, wait = [file for _, (_, file) in sorted(outcome.files.items())], options["wait"]
-    short = _shortfalls(files, wait)
-    if not short and (reach := outcome.index_reach) and reach.ok < (reach.of if wait == "all" else wait):
+    left_out = list[str]()
+    if outcome.problems:
+        left_out.append(f"{_shown(path)} is not complete on the nodes: {len(outcome.problems):,} left out")
+    files = [file for _, (_, file) in sorted(outcome.files.items())]
+    short = _shortfalls(files, given.wait)
+    reach = outcome.index_reach
+    if not short and reach and reach.ok < (reach.of if given.wait == "all" else given.wait):
         short = [f"only {reach.ok} of {reach.of} nodes have the index of {outcome.prefix}"]
-    return files, left_out * bool(outcome.problems), short
+    return files, left_out, short
 
 
 def _shortfalls(files: list[FileView], wait: Literal["all"] | int) -> list[str]:
-    """Say it for the first file, and count the others."""
+    """Say why the first file is on too few nodes, and count the others."""
     short = [why for file in files if (why := _shortfall(file, wait))]
-    return short[:1] + [f"{len(short):,} of {len(files):,} files are on too few nodes"] * (len(short) > 1)
+    if len(short) > 1:
+        return [short[0], f"{len(short):,} of {len(files):,} files are on too few nodes"]
+    return short
 
 
 def _shown(path: Path) -> str:
@@ -218,7 +228,10 @@ def _shown(path: Path) -> str:
 
 
 def _resume_dir() -> Path | None:
-    """None for a user without a home folder. Older versions of platformdirs then return `~/...`."""
+    """Return the folder for notes of unfinished uploads, or None for a user without a home folder.
+
+    Older versions of platformdirs then return `~/...`.
+    """
     try:
         cache = cache_folder()
     except RuntimeError:
@@ -256,7 +269,8 @@ def _print_sent(file: FileView, as_json: bool) -> None:
         return
     expires = datetime.fromtimestamp(file.expires_at / 1000).strftime("%a %H:%M:%S")
     reached = f"on {file.reach.ok} of {file.reach.of} nodes"
-    reached += ", replaced an earlier version" * bool(file.replaces)
+    if file.replaces:
+        reached += ", replaced an earlier version"
     click.echo(f"{plain(file.id)}  sent, {byte_size(file.size)}, {reached}, expires {expires}\n{plain(url)}")
     if file.video:
         click.echo(f"watch it at {plain(file.nodes[0].http + play_path(file.id))}")
@@ -358,14 +372,15 @@ def get(
 
 
 def _get_folder(client: Client, prefix: str, output: str | None, force: bool, as_json: bool) -> bool:
-    """Return False if there is no such folder."""
+    """Save a folder, or return False if there is none."""
     from dayfly.cli.folders.contents import find_contents  # slow imports
     from dayfly.cli.folders.getting import save_contents
     from dayfly.cli.folders.reports import print_saved
     from validator.folder_index import BadIndex
 
     try:
-        if (contents := find_contents(client, prefix)) is None:
+        contents = find_contents(client, prefix)
+        if contents is None:
             return False
     except BadIndex as error:
         end(f"nothing was saved, because the index of {prefix} is refused: {error}", EXIT_REFUSED)
@@ -426,4 +441,5 @@ def _save(client: Client, id: str, text: str | None, path: Path, force: bool) ->
     except OSError as error:
         end(f"cannot write {path}: {error.strerror or error}", EXIT_REFUSED)
     if sys.stdout.isatty():
-        click.echo(f"{plain(str(path))}  saved, {byte_size(size)}{', SHA-256 checked' * (text is None)}")
+        checked = ", SHA-256 checked" if text is None else ""
+        click.echo(f"{plain(str(path))}  saved, {byte_size(size)}{checked}")

@@ -19,7 +19,7 @@ _NODE_WAIT_S_MAX = 60.0
 def wait_query(
     transfer: FileTransfer, wait: Literal["all"] | int | None, wait_s: float | None
 ) -> dict[str, str]:
-    """With a `wait_s` of 0, the node asks the others to fetch the file, and answers at once."""
+    """Return the query for a wait. With a `wait_s` of 0, the node only asks the others to fetch."""
     if wait is None:
         return {}
     most_s = min(_NODE_WAIT_S_MAX, transfer.timeout_s * 0.8)
@@ -46,7 +46,7 @@ def held_line(id: str, manifest: Manifest, attributes: Mapping[str, str], renew:
 def post_batch(
     transfer: FileTransfer, files: Sequence[tuple[BatchFile, bytes]], query: Mapping[str, str]
 ) -> BatchView:
-    """A node of an earlier release refuses with 404 or 405."""
+    """Post the lines with their bytes. A node of an earlier release refuses with 404 or 405."""
     encode = msgspec.json.Encoder().encode
     body = b"".join(part for line, data in files for part in (encode(line), b"\n", data))
     headers = {"content-type": OCTETS, "content-length": str(len(body))}

@@ -39,7 +39,7 @@ def local_name(name: str) -> str:
 
 
 def part_path(path: Path, sha256: str) -> Path:
-    """With the checksum in its name, the part of one file is never continued with the bytes of another."""
+    """Return the path of a partial download. The checksum in it keeps the bytes of two files apart."""
     stem = path.name
     if len(stem) > 50:  # equal files whose names begin alike may be downloaded at once
         stem = f"{stem[:42]}{zlib.crc32(os.fsencode(stem)):08x}"
@@ -106,7 +106,7 @@ def is_private(mode: int | None) -> bool:
 
 
 def _exact_mode(path: Path, wanted: int | None, sent: int | None) -> int | None:
-    """Return None if the umask decides."""
+    """Return the mode that the saved file gets, or None if the umask decides."""
     try:
         kept = path.stat().st_mode & 0o777
     except OSError:
@@ -119,7 +119,7 @@ def _exact_mode(path: Path, wanted: int | None, sent: int | None) -> int | None:
 
 
 def set_time(path: Path, mtime_ms: int | None) -> None:
-    """A time that the file system cannot hold is no reason to lose the file."""
+    """Set the time of the last change, unless the file system cannot hold it."""
     if mtime_ms is not None:
         with suppress(OSError, OverflowError):
             os.utime(path, ns=(path.stat().st_atime_ns, mtime_ms * 1_000_000))
@@ -137,7 +137,8 @@ def read_small(transfer: FileTransfer, files: Iterable[FileView]) -> dict[str, b
             with transfer.ask("GET", f"/v1/file-batches?ids={ids}") as response:
                 body = io.BytesIO(response.read())
             for file in batch:
-                if (line := body.readline()) != b"-\n":
+                line = body.readline()
+                if line != b"-\n":
                     data = body.read(int(line))
                     if hashlib.sha256(data).hexdigest() == file.sha256:
                         found[file.id] = data
@@ -146,14 +147,19 @@ def read_small(transfer: FileTransfer, files: Iterable[FileView]) -> dict[str, b
 
 def small_batches(files: Iterable[FileView]) -> Iterator[list[FileView]]:
     """Yield the small files that fit into each request of `read_small`."""
-    batch, chars, size = list[FileView](), 0, 0
+    batch = list[FileView]()
+    chars = 0
+    size = 0
     for file in (file for file in files if file.size <= CHUNK_BYTES):
         own_chars = len(quote(f"{file.id}\n"))
         if chars + own_chars > _IDS_CHARS_MAX or size + file.size > CHUNK_BYTES:
             yield batch
-            batch, chars, size = [], 0, 0
+            batch = []
+            chars = 0
+            size = 0
         batch.append(file)
-        chars, size = chars + own_chars, size + file.size
+        chars = chars + own_chars
+        size = size + file.size
     if batch:
         yield batch
 

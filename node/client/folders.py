@@ -49,7 +49,7 @@ def put_index(
 
 
 def read_folder(client: Client, prefix: str) -> FolderView:
-    """The view is empty if the node keeps no indexes. Raises BadIndex."""
+    """Return the view of a folder, which is empty if the node keeps no indexes. Raises BadIndex."""
     transfer = FileTransfer(client.addresses, RESPONSE_TIMEOUT_S, None)
 
     def attempt() -> FolderView:

@@ -81,7 +81,8 @@ def read_file(
 
     Unless `signed`, the manifest lacks the pages. They double the hashing, and only a signature needs them.
     """
-    hasher, type = FileHasher(paged=signed), checked_type(name, type)
+    hasher = FileHasher(paged=signed)
+    type = checked_type(name, type)
     with ExitStack() as stack:
         stream = stack.enter_context(open(source, "rb")) if isinstance(source, str | Path) else source
         kept, start, size = stream, 0, None
@@ -102,9 +103,10 @@ def read_file(
 
 
 def _mode_and_time_of(stream: IO[bytes]) -> tuple[int | None, int | None]:
-    """A pipe has neither, and nor has a temporary file without a name."""
+    """Return the mode and time of a stream. A pipe has neither, and nor has a file without a name."""
     with suppress(OSError, AttributeError):  # a stream without a descriptor
-        if stat.S_ISREG((status := os.fstat(stream.fileno())).st_mode) and status.st_nlink:
+        status = os.fstat(stream.fileno())
+        if stat.S_ISREG(status.st_mode) and status.st_nlink:
             return mode_and_time(status)
     return None, None
 

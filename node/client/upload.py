@@ -39,7 +39,8 @@ from validator.manifest import FILE_TYPE, Manifest, parse_manifest
 from validator.series import member, name_in
 
 # A wait polls often at first, because a small file spreads within milliseconds.
-_POLL_S_MIN, _POLL_S_MAX = 0.02, 0.1
+_POLL_S_MIN = 0.02
+_POLL_S_MAX = 0.1
 # At most this many unfinished uploads are remembered on disk. The oldest are forgotten first.
 _LOCATIONS_MAX = 100
 
@@ -129,7 +130,8 @@ class FileMetadata:
 
     def headers(self, manifest: Manifest) -> dict[str, str]:
         given = {name: text for name, text in self.attributes.items() if name != "type"}
-        if signature := self.signature(manifest):
+        signature = self.signature(manifest)
+        if signature:
             given["signature"] = signature
         digest = base64.b64encode(bytes.fromhex(manifest.sha256)).decode()
         return {**attribute_headers(given), "repr-digest": f"sha-256=:{digest}:"}
@@ -249,14 +251,15 @@ class FileSender:
             return False
 
     def _post_record(self, wait_s: float) -> BatchRow:
-        metadata, manifest = self.metadata, self.file.manifest
+        metadata = self.metadata
+        manifest = self.file.manifest
         line = held_line(metadata.id, manifest, metadata.attributes)
         line = replace(line, exact=True, signature=metadata.signature(manifest))
         query = wait_query(self.transfer, self.wait if self._needs_others() else None, wait_s)
         return post_batch(self.transfer, [(line, b"")], query).files[0]
 
     def _wait_for_record(self, file: FileView) -> FileView:
-        """Nodes that hold the bytes under another name count as complete, but may still lack the record."""
+        """Wait until the nodes have the record. Those that hold the bytes under another name may lack it."""
         reach = file.reach
         assert reach is not None
         is_enough = reach.ok >= (reach.of if self.wait == "all" else self.wait or 1)
@@ -267,7 +270,8 @@ class FileSender:
         return replace(file, reach=replace(reach, ok=min(reach.ok, row.nodes)))
 
     def _mode_and_time(self) -> dict[str, str]:
-        mode, mtime_ms = self.file.manifest.mode, self.file.manifest.mtime_ms
+        mode = self.file.manifest.mode
+        mtime_ms = self.file.manifest.mtime_ms
         query = {} if mode is None else {"mode": f"{mode:03o}"}
         return query if mtime_ms is None else query | {"mtime_ms": str(mtime_ms)}
 
@@ -288,7 +292,8 @@ class FileSender:
 
         Such a token learns the age of the newest version only from the answer to an upload.
         """
-        began_ms, file = _now_ms(), self._put()
+        began_ms = _now_ms()
+        file = self._put()
         if self.metadata.series_name is None or not is_stale(file, began_ms):
             return file
         self.metadata.renew_unread()
@@ -300,7 +305,8 @@ class FileSender:
         The node chooses the version, waits, and describes the file, also to a token that may not read.
         The answers of tus tell neither the times nor the reach, so this upload cannot resume.
         """
-        manifest, query = self.file.manifest, {"name": self.file.manifest.name} | self._mode_and_time()
+        manifest = self.file.manifest
+        query = {"name": self.file.manifest.name} | self._mode_and_time()
         if self.metadata.node_may_version:
             query["version"] = "1"
         query |= wait_query(self.transfer, self.wait, self.wait_s)
@@ -375,7 +381,8 @@ class FileSender:
     def _may_be_dropped(self) -> bool:
         """Whether the index of a folder may hide the file. Posting it again then brings it back."""
         name = name_in(self.metadata.id, self.metadata.attributes.get("series", ""))
-        if not (folder := name[: name.rfind("/") + 1]):
+        folder = name[: name.rfind("/") + 1]
+        if not folder:
             return False
         try:
             with self.transfer.ask("GET", f"/v1/folders/{quote(folder, safe='')}") as response:
@@ -415,7 +422,8 @@ class FileSender:
 def as_uploaded(file: FileView, transfer: FileTransfer) -> FileView:
     """Complete a node's answer to an upload, which lists no nodes."""
     own = CopyView("", transfer.address.node.rstrip("/"), "complete", file.chunks, 0)
-    if (reach := file.reach) and reach.isolated:  # as in `wait_for_nodes`, "all" is not this one alone
+    reach = file.reach
+    if reach and reach.isolated:  # as in `wait_for_nodes`, "all" is not this one alone
         file = replace(file, nodes_unlisted=1, reach=replace(reach, of=max(reach.of, reach.ok + 1)))
     return replace(file, nodes=[own])
 

@@ -88,6 +88,8 @@ class Announcements:
         submission = await write_index(self._uploads, stored, needed_ms, self._ttl_ms)
         if submission.verdict is not None or submission.record is None:
             _log.warning(_NOT_RENEWED, folder=stored.prefix, reason=submission.result.name.lower())
-        elif (copy := self._files.get(submission.record.id)) is not None:
+            return True
+        copy = self._files.get(submission.record.id)
+        if copy is not None:
             self._files.ask_everywhere(copy)
         return True

@@ -56,7 +56,7 @@ class Item:
 
 
 class Batch:
-    """`submit` stores the records of some files. `forward` is then given each file."""
+    """Stores one batch. `submit` stores the records of some files, and `forward` is then given each."""
 
     def __init__(
         self,
@@ -80,7 +80,8 @@ class Batch:
         """Set the result of each item. The caller must then wait until the records are durable."""
         await self._uploads.opened.wait()
         try:
-            if sent := [item for item in items if item.data is not None]:
+            sent = [item for item in items if item.data is not None]
+            if sent:
                 await self._copies.on_disk(_check_digests, sent)
             await self._find_copies(_open(items))
             await self._write([item for item in _open(sent) if item.copy is None])
@@ -97,7 +98,8 @@ class Batch:
         intact = await self._held.verified(found.values())
         # The first bytes can correct a type, as in an upload.
         for item in items:
-            copy, posted = found.get(item.digest), item.posted
+            copy = found.get(item.digest)
+            posted = item.posted
             if (
                 copy is None
                 or item.data is not None
@@ -105,7 +107,8 @@ class Batch:
             ):
                 continue
             stop = min(item.size, HEAD_BYTES)
-            if (head := await self._copies.read(copy, partial(Blob.read, start=0, stop=stop), 0)) is None:
+            head = await self._copies.read(copy, partial(Blob.read, start=0, stop=stop), 0)
+            if head is None:
                 intact.discard(copy)
             self._heads[item.digest] = head or b""
         for item in items:
@@ -141,8 +144,9 @@ class Batch:
             item.result = self._uploads.check(item.posted, item.size)
             if item.result is None and item.digest not in reserved:
                 try:
+                    reservation = Reservation()
                     with disk_errors():
-                        self._copies.grant(reservation := Reservation(), item.size)
+                        self._copies.grant(reservation, item.size)
                     reserved[item.digest] = reservation
                 except FileError as error:
                     item.result = error
@@ -166,10 +170,11 @@ class Batch:
             items = items[len(group) :]
 
     async def _post(self, group: Sequence[Item]) -> None:
-        """No other task runs between the post of a record and the adoption of its bytes."""
+        """Post the records and adopt their bytes. No other task runs between these two steps."""
         # The files that had the bytes may have been retracted since they were found.
         usable = set(filter(self._held.is_usable, {item.copy for item in group if item.copy}))
-        records, renewed = dict[Item, PostedRecord](), list[tuple[Item, File]]()
+        records = dict[Item, PostedRecord]()
+        renewed = list[tuple[Item, File]]()
         for item in group:
             try:
                 records[item] = self._record(item, item.copy if item.copy in usable else None)
@@ -179,7 +184,8 @@ class Batch:
             for item, result in zip(records, self._submit(list(records.values())), strict=True):
                 item.result = result
                 record = None if isinstance(result, FileError) or result.verdict else result.record
-                if record is None or (file := self._files.get(record.id)) is None:
+                file = None if record is None else self._files.get(record.id)
+                if file is None:
                     continue
                 if item.digest in self._written and self._files.is_whole(file.manifest.content):
                     renewed.append((item, file))  # this waits for the disk
@@ -189,8 +195,10 @@ class Batch:
             await self._adopt(item, file)
 
     def _record(self, item: Item, copy: Content | None) -> PostedRecord:
-        digest, posted = item.digest, item.posted
-        if copy is None and (adopted := self._adopted.get(digest)) and _is_whole(adopted):
+        digest = item.digest
+        posted = item.posted
+        adopted = self._adopted.get(digest)
+        if copy is None and adopted is not None and _is_whole(adopted):
             copy = adopted
         if copy is None and digest not in self._written:
             raise FileError("not-held", _NOT_HELD) if item.data is None else FileError("busy", COPY_GONE)
@@ -206,7 +214,8 @@ class Batch:
     async def _adopt(self, item: Item, file: File) -> None:
         try:
             content = self._files.content(file)
-            if (folder := self._written.get(item.digest)) is None:
+            folder = self._written.get(item.digest)
+            if folder is None:
                 self._held.keep(content)
             else:
                 with disk_errors():

@@ -94,7 +94,7 @@ class Copies:
         self.damaged_total = 0
         self._swarm = swarm
         self._on_whole = on_whole
-        self._untold: list[bytes] | None = None  # for `on_whole`, inside `together`
+        self._changed_together: list[bytes] | None = None  # for `on_whole`, inside `together`
         self._keep_all = keep_all
         # Evictable copies with their `used_s`, the newest first. One scan serves many evictions.
         self._spare: list[tuple[float, Content]] = []
@@ -108,19 +108,20 @@ class Copies:
     @contextmanager
     def together(self) -> Generator[None]:
         """Call `on_whole` once for all changes in the body, which must not await."""
-        self._untold = untold = list[bytes]()
+        changed = list[bytes]()
+        self._changed_together = changed
         try:
             yield
         finally:
-            self._untold = None
-            if untold:
-                self._on_whole(untold)
+            self._changed_together = None
+            if changed:
+                self._on_whole(changed)
 
-    def _tell(self, content: Content) -> None:
-        if self._untold is None:
+    def _report_change(self, content: Content) -> None:
+        if self._changed_together is None:
             self._on_whole((content.availability.content,))
         else:
-            self._untold.append(content.availability.content)
+            self._changed_together.append(content.availability.content)
 
     # --- files come and go ------------------------------------------------------------------------------
 
@@ -148,7 +149,7 @@ class Copies:
                 else:
                     _log.info("deleting a file: its record is gone", path=str(blob.folder), bytes=size)
             self._discard(content)
-            self._tell(content)
+            self._report_change(content)
 
     async def uploaded(self, content: Content, folder: Path) -> None:
         """Adopt the finished upload in `folder` as the local copy. Raises OSError."""
@@ -177,15 +178,20 @@ class Copies:
     async def revive(self, keys: Sequence[bytes]) -> None:
         """Put the kept bytes of files back into use, if their records are loaded."""
         for start in range(0, len(keys), HAND_OFF_BLOBS):
-            while found := [
-                (content, Blob(folder, content.manifest))
-                for key in keys[start : start + HAND_OFF_BLOBS]
-                if (content := self.contents.get(key)) and (folder := self.kept.first(key))
-            ]:
+            while found := self._kept_blobs(keys[start : start + HAND_OFF_BLOBS]):
                 held = await self.on_disk(_each, Blob.recover, [blob for _, blob in found])
                 for (content, blob), bits in zip(found, held, strict=True):
                     if content.ids and self.kept.take(content.availability.content, blob.folder):
                         await self._adopt(content, blob, bits)
+
+    def _kept_blobs(self, keys: Sequence[bytes]) -> list[tuple[Content, Blob]]:
+        found = list[tuple[Content, Blob]]()
+        for key in keys:
+            content = self.contents.get(key)
+            folder = self.kept.first(key)
+            if content is not None and folder is not None:
+                found.append((content, Blob(folder, content.manifest)))
+        return found
 
     async def _adopt(self, content: Content, blob: Blob, bits: int | None) -> None:
         if not content.ids or content.availability.state == COMPLETE:
@@ -229,7 +235,8 @@ class Copies:
         try:
             self.grant(content.reservation, content.manifest.size)
             if content.blob is None:
-                content.blob = content.unwritten = self._new_blob(content)
+                content.blob = self._new_blob(content)
+                content.unwritten = content.blob
         except (NoSpace, OSError) as error:
             self._no_space(content, error)
         else:
@@ -344,13 +351,15 @@ class Copies:
         """Store (content, data) of one-chunk files with one round of syncs, and only then announce them.
         Return False if any does not match its hash.
         """
-        are_right, new, begun = True, list[tuple[Content, Blob, bytes]](), list[tuple[bytes, bytes]]()
+        are_right = True
+        new = list[tuple[Content, Blob, bytes]]()
+        begun = list[tuple[bytes, bytes]]()
         for key, data in files:
-            if (content := self.contents.get(key)) is None or content.blob is None:
+            content = self.contents.get(key)
+            if content is None or content.blob is None:
                 continue
-            if (
-                content.blob is not content.unwritten or content.saving
-            ):  # a damaged copy is mended in its place
+            # A damaged copy is mended in its place.
+            if content.blob is not content.unwritten or content.saving:
                 begun.append((key, data))
             elif len(data) == content.manifest.size and sha256(data).hexdigest() == content.manifest.sha256:
                 new.append((content, content.blob, data))
@@ -376,7 +385,8 @@ class Copies:
         with self.together():
             for content, blob, _ in files:
                 if content.blob is blob:
-                    content.unwritten, content.error = None, ""
+                    content.unwritten = None
+                    content.error = ""
                     self._hold(content, COMPLETE, EVERY_CHUNK)
                 else:
                     self.delete(blob.remove)
@@ -389,7 +399,8 @@ class Copies:
         if number >= known.availability.chunks + known.availability.pages:
             return False
         if blob is known.saving:  # two peers have answered, and only one thread may write to a folder
-            blob = known.blob = self._new_blob(known)
+            blob = self._new_blob(known)
+            known.blob = blob
         known.unwritten = None
         try:
             is_right = await self.on_disk(blob.write_chunk, number, data)
@@ -447,7 +458,7 @@ class Copies:
 
     def _changed(self, content: Content) -> None:
         self._count(content)
-        self._tell(content)
+        self._report_change(content)
 
     def _count(self, content: Content) -> None:
         if content.blob is not None:

@@ -235,7 +235,8 @@ class Files:
             for availability in availabilities
         )
         totals = self._cluster.data_connections.totals | {"damaged_chunks": self.copies.damaged_total}
-        usage, barriers = (blob_store.bytes, blob_store.bytes_max), self.replica_map.barriers(availabilities)
+        usage = (blob_store.bytes, blob_store.bytes_max)
+        barriers = self.replica_map.barriers(availabilities)
         uses_disk = self.mode != "off" or self._durability is not None
         shortage = blob_store.shortage() if uses_disk else ""
         return FilesView(self.mode, self._error, states, no_source, *usage, totals, barriers, shortage)
@@ -305,7 +306,9 @@ class Files:
         """Count the blobs of the previous run as kept, and delete its other folders."""
         # Peers may send back the records that a damaged journal has lost.
         is_damaged = self._durability is not None and bool(self._durability.report.damage)
-        until_s = trio.current_time() + CLEAN_AFTER_S * is_damaged
+        until_s = trio.current_time()
+        if is_damaged:
+            until_s += CLEAN_AFTER_S
         sizes = (
             await self.copies.on_disk(lambda: [used_bytes(folder) for _, folder in found]) if found else []
         )

@@ -51,7 +51,8 @@ class StoredIndex(msgspec.Struct, frozen=True):
 
     def without(self, prefix: str) -> "StoredIndex":
         """Return the index without all that is below `prefix`."""
-        index, below = self.index, prefix.removeprefix(self.prefix)
+        index = self.index
+        below = prefix.removeprefix(self.prefix)
         rest = replace(
             index,
             files=[file for file in index.files if not file.path.startswith(below)],

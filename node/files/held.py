@@ -52,7 +52,8 @@ class HeldBytes:
 
     async def verified(self, contents: Collection[Content]) -> set[Content]:
         """Read these copies from the disk, and return the intact ones. The others are fetched again."""
-        copies, intact = self._files.copies, {content for content in contents if content.blob}
+        copies = self._files.copies
+        intact = {content for content in contents if content.blob}
         chunks = [(c, c.blob, number) for c in intact if c.blob for number in range(c.manifest.chunks)]
         for start in range(0, len(chunks), _CHECK_CHUNKS):
             for content, number in await copies.on_disk(_damaged, chunks[start : start + _CHECK_CHUNKS]):

@@ -6,14 +6,14 @@ from node.reach import Reach
 
 
 class IndexReceipt(msgspec.Struct, frozen=True):
-    """`expires_at` is 0 if the client may not read the folder. `reach` comes only with `?wait=`."""
+    """A stored index. `expires_at` is 0 if the client may not read the folder. `reach` needs `?wait=`."""
 
     expires_at: int
     reach: Reach | None = None
 
 
 class RetractedIndexes(msgspec.Struct, frozen=True):
-    """`indexes` counts those that were retracted or rewritten."""
+    """The result of removing a folder. `indexes` counts those that were retracted or rewritten."""
 
     indexes: int
     reach: Reach | None = None

@@ -75,4 +75,6 @@ async def _wait_for_chunk(files: Files, file: File, reader: object, number: int)
 def _why_missing(files: Files, availability: Availability) -> str:
     why = f"{availability.lost} of {availability.chunks} chunks of this file are on no linked node"
     obstacle = files.replica_map.obstacle(availability)
-    return (why if availability.lost else "no other node sends this file") + f"; {obstacle}" * bool(obstacle)
+    if not availability.lost:
+        why = "no other node sends this file"
+    return f"{why}; {obstacle}" if obstacle else why

@@ -37,7 +37,8 @@ async def take_snapshot(lookups: Lookups, indexes: Iterable[StoredIndex]) -> Sna
 
 def _fill(snapshot: Snapshot, lookups: Lookups, stored: StoredIndex) -> Iterator[None]:
     """Add what one index names. Yield after each lookup."""
-    prefix, index = stored.prefix, stored.index
+    prefix = stored.prefix
+    index = stored.index
     announced = (prefix + path for path in index.coming)
     for id in chain((file.id for file in index.files), announced):
         record = lookups.get(id) or lookups.tombstone(id)

@@ -258,7 +258,7 @@ class _Repetition(Upload):
         self._no_room = no_room
 
     def _reserve(self, size: int) -> None:
-        """The bytes are only hashed."""
+        """Reserve nothing, because the bytes are only hashed."""
 
     async def _finish(self, manifest: Manifest) -> None:
         copy = self._held.find(manifest.size, manifest.sha256)

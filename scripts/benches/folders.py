@@ -47,7 +47,8 @@ def write_folder(root: Path, count: int, mib: int) -> Path:
 
 def measure_folder(count: int, mib: int, step: Step) -> Figures:
     with tempfile.TemporaryDirectory(prefix="dayfly-bench-") as folder:
-        home, files = Path(folder), count + bool(mib)
+        home = Path(folder)
+        files = count + 1 if mib else count
         source = write_folder(home / "source", count, mib)
         room = f"{2 * mib + count + 16}MiB"
         step("Syncthing", 0)
@@ -81,7 +82,7 @@ def measure_folder(count: int, mib: int, step: Step) -> Figures:
 
 @contextmanager
 def _scratch(folder: Path) -> Generator[Path]:
-    """A folder for one program, which must not pay for the unwritten data of the one before."""
+    """Provide a folder for one program, which must not pay for the unwritten data of the one before."""
     folder.mkdir()
     os.sync()
     yield folder
@@ -100,7 +101,8 @@ def _measure_send(home: Path, source: Path, first: NodeProcess, second: NodeProc
     send = (*_DAYFLY, "send", source, "--node", first.url, "--wait", "2")
     before_s = cpu_s(first.pid), cpu_s(second.pid)
     sent = _run(*send, home=home)
-    first_s, second_s = cpu_s(first.pid) - before_s[0], cpu_s(second.pid) - before_s[1]
+    first_s = cpu_s(first.pid) - before_s[0]
+    second_s = cpu_s(second.pid) - before_s[1]
     again = _run(*send, home=home)
     first.kill()  # so that `get` proves that the second node has everything
     got = _run(*_DAYFLY, "get", "source/", "-o", home / "copy", "--node", second.url, home=home)
@@ -129,7 +131,8 @@ def _time_inbox(home: Path, source: Path, count: int, first: NodeProcess, second
         assert inbox.stdout is not None
         try:
             inbox.stdout.readline()  # it says that it runs
-            saved, began_s = pool.submit(_saved_at, inbox.stdout, count), time.monotonic()
+            saved = pool.submit(_saved_at, inbox.stdout, count)
+            began_s = time.monotonic()
             _run(*_DAYFLY, "send", source, "--node", first.url, home=home)
             inbox_s = saved.result(TIMEOUT_S) - began_s
         finally:
@@ -142,7 +145,8 @@ def _saved_at(lines: IO[bytes], count: int) -> float:
     for line in lines:
         if not line.startswith(b"{"):
             raise RuntimeError(f"the inbox says: {line.decode()}")
-        if not (count := count - 1):
+        count -= 1
+        if not count:
             return time.monotonic()
     raise RuntimeError("the inbox has ended early")
 
@@ -152,9 +156,11 @@ def _environment(home: Path) -> dict[str, str]:
 
 
 def _run(*command: str | Path, home: Path | None = None) -> _Cost:
-    """The peak is read while the command runs, because `ru_maxrss` would include this process's memory."""
-    environment, peak_mb = _environment(home) if home else None, 0.0
-    before, began_s = os.times(), time.monotonic()
+    """Run a command, and return its cost. `ru_maxrss` would include this process, so the peak is polled."""
+    environment = _environment(home) if home else None
+    peak_mb = 0.0
+    before = os.times()
+    began_s = time.monotonic()
     with (
         subprocess.Popen(command, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL) as process,
         open(os.pidfd_open(process.pid), "rb") as ended,

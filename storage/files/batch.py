@@ -21,7 +21,8 @@ def save_whole(blobs: Sequence[tuple[Path, bytes]]) -> None:
     """
     if not blobs:
         return
-    parent, made = blobs[0][0].parent, list[str]()
+    parent = blobs[0][0].parent
+    made = list[str]()
     try:
         if not parent.is_dir():
             parent.mkdir(0o700, parents=True, exist_ok=True)
@@ -41,7 +42,8 @@ def save_whole(blobs: Sequence[tuple[Path, bytes]]) -> None:
 
 
 def _create(path: str, data: bytes) -> None:
-    fd, done = system.open_file(path, os.O_WRONLY | os.O_CREAT), 0
+    fd = system.open_file(path, os.O_WRONLY | os.O_CREAT)
+    done = 0
     try:
         while done < len(data):
             done += system.pwrite(fd, memoryview(data)[done:], done)

@@ -85,7 +85,8 @@ class Blob:
     def mark_fresh(self) -> None:
         """Note that the data has just been uploaded. It costs a `stat`, so small files are left out."""
         if self._manifest.pages:
-            self._own_version, self._fresh_until_s = _version(self.path), time.monotonic() + FRESH_S
+            self._own_version = _version(self.path)
+            self._fresh_until_s = time.monotonic() + FRESH_S
             self._fresh_bits = (1 << self._manifest.chunks) - 1
 
     def read_for_peer(self, number: int) -> bytes:
@@ -153,7 +154,8 @@ class Blob:
     def _write_fresh(self, number: int, data: bytes) -> None:
         now_s = time.monotonic()
         if now_s >= self._fresh_until_s or _version(self.path) != self._own_version:
-            self._fresh_bits, self._fresh_until_s = 0, now_s + FRESH_S
+            self._fresh_bits = 0
+            self._fresh_until_s = now_s + FRESH_S
         write_at(self.path, number * CHUNK_BYTES, data)
         self._own_version = _version(self.path)
         self._fresh_bits |= 1 << number

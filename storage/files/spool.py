@@ -66,8 +66,9 @@ class Spool:
         self.size += len(data)
 
     def _end_sync(self) -> None:
-        """Raises the OSError of the latest sync, which the kernel does not report to the next one."""
-        syncing, self._syncing = self._syncing, None
+        """Wait for the latest sync. Raises its OSError, which the kernel does not report to the next."""
+        syncing = self._syncing
+        self._syncing = None
         if syncing is not None:
             syncing.result()
 

@@ -19,7 +19,7 @@ _T = TypeVar("_T")
 
 
 class Batch:
-    """`sizes` has the bytes of each file, by name. `draw` gets the progress of the whole as `step`."""
+    """Runs work on files in threads. `sizes` has their bytes by name, and `draw` gets the total progress."""
 
     def __init__(
         self,
@@ -27,15 +27,19 @@ class Batch:
         sizes: Mapping[str, int],
         draw: OnFileProgress | None,
     ) -> None:
-        self._step, self._sizes, self._draw = step, sizes, draw
-        self._total, self._finished = sum(sizes.values()), 0
+        self._step = step
+        self._sizes = sizes
+        self._draw = draw
+        self._total = sum(sizes.values())
+        self._finished = 0
         self._running: dict[str, int] = {}
 
     def run(
         self, work: Callable[[str, OnFileProgress], _T], workers: int = WORKERS
     ) -> Iterator[tuple[str, _T | Exception]]:
         """Yield each name with its result or error. No more work begins once the iterator is closed."""
-        waiting, results = deque(self._sizes), SimpleQueue[tuple[str, _T | Exception]]()
+        waiting = deque(self._sizes)
+        results = SimpleQueue[tuple[str, _T | Exception]]()
 
         def serve() -> None:
             with suppress(IndexError):
@@ -79,4 +83,4 @@ class Batch:
 
 
 def count_files(count: int) -> str:
-    return f"{count:,} file{'s' * (count != 1)}"
+    return "1 file" if count == 1 else f"{count:,} files"

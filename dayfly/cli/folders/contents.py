@@ -14,7 +14,7 @@ _MISSING = "it has expired, has not arrived, or was lost to an earlier retractio
 
 @dataclass
 class Contents:
-    """Paths are relative to `prefix`, and not yet checked against a disk.
+    """What belongs to a folder. Paths are relative to `prefix`, and not yet checked against a disk.
 
     Attributes:
         files: by path, sorted.
@@ -29,10 +29,11 @@ class Contents:
 
 
 def find_contents(client: Client, typed: str) -> Contents | None:
-    """Return None if there is no such folder, however its letters are composed. Raises BadIndex."""
+    """Return what belongs to a folder, however its letters are composed, or None. Raises BadIndex."""
     for prefix in spellings(typed):
         # In this order, a send that begins in between has announced every file that the listing has of it.
-        records, warnings = newest_files(client, _kept(prefix)), list[str]()
+        records = newest_files(client, _kept(prefix))
+        warnings = list[str]()
         try:
             view = read_folder(client, prefix)
         except NodeRefused as refused:
@@ -53,10 +54,12 @@ def _kept(prefix: str) -> str:
 
 
 def combine(prefix: str, records: dict[str, ReceivedRecord], view: FolderView) -> Contents:
-    """`records` has the newest file of each name."""
-    files, named = dict[str, IndexedFile](), {*view.named}
+    """Merge the view with the files that no index names. `records` has the newest file of each name."""
+    files = dict[str, IndexedFile]()
+    named = {*view.named}
     for name, record in records.items():
-        path, m = path_of(name, record.attributes), manifest_in(record)
+        path = path_of(name, record.attributes)
+        m = manifest_in(record)
         if m and name not in named and path.startswith(unmarked(prefix)):
             path = path.removeprefix(unmarked(prefix))
             if path in files:  # the names differ only in direction marks
@@ -65,8 +68,9 @@ def combine(prefix: str, records: dict[str, ReceivedRecord], view: FolderView) -
     files |= {file.path: file for file in view.files}
     contents = Contents(prefix, dict(sorted(files.items())), sorted(view.folders, key=lambda f: f.path))
     for path in view.left_out:
-        why = "its sender could not send it"
-        contents.problems[path] = why + ", so this is an earlier version" * (path in files)
+        contents.problems[path] = "its sender could not send it"
+        if path in files:
+            contents.problems[path] += ", so this is an earlier version"
     for path in sorted({*view.special} - files.keys()):
         contents.warnings.append(f"{prefix}{path} is a link, device, pipe or socket, and was not sent")
     for path in view.missing:
@@ -93,7 +97,8 @@ def combine(prefix: str, records: dict[str, ReceivedRecord], view: FolderView) -
 
 def _settle_conflicts(contents: Contents, sent_ms: dict[str, int]) -> None:
     """Where one path is both a file and a folder, keep what was sent last."""
-    files, below = contents.files, dict[str, list[str]]()
+    files = contents.files
+    below = dict[str, list[str]]()
     for path in files:
         parent = path
         while parent := parent.rpartition("/")[0]:

@@ -56,7 +56,8 @@ class _SmallFiles:
     def take(self, name: str) -> bytes | None:
         """Return the bytes of a file, or None if it has to be downloaded on its own."""
         with self._lock:
-            if group := self._groups.get(name):
+            group = self._groups.get(name)
+            if group:
                 for file in group:
                     del self._groups[file.name]
                 # If several paths have one id, the bytes go to the one whose hash was checked.
@@ -243,9 +244,11 @@ def _make_folders(
             path = path_under(root, folder.path)
             path.parent.mkdir(parents=True, exist_ok=True)
             is_new = _make_folder(path, folder.mode)
-            if (what := obstacle(path)) != "a folder":
+            what = obstacle(path)
+            if what != "a folder":
                 raise OSError(errno.ENOTDIR, f"{folder.path} is {what or 'a file, not a folder'}")
-            mode = modes[folder.path] = _allowed_mode(path, folder.mode, force or is_new)
+            mode = _allowed_mode(path, folder.mode, force or is_new)
+            modes[folder.path] = mode
             _describe(path, None if mode is None else mode | 0o700, None)
         except OSError as error:
             problems[f"{folder.path}/"] = error.strerror or str(error)
@@ -253,7 +256,7 @@ def _make_folders(
 
 
 def _make_folder(path: Path, mode: int | None) -> bool:
-    """Return whether it is new."""
+    """Make a folder unless it exists, and return whether it is new."""
     try:
         path.mkdir(0o777 if mode is None else mode | 0o700)
     except FileExistsError:
@@ -262,7 +265,7 @@ def _make_folder(path: Path, mode: int | None) -> bool:
 
 
 def _allowed_mode(path: Path, mode: int | None, force: bool) -> int | None:
-    """Without `force`, what is private stays so, and nobody gets the right to write."""
+    """Return the mode to set. Without `force`, what is private stays so, and nobody gains write access."""
     if mode is None or force:
         return mode
     present = path.lstat().st_mode
@@ -277,16 +280,19 @@ def _describe(path: Path, mode: int | None, mtime_ms: int | None) -> None:
     if mtime_ms is not None and status.st_mtime_ns // 1_000_000 != mtime_ms:
         set_time(path, mtime_ms)
     if mode is not None and status.st_mode & 0o777 != mode:
+        if stat.S_ISDIR(status.st_mode):
+            mode |= status.st_mode & stat.S_ISGID  # A shared folder passes on its group by this bit.
         with suppress(OSError):
-            # A shared folder passes on its group by the bit that it inherits.
-            path.chmod(mode | status.st_mode & stat.S_ISGID * stat.S_ISDIR(status.st_mode))
+            path.chmod(mode)
 
 
 def _twins(names: Iterable[str]) -> dict[str, str]:
     """Map each name to the last one before it that macOS and Windows take for the same, if there is one."""
-    last, earlier = dict[str, str](), dict[str, str]()
+    last = dict[str, str]()
+    earlier = dict[str, str]()
     for name in names:
-        if (each := folded(name)) in last:
+        each = folded(name)
+        if each in last:
             earlier[name] = last[each]
         last[each] = name
     return earlier
@@ -300,7 +306,7 @@ def _is_same(one: Path, other: Path) -> bool:
 
 
 def _reason(client: Client, error: Exception) -> str:
-    """Raises `error` if the other files would fail too."""
+    """Return why one file has failed. Raise `error` if the other files would fail too."""
     if isinstance(error, FileExistsError):
         return "a different file is there; replace it with --force"
     if isinstance(error, OSError):

@@ -42,14 +42,14 @@ _STAGE = re.compile(r"\.dayfly-[0-9a-f]{16}", re.IGNORECASE)
 
 
 class Placed(NamedTuple):
-    """`why` is set if the file had to go beside another."""
+    """A file that has got its path. `why` is set if it had to go beside another."""
 
     saved: Saved
     why: str
 
 
 class Download(NamedTuple):
-    """`wanted` is the version's path, with other folders where files are in the way."""
+    """A download that has begun. `wanted` is its path, with other folders where files are in the way."""
 
     version: Version
     wanted: str
@@ -57,7 +57,9 @@ class Download(NamedTuple):
 
 
 class InboxFolder:
-    """Threads may work on different names at once. Methods raise OSError and sqlite3.Error.
+    """Saves versions in the folder, and records them in the state.
+
+    Threads may work on different names at once. Methods raise OSError and sqlite3.Error.
 
     `check` raises OSError while the folder is away. It precedes each write, and each conclusion from a
     missing file.
@@ -94,17 +96,21 @@ class InboxFolder:
         ):
             known = _entry(version, old, old.wanted, old.number, old.ours)
             self._update(old, version)
-        elif self._is_there(version, wanted := self._around_files(version.wanted)):
-            known = _entry(version, old, wanted, 1, ours=False)
         else:
-            return True
+            wanted = self._around_files(version.wanted)
+            if not self._is_there(version, wanted):
+                return True
+            known = _entry(version, old, wanted, 1, ours=False)
         if known != old:
             with self._lock:
                 self._state.save(known)
         return False
 
     def _still_counts(self, old: Saved, version: Version, is_retracted: Callable[[str], bool]) -> bool:
-        """A deleted file comes back only if somebody sends it again after it has expired or was retracted."""
+        """Return whether `old` stands for this version, which has the same bytes.
+
+        A deleted file comes back only if somebody sends it again after it has expired or was retracted.
+        """
         if os.path.lexists(self.root / old.path):
             return True
         return version.time_stamp < old.until_ms and not is_retracted(old.id)
@@ -112,7 +118,8 @@ class InboxFolder:
     def _update(self, old: Saved, version: Version) -> None:
         """Give a saved file the time and the privacy of a new version with the same bytes."""
         with suppress(OSError):  # it is deleted, or the disk has no modes
-            status = (path := path_under(self.root, old.path)).lstat()
+            path = path_under(self.root, old.path)
+            status = path.lstat()
             is_too_open = is_private(version.mode) and not is_private(status.st_mode)
             differs = is_too_open or version.mtime_ms not in (None, status.st_mtime_ns // 1_000_000)
             if old.ours and differs and has_content(path, old.size, old.sha256):
@@ -144,7 +151,8 @@ class InboxFolder:
                 folder, slash, _ = wanted.rpartition("/")
                 key = hashlib.sha256(version.name.encode()).hexdigest()[:16]
                 begun = Begun(version.name, f"{folder}{slash}.dayfly-{key}", version.sha256)
-                if (earlier := self._state.begun(version.name)) != begun:
+                earlier = self._state.begun(version.name)
+                if earlier != begun:
                     if earlier is not None:
                         self.discard(version.name)
                     self._state.begin(begun)
@@ -152,7 +160,7 @@ class InboxFolder:
         return downloads
 
     def download(self, client: Client, download: Download, file: FileView, data: bytes | None = None) -> None:
-        """Also raises NodeRefused and NodeUnreachable, after which the download can be resumed."""
+        """Download a file to its hidden name. After NodeRefused or NodeUnreachable, it can be resumed."""
         self._check()
         version, _, begun = download
         stage = path_under(self.root, begun.stage)
@@ -196,7 +204,8 @@ class InboxFolder:
     def _rename(self, download: Download, old: Saved | None, stamp: tuple[int, ...] | None) -> Placed:
         self._check()
         version, wanted, begun = download
-        stage, why = path_under(self.root, begun.stage), ""
+        stage = path_under(self.root, begun.stage)
+        why = ""
         if old and stamp and stamp == _stamp(self.root / old.path):
             saved = _entry(version, old, old.wanted, old.number, ours=True)
             with suppress(OSError):  # a private file stays private; FAT has no modes
@@ -230,7 +239,8 @@ class InboxFolder:
         return next(filter(is_free, chain([1], count(self._state.last_number(version.wanted) + 1))))
 
     def _why_beside(self, version: Version, old: Saved | None) -> str:
-        if what := obstacle(self.root / version.wanted):
+        what = obstacle(self.root / version.wanted)
+        if what:
             return f"{version.wanted} is {what}"
         if old and old.ours and os.path.lexists(self.root / old.path):
             return f"{old.path} was changed here"
@@ -252,7 +262,8 @@ class InboxFolder:
         """Delete what an unfinished download has left."""
         with self._lock:
             self._settle(name)
-            if (begun := self._state.begun(name)) is None:
+            begun = self._state.begun(name)
+            if begun is None:
                 return
             with suppress(OSError):  # a link or a file has taken the place of its folder
                 stage = path_under(self.root, begun.stage)
@@ -308,7 +319,7 @@ def _stamp(path: Path) -> tuple[int, ...] | None:
 
 
 def _check_room(stage: Path, version: Version) -> None:
-    """Otherwise each attempt would fill the disk, and make the files fail that do fit."""
+    """Raise OSError if the file does not fit. Each attempt would fill the disk, and fail those that do."""
     usage = shutil.disk_usage(next(folder for folder in stage.parents if folder.exists()))
     part = part_path(stage, version.sha256)
     missing = version.size - (part.lstat().st_size if part.exists() else 0)

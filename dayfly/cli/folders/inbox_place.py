@@ -4,7 +4,7 @@ The state takes a saved file that is missing for deleted by the user, which hold
 nothing is written while another stands there, such as an empty mount point. Before the inbox changes to
 another folder, the state forgets what that one lacks, so a wrong guess saves a file twice and loses none.
 
-A folder is identified by its *mark*: its inode number, with its birth time or the id of its file system. A
+A folder is identified by its `mark`: its inode number, with its birth time or the id of its file system. A
 marker file would not do, because the folder must hold nothing but the user's files.
 """
 
@@ -25,12 +25,16 @@ class FolderAwayError(OSError):
 
 
 class InboxPlace:
-    """Any thread may `check`. The other methods are for one thread, and raise OSError and sqlite3.Error."""
+    """Locks the folder at the inbox's path, and notices when another takes its place.
+
+    Any thread may `check`. The other methods are for one thread, and raise OSError and sqlite3.Error.
+    """
 
     def __init__(self, root: Path, state: InboxState) -> None:
-        self._root, self._state = root, state
+        self._root = root
+        self._state = state
         self._mark = ""  # of the folder in use; empty while there is none
-        self._stranger = ""  # the mark of a folder that was searched for saved files in vain
+        self._rejected_mark = ""  # the mark of a folder that was searched for saved files in vain
         self._lock: int | None = None
         self._is_deleted = False  # then the next folder is a new inbox, even if it gets the same inode
 
@@ -60,8 +64,10 @@ class InboxPlace:
         with suppress(OSError):  # the disk was pulled out
             self._is_deleted |= self._lock is not None and not os.fstat(self._lock).st_nlink
         self.close()
-        root, known = self._root, self._state.folder()
-        if not (mark := _mark_of(root)):
+        root = self._root
+        known = self._state.folder()
+        mark = _mark_of(root)
+        if not mark:
             return f"waiting for {root}, which is missing; mount its disk"
         depth = _mount_depth(root)
         adopt = self._is_deleted or (adopt and (known is None or known.mark != mark))
@@ -74,20 +80,23 @@ class InboxPlace:
         earlier = ""
         if known and depth == known.mount_depth:
             earlier = known.mark if adopt and mark != known.mark else known.earlier
-        if (folder := Folder(mark, depth, earlier)) != known:
+        folder = Folder(mark, depth, earlier)
+        if folder != known:
             self._state.set_folder(folder)
-        self._mark, self._stranger, self._is_deleted = mark, "", False
+        self._mark = mark
+        self._rejected_mark = ""
+        self._is_deleted = False
         return ""
 
     def _is_known(self, known: Folder, mark: str, depth: int) -> bool:
         # A disk that is mounted over the folder shows that the inbox began under its mount point.
         if mark in (known.mark, known.earlier) or depth > known.mount_depth:
             return True
-        if depth < known.mount_depth or mark == self._stranger:
+        if depth < known.mount_depth or mark == self._rejected_mark:
             return False
         # A folder gets another mark if it is restored, and on FAT whenever it is mounted.
-        self._stranger = "" if any(map(self._holds, self._state.all_saved())) else mark
-        return not self._stranger
+        self._rejected_mark = "" if any(map(self._holds, self._state.all_saved())) else mark
+        return not self._rejected_mark
 
     def _holds(self, saved: Saved) -> bool:
         with suppress(OSError):
@@ -96,7 +105,8 @@ class InboxPlace:
 
     def _forget_what_is_missing(self) -> None:
         for name in self._state.begun_names():
-            if (begun := self._state.begun(name)) and begun.renaming:
+            begun = self._state.begun(name)
+            if begun is not None and begun.renaming:
                 self._state.end(name)
         at_ms = now_ms()
 
@@ -109,10 +119,11 @@ class InboxPlace:
 
 
 def _mark_of(root: Path) -> str:
-    """Return "" if there is no folder. `st_dev` is of no use, because it can change at each boot."""
+    """Return the identity of a folder, or "" if there is none. `st_dev` can change at each boot."""
     try:
         status = root.stat()
-        if born := getattr(status, "st_birthtime", 0):  # macOS and BSD, and Windows from Python 3.12 on
+        born = getattr(status, "st_birthtime", 0)
+        if born:  # macOS and BSD, and Windows from Python 3.12 on
             return f"{born:.6f}/{status.st_ino}"
         statvfs = getattr(os, "statvfs", None)
         return f"{statvfs(root).f_fsid if statvfs else status.st_dev}/{status.st_ino}"

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from dayfly.cli.attributes import manifest_in
 from dayfly.cli.folders.inbox_state import Saved
-from dayfly.cli.folders.paths import ENDING, path_of
+from dayfly.cli.folders.paths import ending_of, path_of
 from node.client import FileView, ReceivedRecord
 from node.client.download import local_name
 from node.inputs.names import NAME_BYTES_MAX, safe_name
@@ -44,17 +44,17 @@ class Version(NamedTuple):
 
 
 def version_in(record: ReceivedRecord) -> Version | None:
-    """Return None for a text, and for a hidden file such as a folder's index."""
-    if record.id.startswith(_HIDDEN) or (manifest := manifest_in(record)) is None:
+    """Return the file that a record describes, or None for a text or a hidden file such as an index."""
+    manifest = manifest_in(record)
+    if manifest is None or record.id.startswith(_HIDDEN):
         return None
     name = name_in(record.id, record.attributes.get("series", ""))
     wanted = path_of(name, record.attributes)
     folder, slash, last = wanted.rpartition("/")
-    if (
-        wanted == name
-        and last != manifest.name
-        and (head := _before_generated(last, record.time_stamp)) is not None
-    ):
+    head = None
+    if wanted == name and last != manifest.name:
+        head = _before_generated(last, record.time_stamp)
+    if head is not None:
         # The head stays, because a token for `backups/web*` must not write `backups/db.tar`.
         own = local_name(safe_name(manifest.name))
         wanted = folder + slash + (own if own.startswith(head) else _fitted(head + own))
@@ -66,11 +66,13 @@ def version_in(record: ReceivedRecord) -> Version | None:
 
 def _before_generated(last: str, time_ms: int) -> str | None:
     """Return what precedes the generated id at the end of `last`, or None if there is no such id."""
-    if found := _ULID.search(last):
+    found = _ULID.search(last)
+    if found:
         # The digits of a prefix such as `web02` also look like the start of a ULID, but not of a recent one.
         is_plausible = "01" <= found[0][:10] <= new_id(time_ms + _ID_SPREAD_MS)[:10]
         return last[: found.start()] if is_plausible or not found.start() else None
-    earliest, latest = make_id(time_ms - _ID_SPREAD_MS, 0), make_id(time_ms + _ID_SPREAD_MS, 0)
+    earliest = make_id(time_ms - _ID_SPREAD_MS, 0)
+    latest = make_id(time_ms + _ID_SPREAD_MS, 0)
     return "" if _MESSAGE_ID.fullmatch(last) and earliest <= last <= latest else None
 
 
@@ -79,7 +81,7 @@ def is_later(version: Version, saved: Saved) -> bool:
 
 
 def numbered(path: str, number: int) -> str:
-    """`a/b.txt` and 2 give `a/b (2).txt`. The number 1 is not shown."""
+    """Put a number into a path: `a/b.txt` and 2 give `a/b (2).txt`. The number 1 is not shown."""
     if number == 1:
         return path
     folder, slash, last = path.rpartition("/")
@@ -88,7 +90,7 @@ def numbered(path: str, number: int) -> str:
 
 def _fitted(last: str, insert: str = "") -> str:
     """Put `insert` before the ending of a file name, and cut the stem so that the name fits."""
-    ending = found[0] if (found := ENDING.search(last)) else ""
+    ending = ending_of(last)
     tail = insert + ending
     stem = last.removesuffix(ending).encode()[: NAME_BYTES_MAX - len(tail)].decode(errors="ignore")
     return stem + tail

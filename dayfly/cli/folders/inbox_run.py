@@ -34,11 +34,11 @@ from node.terminal import EXIT_REFUSED, end
 from storage import system
 
 # Files that are large, or not yet on the node, have threads of their own, so that they hold up no others.
-Lane = Literal["quick", "coming", "slow", "lost"]
-THREADS: dict[Lane, int] = {"quick": 3, "coming": 3, "slow": 4, "lost": 2}
+Pool = Literal["quick", "coming", "slow", "lost"]
+THREADS: dict[Pool, int] = {"quick": 3, "coming": 3, "slow": 4, "lost": 2}
 QUICK_BYTES_MAX = 16 << 20
 
-# A thread of the quick lane takes up to this many files at once, with `QUICK_BYTES_MAX` in all.
+# A thread of the quick pool takes up to this many files at once, with `QUICK_BYTES_MAX` in all.
 GROUP_FILES_MAX = 100
 
 # The first and the longest pause before a file is tried again.
@@ -53,7 +53,7 @@ SWEEP_AFTER_S = 5.0
 
 
 class Link(NamedTuple):
-    """`trouble` is empty if a node answers and the folder is there."""
+    """The state of the inbox. `trouble` is empty if a node answers and the folder is there."""
 
     trouble: str
 
@@ -68,8 +68,8 @@ class _GoneError(Exception):
 
 _FAILURES = (_NotYetError, _GoneError, NodeRefused, NodeUnreachable, OSError, sqlite3.Error)
 
-# What became of an attempt: None if the version is done with, or the lane into which it belongs, or an error.
-_Result = Lane | Exception | None
+# What became of an attempt: None if the version is done with, or the pool into which it belongs, or an error.
+_Result = Pool | Exception | None
 
 
 @dataclass
@@ -78,7 +78,7 @@ class _Job:
 
     Attributes:
         versions: for each version, the monotonic time by which it has certainly expired.
-        ticket: the number of the job's valid entry in a lane; its other entries are outdated. It is 0 while a
+        ticket: the number of the job's valid entry in a pool; its other entries are outdated. It is 0 while a
             thread works on the job.
         tries: how many attempts in a row have failed.
         told: the cause of failure that was reported last, so that it is not repeated.
@@ -131,11 +131,14 @@ class InboxRun:
         self._place = place
         self._away = ""  # why the folder cannot be used
         self._watch: Watch | None = None
-        self._client, self._folder, self._prefix, self._patient = client, folder, prefix, patient
+        self._client = client
+        self._folder = folder
+        self._prefix = prefix
+        self._patient = patient
         self._events = queue.SimpleQueue[Placed | Link | str | Exception]()
         self._changed = threading.Condition()
         self._jobs: dict[str, _Job] = {}
-        self._lanes: dict[Lane, list[tuple[float, int, str]]] = {lane: [] for lane in THREADS}
+        self._pools: dict[Pool, list[tuple[float, int, str]]] = {pool: [] for pool in THREADS}
         self._tickets = 0
         self._link: Link | None = None
         self._sweep_at_s = float("inf")
@@ -145,9 +148,9 @@ class InboxRun:
     def events(self) -> Iterator[Placed | Link | str]:
         """Run for ever. A `str` is a problem to report. Raises NodeRefused or NodeUnreachable."""
         self._start(self._follow)
-        for lane, count in THREADS.items():
+        for pool, count in THREADS.items():
             for _ in range(count):
-                self._start(partial(self._work, lane))
+                self._start(partial(self._work, pool))
         while True:
             yield from self._find_folder()
             with suppress(OSError, sqlite3.Error):  # saving the next file reports such an error
@@ -156,7 +159,8 @@ class InboxRun:
                 event = self._events.get(timeout=0.5)  # Windows does not interrupt a wait for Ctrl-C
                 if isinstance(event, Exception):
                     raise event
-                self._prune_in -= isinstance(event, Placed)
+                if isinstance(event, Placed):
+                    self._prune_in -= 1
                 if not (self._away and isinstance(event, Link)):
                     yield event
 
@@ -175,7 +179,8 @@ class InboxRun:
             self._watch.close()
         if away != self._away:
             self._away = away
-            if link := Link(away) if away else self._link:
+            link = Link(away) if away else self._link
+            if link:
                 yield link
 
     def _tidy(self) -> None:
@@ -207,18 +212,21 @@ class InboxRun:
             time.sleep(2)
 
     def _stream(self) -> None:
-        watch = self._watch = self._client.watch(since="all", prefix=common_start(self._prefix))
+        watch = self._client.watch(since="all", prefix=common_start(self._prefix))
+        self._watch = watch
         watch.report = lambda sentence: self._set_link(sentence if watch.is_silent else "")
         while batch := watch.wait_for_batch():
             self._set_link("")
             with self._changed:  # what arrives together is taken together
                 for record in (each.record for each in batch if each.record is not None):
                     self._now_ms = max(self._now_ms, record.time_stamp)
-                    if (version := version_in(record)) and is_under(record.id, self._prefix):
+                    version = version_in(record)
+                    if version and is_under(record.id, self._prefix):
                         self._add(version)
 
     def _set_link(self, trouble: str) -> None:
-        if self._link != (link := Link(trouble)):
+        link = Link(trouble)
+        if link != self._link:
             self._link = link
             self._events.put(link)
             self._sweep_at_s = float("inf") if trouble else time.monotonic() + SWEEP_AFTER_S
@@ -234,36 +242,43 @@ class InboxRun:
                 job.tries = 0
                 self._queue(version.name, "quick", 0)
 
-    def _queue(self, name: str, lane: Lane, pause_s: float) -> None:
-        self._jobs[name].ticket = self._tickets = self._tickets + 1
-        heapq.heappush(self._lanes[lane], (time.monotonic() + pause_s, self._tickets, name))
+    def _queue(self, name: str, pool: Pool, pause_s: float) -> None:
+        self._tickets += 1
+        self._jobs[name].ticket = self._tickets
+        heapq.heappush(self._pools[pool], (time.monotonic() + pause_s, self._tickets, name))
         self._changed.notify_all()
 
-    def _take(self, lane: Lane) -> dict[Version, _Job]:
-        waiting, group, size = self._lanes[lane], dict[Version, _Job](), 0
+    def _take(self, pool: Pool) -> dict[Version, _Job]:
+        waiting = self._pools[pool]
+        group = dict[Version, _Job]()
+        size = 0
         with self._changed:
-            while len(group) < (GROUP_FILES_MAX if lane == "quick" else 1) and size < QUICK_BYTES_MAX:
+            while len(group) < (GROUP_FILES_MAX if pool == "quick" else 1) and size < QUICK_BYTES_MAX:
                 if not waiting or waiting[0][0] > time.monotonic():
                     if group:
                         break
                     self._changed.wait(waiting[0][0] - time.monotonic() if waiting else None)
                     continue
                 _, ticket, name = heapq.heappop(waiting)
-                if (job := self._jobs.get(name)) and job.ticket == ticket:
+                job = self._jobs.get(name)
+                if job and job.ticket == ticket:
                     job.ticket = 0
-                    group[version := max(job.versions)] = job
+                    version = max(job.versions)
+                    group[version] = job
                     size += version.size
         return group
 
-    def _work(self, lane: Lane) -> None:
+    def _work(self, pool: Pool) -> None:
         while True:
-            group, results = self._take(lane), dict[Version, _Result]()
+            group = self._take(pool)
+            results = dict[Version, _Result]()
             try:
-                self._attempt(group, lane, results)
+                self._attempt(group, pool, results)
             except _FAILURES as error:
                 results = dict.fromkeys(group, error) | results
             for version, job in group.items():
-                result, pause_s = results[version], 0.0
+                result = results[version]
+                pause_s = 0.0
                 is_done = result is None
                 if isinstance(result, Exception):
                     job.tries += 1
@@ -272,13 +287,15 @@ class InboxRun:
                 with self._changed:
                     if is_done:
                         del job.versions[version]
-                        job.tries, job.told, pause_s = 0, "", 0.0
+                        job.tries = 0
+                        job.told = ""
+                        pause_s = 0.0
                     if job.versions:
                         self._queue(version.name, result if isinstance(result, str) else "quick", pause_s)
                     else:
                         del self._jobs[version.name]
 
-    def _attempt(self, group: dict[Version, _Job], lane: Lane, results: dict[Version, _Result]) -> None:
+    def _attempt(self, group: dict[Version, _Job], pool: Pool, results: dict[Version, _Result]) -> None:
         """Fill `results`. An error that is raised is that of all versions without a result."""
         for version in group:
             try:
@@ -286,10 +303,12 @@ class InboxRun:
                     results[version] = None
             except _FAILURES as error:
                 results[version] = error
-        if not (needed := [version for version in group if version not in results]):
+        needed = [version for version in group if version not in results]
+        if not needed:
             return
-        whole, small = list[Download](), read_small(self._transfer(), map(Version.view, needed))
-        untried: _Result = lane
+        whole = list[Download]()
+        small = read_small(self._transfer(), map(Version.view, needed))
+        untried: _Result = pool
         for download in self._folder.begin(needed):
             version = download.version
             tries = group[version].tries
@@ -299,13 +318,15 @@ class InboxRun:
                     whole.append(download)
                     continue
                 file = self._availability(version.id)
-                if other := _other_lane(version, file, lane, tries):
+                other = _other_pool(version, file, pool, tries)
+                if other:
                     results[version] = other
                 else:
                     self._folder.download(self._client, download, replace(version.view(), nodes=file.nodes))
                     whole.append(download)
             except NodeUnreachable as error:  # each of the others could wait as long for a node that hangs
-                results[version], untried = error, lane if self._link == Link("") else error
+                results[version] = error
+                untried = pool if self._link == Link("") else error
                 break
             except _FAILURES as error:
                 results[version] = error
@@ -338,9 +359,11 @@ class InboxRun:
             why = f"cannot write {state_path(self._folder.root)}: {why}"
         is_final = isinstance(error, BadPath | _GoneError)
         if isinstance(error, NodeRefused) and error.code == "retracted":
-            why, is_final = "it was retracted", True
+            why = "it was retracted"
+            is_final = True
         elif not is_final and time.monotonic() > job.versions[version]:
-            why, is_final = f"it has expired; the last attempt gave: {why}", True
+            why = f"it has expired; the last attempt gave: {why}"
+            is_final = True
         if is_final or isinstance(error, OSError | sqlite3.Error):
             with suppress(OSError, sqlite3.Error):
                 self._folder.discard(version.name)
@@ -356,20 +379,21 @@ class InboxRun:
         return is_final
 
 
-def _other_lane(version: Version, file: FileView, lane: Lane, tries: int) -> Lane | None:
-    """Return None if the file is to be downloaded in this lane."""
+def _other_pool(version: Version, file: FileView, pool: Pool, tries: int) -> Pool | None:
+    """Return the pool into which a file belongs, or None if it is to be downloaded in this one."""
     if file.sha256 != version.sha256:
         raise _GoneError("another file has its id now")
-    is_small, is_here = file.size <= QUICK_BYTES_MAX, file.chunks_here == file.chunks
+    is_small = file.size <= QUICK_BYTES_MAX
+    is_here = file.chunks_here == file.chunks
     # Other nodes fetch a file only when a client waits for it.
     is_coming = any(node.state in ("fetching", "waiting") for node in file.nodes[:1])
     if file.chunks_lost and not is_here:
         # `chunks_lost` can be too high until a client asks for the file. Such a request can block for
-        # half a minute, so it is made late, and in a lane of its own.
+        # half a minute, so it is made late, and in a pool of its own.
         if is_coming or tries < PATIENT_TRIES:
             raise _NotYetError("no connected node has all of it")
-        return None if lane == "lost" else "lost"
-    if lane == "quick" and not (is_small and is_here):
+        return None if pool == "lost" else "lost"
+    if pool == "quick" and not (is_small and is_here):
         # The node answers a download when it has the bytes. Polling for a backlog would slow it down.
         return "coming" if is_small else "slow"
     return None

@@ -73,13 +73,13 @@ class Folder(msgspec.Struct, frozen=True):
 
 
 def state_path(root: Path) -> Path:
-    """`root` is resolved."""
+    """Return where the state of an inbox is kept. `root` is resolved."""
     key = hashlib.sha256(os.fsencode(os.path.normcase(root))).hexdigest()[:16]
     return state_folder() / "inboxes" / key / "state.sqlite"
 
 
 class InboxState:
-    """Not thread-safe. Every method may raise sqlite3.Error."""
+    """The tables of one inbox. They are not thread-safe, and every method may raise sqlite3.Error."""
 
     def __init__(self, path: Path) -> None:
         self._db = sqlite3.connect(path, check_same_thread=False)
@@ -127,7 +127,7 @@ class InboxState:
         return self._saved("SELECT entry FROM saved")
 
     def saved_at(self, path: str) -> list[Saved]:
-        """Also those at paths that macOS and Windows take for the same."""
+        """Return the entries at this path, and at those that macOS and Windows take for the same."""
         return self._saved("SELECT entry FROM saved WHERE folded = ?", folded(path))
 
     def last_number(self, wanted: str) -> int:

@@ -24,7 +24,7 @@ PATH_BYTES_MAX = 1000
 
 _WHOLE_PATH = "filename"
 _DIRECTION_MARKS = re.compile(r"[\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]")
-ENDING = re.compile(r"(?<=.)(\.tar)?\.[A-Za-z0-9]{1,16}\Z")
+_ENDING = re.compile(r"(?<=.)(\.tar)?\.[A-Za-z0-9]{1,16}\Z")
 
 
 def portable_parts(entries: Iterable[str]) -> dict[str, str]:
@@ -41,8 +41,14 @@ def unmarked(path: str) -> str:
     return _DIRECTION_MARKS.sub("", path)
 
 
+def ending_of(name: str) -> str:
+    """Return the extension of a file name, such as `.txt` or `.tar.gz`, or ""."""
+    found = _ENDING.search(name)
+    return found[0] if found else ""
+
+
 def name_for(path: str) -> str:
-    """`path` begins with the prefix, and consists of portable parts."""
+    """Return the name on the nodes for a path that begins with the prefix and has portable parts."""
     return _fitted(path, ID_BYTES_MAX)
 
 
@@ -81,7 +87,7 @@ def _fitted(text: str, bytes_max: int) -> str:
 
 def _tagged(text: str, original: str, bytes_max: int) -> str:
     """Put a hash of `original` before the ending of `text`, and cut the rest so that it fits."""
-    ending = found[0] if (found := ENDING.search(text)) else ""
+    ending = ending_of(text)
     tail = f"~{hashlib.sha256(original.encode(errors='replace')).hexdigest()[:16]}{ending}"
     head = text.removesuffix(ending).encode(errors="replace")[: bytes_max - len(tail)]
     return head.decode(errors="ignore") + tail

@@ -57,8 +57,11 @@ def print_sent(outcome: Outcome, as_json: bool) -> None:
         size = sum(file.size for result, file in outcome.files.values() if result != "unchanged")
         least = min((file.reach for file in files if file.reach), key=lambda reach: reach.ok - reach.of)
         expires = datetime.fromtimestamp(min(file.expires_at for file in files) / 1000)
-        replaced = sum(bool(file.replaces) for file in files)
-        click.echo(_summary(outcome.prefix, results, size) + f"; {replaced:,} replaced" * bool(replaced))
+        summary = _summary(outcome.prefix, results, size)
+        replaced = [file for file in files if file.replaces]
+        if replaced:
+            summary += f"; {len(replaced):,} replaced"
+        click.echo(summary)
         click.echo(f"on {least.ok} of {least.of} nodes; the first expires {expires:%a %H:%M:%S}")
     if outcome.stop is not None:
         tell(f"stopped after {len(files):,} of {count_files(outcome.count)}; the same command sends the rest")
@@ -78,9 +81,12 @@ def print_saved(saved: Saved, root: Path, count: int, on_terminal: bool) -> None
 
 def _summary(name: str, results: Counter[str], size: int) -> str:
     counts = ", ".join(f"{count_files(results[result])} {result}" for result in sorted(results))
-    return f"{plain(name)}  {counts}" + f", {byte_size(size)} transferred" * bool(size)
+    if size:
+        counts += f", {byte_size(size)} transferred"
+    return f"{plain(name)}  {counts}"
 
 
 def _some(names: list[str]) -> str:
     more = len(names) - _NAMED_MAX
-    return ", ".join(sorted(names)[:_NAMED_MAX]) + f" and {more:,} more" * (more > 0)
+    first = ", ".join(sorted(names)[:_NAMED_MAX])
+    return f"{first} and {more:,} more" if more > 0 else first

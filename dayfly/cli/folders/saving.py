@@ -27,7 +27,7 @@ class BadPath(OSError):
 
 
 def folded(path: str) -> str:
-    """Equal for paths that macOS and Windows take for the same."""
+    """Return a key that is equal for paths that macOS and Windows take for the same."""
     return unicodedata.normalize("NFC", path).casefold()
 
 
@@ -62,7 +62,8 @@ def path_under(root: Path, name: str) -> Path:
 
     Raises BadPath, or OSError if a link or a file stands where a folder is needed.
     """
-    parts, folder = path_parts(name), os.fspath(root)
+    parts = path_parts(name)
+    folder = os.fspath(root)
     for depth in range(1, len(parts)):
         try:
             folder = os.path.join(folder, parts[depth - 1])  # a Path would cost more than the system call
@@ -128,7 +129,8 @@ def save_under(
         NodeRefused, NodeUnreachable: as `Client.fetch`.
     """
     path = path_under(root, name)
-    if what := obstacle(path):
+    what = obstacle(path)
+    if what:
         raise OSError(errno.EINVAL, f"{name} is {what}")
     made = list[Path]()
     try:

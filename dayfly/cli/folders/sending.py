@@ -8,13 +8,14 @@ import hashlib
 import os
 import socket
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Literal
+from typing import Literal
 
+import msgspec
 from msgspec.structs import replace
 
 from dayfly.cli.attributes import manifest_in
@@ -40,6 +41,7 @@ from node.client.local_file import BadFile, LocalFile, read_file, sent_name
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import FileTransfer, OnFileProgress
 from node.client.upload import FileMetadata, FileSender, UploadLocations, is_same_file, is_stale, needs_upload
+from node.files.views import FilesView
 from node.inputs.duration import DAY_S, duration_s
 from node.inputs.names import plain
 from node.reach import Reach
@@ -56,6 +58,32 @@ _OF_ONE_FILE = ("bad-digest", "bad-id", "id-conflict", "not-found", "retracted")
 _RENEWED: Result = "renewed"
 
 _Stored = tuple[Result, FileView] | Exception
+
+
+@dataclass(frozen=True)
+class SendOptions:
+    """The options of `dayfly send` that apply to a folder. Its help explains them."""
+
+    name: str | None = None
+    prefix: str | None = None
+    excluded: Sequence[str] = ()
+    type: str | None = None
+    key_file: Path | None = None
+    attributes: Mapping[str, str] = field(default_factory=dict[str, str])
+    ttl: str | None = None
+    wait: Literal["all"] | int = 1
+    wait_s: float | None = None
+
+
+class _NodeLimits(msgspec.Struct, frozen=True):
+    files: dict[str, int]
+
+
+class _NodeRoom(msgspec.Struct, frozen=True):
+    """The part of `/v1/node` that says how much a node can hold."""
+
+    files: FilesView
+    limits: _NodeLimits
 
 
 @dataclass
@@ -82,12 +110,13 @@ class Outcome:
 
 
 class FolderSender:
-    """`options` are those of the command."""
+    """Sends one folder, once. `resume_dir` keeps the locations of unfinished uploads."""
 
-    def __init__(
-        self, client: Client, root: Path, options: Mapping[str, Any], resume_dir: Path | None
-    ) -> None:
-        self._client, self._root, self._options, self._resume_dir = client, root, options, resume_dir
+    def __init__(self, client: Client, root: Path, options: SendOptions, resume_dir: Path | None) -> None:
+        self._client = client
+        self._root = root
+        self._options = options
+        self._resume_dir = resume_dir
         self._outcome = Outcome()
         self._tree = Tree()
         self._read: dict[str, tuple[Manifest, tuple[int, ...]]] = {}
@@ -96,24 +125,28 @@ class FolderSender:
         self._coming: list[str] = []
         self._announce_again_ms = 0.0
         self._may_read = True
-        self._has_batches = options["key_file"] is None
+        self._has_batches = options.key_file is None
         self._waits = FolderWait(client, "", 1, None)
 
     def send(self, draw: OnFileProgress | None) -> Outcome:
-        """Raises the client's errors only before the first upload. Later ones are in the outcome."""
-        outcome, options = self._outcome, self._options
+        """Send the folder. The client's errors are raised before the first upload, and later returned."""
+        outcome = self._outcome
+        options = self._options
         outcome.prefix = self._prefix()
-        self._waits = FolderWait(self._client, outcome.prefix, options["wait"], options["wait_s"])
-        tree = self._tree = walk(self._root, outcome.prefix, options.get("excluded", ()))
+        self._waits = FolderWait(self._client, outcome.prefix, options.wait, options.wait_s)
+        tree = walk(self._root, outcome.prefix, options.excluded)
+        self._tree = tree
         for warning in tree.warnings:  # before the first upload, while Ctrl-C can still keep a file back
             tell(f"warning: {warning}")
         outcome.count = len(tree.files)
         node = self._describe_node()
-        self._check_count(node, outcome.count)  # before the hours that it takes to hash a whole disk
+        if node is not None:
+            self._check_count(node, outcome.count)  # before the hours that it takes to hash a whole disk
         self._hash_all(draw)
         self._list()
         self._plans = {name: self._plan(name) for name in self._read}
-        self._check_room(node)
+        if node is not None:
+            self._check_room(node)
         try:
             self._upload_all(draw)
             self._finish(draw)
@@ -123,8 +156,9 @@ class FolderSender:
         return outcome
 
     def _prefix(self) -> str:
-        name = self._options["name"] or os.path.basename(os.path.abspath(self._root))
-        name, given = unmarked(name).rstrip("/"), self._options["prefix"]
+        name = self._options.name or os.path.basename(os.path.abspath(self._root))
+        name = unmarked(name).rstrip("/")
+        given = self._options.prefix
         if not name:
             raise BadOption(f"{self._root} has no name; give one with --name")
         try:
@@ -134,7 +168,8 @@ class FolderSender:
             raise BadOption(f"cannot send a folder as {(given or '') + name!r}: {why}") from None
         if given is not None:
             return f"{self._metadata(given + name).id}/"
-        probe, transfer = FileMetadata("", None, {}, None, self._options["key_file"]), self._transfer()
+        probe = FileMetadata("", None, {}, None, self._options.key_file)
+        transfer = self._transfer()
         transfer.retry(lambda: probe.place(transfer))
         return f"{self._metadata(probe.id + name).id}/"
 
@@ -144,8 +179,9 @@ class FolderSender:
         )
 
     def _metadata(self, name: str) -> FileMetadata:
-        options, attributes = self._options, self._options["attributes"] | self._own_attributes(name)
-        return FileMetadata(name, name, attributes, options["ttl"], options["key_file"], True)
+        options = self._options
+        attributes = {**options.attributes, **self._own_attributes(name)}
+        return FileMetadata(name, name, attributes, options.ttl, options.key_file, True)
 
     def _own_attributes(self, name: str) -> dict[str, str]:
         found = self._tree.files.get(name)
@@ -153,7 +189,7 @@ class FolderSender:
 
     @cached_property
     def _attributes(self) -> dict[str, str]:
-        """Those that all files have."""
+        """The attributes that all files have."""
         return self._metadata(self._outcome.prefix).attributes
 
     def _note(self, name: str, error: Exception) -> None:
@@ -170,7 +206,8 @@ class FolderSender:
         self._outcome.files.pop(name, None)
 
     def _hash_all(self, draw: OnFileProgress | None) -> None:
-        total, done = sum(found.size for found in self._tree.files.values()), 0
+        total = sum(found.size for found in self._tree.files.values())
+        done = 0
 
         def move(progress: FileProgress) -> None:
             if draw is not None:
@@ -185,11 +222,13 @@ class FolderSender:
             move(FileProgress("read", 0, None))
 
     def _hash(self, found: Found, move: OnFileProgress) -> tuple[Manifest, tuple[int, ...]]:
-        name, type = sent_name(self._outcome.prefix + found.path), self._options["type"]
+        name = sent_name(self._outcome.prefix + found.path)
+        type = self._options.type
         if found.size <= CHUNK_BYTES:
             return hash_small(found.source, name, type), ()
         with open_regular(found.source) as stream:
-            before, signed = stamp(os.fstat(stream.fileno())), self._options["key_file"] is not None
+            before = stamp(os.fstat(stream.fileno()))
+            signed = self._options.key_file is not None
             with read_file(stream, name, type, self._transfer(move), signed) as file:
                 if stamp(os.fstat(stream.fileno())) != before:
                     raise BadFile(CHANGED)
@@ -220,38 +259,45 @@ class FolderSender:
             return "sent"
         return "renewed" if is_stale(record, now_ms()) else "unchanged"
 
-    def _describe_node(self) -> dict[str, Any]:
-        """Empty if the limits are not known. Of several nodes, another may have more room."""
-        with suppress(NodeRefused):
-            node = self._client.show("/v1/node") if len(self._client.addresses) == 1 else {}
-            if "files" in node and "files" in node.get("limits", {}) and node["files"]["mode"] != "off":
-                return node
-        return {}
+    def _describe_node(self) -> _NodeRoom | None:
+        """Return the node's limits and their use, or None if they are not known or do not bind."""
+        if len(self._client.addresses) > 1:  # Another of them may have more room.
+            return None
+        try:
+            node = msgspec.convert(self._client.show("/v1/node"), _NodeRoom)
+        except (NodeRefused, msgspec.ValidationError):  # A limited token or an old node gets fewer fields.
+            return None
+        return None if node.files.mode == "off" else node
 
-    def _check_count(self, node: dict[str, Any], count: int, held: int = 0) -> None:
-        if node and count + held > (most := node["limits"]["files"]["files_max"]):
-            why = f"a node holds at most {most:,}" + f", and this one has {held:,}" * bool(held)
+    def _check_count(self, node: _NodeRoom, count: int, held: int = 0) -> None:
+        most = node.limits.files["files_max"]
+        if count + held > most:
+            why = f"a node holds at most {most:,}"
+            if held:
+                why += f", and this one has {held:,}"
             advice = "pack them: tar c FOLDER | dayfly send --name FOLDER.tar"
             raise NodeRefused(
                 507, "no-room", f"{self._root} has {count_files(count)} to send; {why}; {advice}"
             )
 
-    def _check_room(self, node: dict[str, Any]) -> None:
+    def _check_room(self, node: _NodeRoom) -> None:
         """Refuse what cannot fit. The bytes in use prove nothing: they include uploads that will resume."""
-        if not node:
-            return
-        if self._may_read and (count := sum(plan != "unchanged" for plan in self._plans.values())):
-            self._check_count(node, count, sum(node["files"]["states"].values()) - node["files"]["no_source"])
+        changed = [name for name, plan in self._plans.items() if plan != "unchanged"]
+        if self._may_read and changed:
+            self._check_count(node, len(changed), sum(node.files.states.values()) - node.files.no_source)
         size = sum({manifest.sha256: manifest.size for manifest, _ in self._read.values()}.values())
-        if size > (most := node["files"]["bytes_max"]):
+        most = node.files.bytes_max
+        if size > most:
             why = f"{self._root} has {byte_size(size)}, and the node's --files-max is {byte_size(most)}"
             raise NodeRefused(507, "no-room", f"{why}; raise it, or send less")
 
     def _upload_all(self, draw: OnFileProgress | None) -> None:
         listed = self._waits.list_files() if "unchanged" in self._plans.values() else {}
-        firsts, copies = dict[str, str](), list[str]()
+        firsts = dict[str, str]()
+        copies = list[str]()
         for name, plan in self._plans.items():
-            if plan == "unchanged" and (file := self._held(self._known[name].id, listed)):
+            file = self._held(self._known[name].id, listed) if plan == "unchanged" else None
+            if file is not None:
                 self._outcome.files[name] = plan, file
             elif firsts.setdefault(self._read[name][0].sha256, name) != name:
                 copies.append(name)
@@ -267,7 +313,7 @@ class FolderSender:
         """
         if not self._coming or now_ms() < self._announce_again_ms:
             return
-        ttl = self._options["ttl"]
+        ttl = self._options.ttl
         index = FolderIndex(origin=self._origin(), coming=self._coming)
         put_index(self._client, self._outcome.prefix, index, ttl=ttl)
         life_s = DAY_S
@@ -276,21 +322,23 @@ class FolderSender:
         self._announce_again_ms = now_ms() + life_s * 1000 / 2
 
     def _held(self, id: str, listed: Mapping[str, FileView]) -> FileView | None:
-        """None if the file has to be uploaded again."""
+        """Return the node's description of a file, or None if it has to be uploaded again."""
         try:
-            if (file := listed.get(id)) is None:
+            file = listed.get(id)
+            if file is None:
                 transfer = self._transfer()
                 file = transfer.retry(lambda: transfer.availability(id))
         except NodeRefused as refused:
             if refused.status not in (404, 410):
                 raise
             return None
-        return None if needs_upload(file, self._options["wait"] != 1) else file
+        return None if needs_upload(file, self._options.wait != 1) else file
 
     def _upload(self, names: list[str], draw: OnFileProgress | None) -> None:
         manifests = {name: self._read[name][0] for name in names}
         groups = {group[0]: group for group in groups_of(manifests)}
-        if not (in_batches := self._has_batches):
+        in_batches = self._has_batches
+        if not in_batches:
             groups = {name: [name] for name in names}
         sizes = {first: sum(manifests[name].size for name in group) for first, group in groups.items()}
         refused = list[str]()
@@ -319,15 +367,17 @@ class FolderSender:
             self._note(name, result)
             return
         plan, file = result
-        if old := self._known.get(name):
-            if (manifest := manifest_in(old)) and manifest.sha256 != file.sha256:
+        old = self._known.get(name)
+        if old:
+            manifest = manifest_in(old)
+            if manifest and manifest.sha256 != file.sha256:
                 file = replace(file, replaces=old.id)
         elif self._may_read and file.id != name and len([*self._client.history(name)]) == 1:
             self._outcome.returned.append(name)
         self._outcome.files[name] = "sent" if plan == "unchanged" else plan, file
 
     def _store_group(self, names: list[str]) -> dict[str, _Stored]:
-        """Return nothing if the node takes no batches."""
+        """Upload small files in one batch. The result is empty if the node takes no batches."""
         try:
             stored = self._post(names, renew=False)
         except NodeRefused as refused:
@@ -338,8 +388,10 @@ class FolderSender:
         # A token that may not read learns the age of the newest version only from the answer.
         files = {name: file for name, file in stored.items() if isinstance(file, FileView)}
         stale = [name for name, file in files.items() if not self._may_read and is_stale(file, now_ms())]
-        stored |= self._post(stale, renew=True) if stale else {}
-        plans = self._plans | dict.fromkeys(stale, _RENEWED) if stale else self._plans
+        plans = self._plans
+        if stale:
+            stored |= self._post(stale, renew=True)
+            plans = plans | dict.fromkeys(stale, _RENEWED)
         return {name: (plans[name], f) if isinstance(f, FileView) else f for name, f in stored.items()}
 
     def _post(self, names: list[str], renew: bool) -> dict[str, FileView | Exception]:
@@ -348,7 +400,9 @@ class FolderSender:
             line = held_line(name, self._read[name][0], attributes, renew or self._renews(name))
             return SmallFile(line, self._tree.files[name].source)
 
-        transfer, wait, began_s = self._transfer(), self._options["wait"], time.monotonic()
+        transfer = self._transfer()
+        wait = self._options.wait
+        began_s = time.monotonic()
         wait_s = self._waits.batch_wait_s() if self._may_read else self._waits.left_s()
         stored = store_small(
             transfer, [*map(small, names)], wait_query(transfer, wait, wait_s), self._may_read
@@ -363,26 +417,30 @@ class FolderSender:
         return self._plans[name] != "unchanged" and name in self._known
 
     def _store_one(self, name: str, move: OnFileProgress) -> tuple[Result, FileView]:
-        plan, metadata = self._plans[name], self._metadata(name)
+        plan = self._plans[name]
+        metadata = self._metadata(name)
         metadata.renews = self._renews(name)
         file = self._store(name, metadata, move)
         if plan == "renewed" and file.id == self._known[name].id:
             raise BadFile("it expires soon, and only a node of a later release can renew it")
         if not self._may_read and is_stale(file, now_ms()):
-            plan, metadata = "renewed", self._metadata(name)
+            plan = "renewed"
+            metadata = self._metadata(name)
             metadata.renew_unread()
             file = self._store(name, metadata, move)
         return plan, file
 
     def _store(self, name: str, metadata: FileMetadata, move: OnFileProgress) -> FileView:
-        (manifest, hashed), transfer = self._read[name], self._transfer(move)
+        (manifest, hashed) = self._read[name]
+        transfer = self._transfer(move)
         with open_regular(self._tree.files[name].source) as stream:
             file = LocalFile(stream, 0, manifest)
             if stamp(os.fstat(stream.fileno())) != hashed and (
                 stream.seek(0, os.SEEK_END) != manifest.size or file.has_changed()
             ):
                 raise BadFile(CHANGED)
-            locations, wait = UploadLocations(self._resume_dir), self._options["wait"]
+            locations = UploadLocations(self._resume_dir)
+            wait = self._options.wait
             # Only the response to an upload tells a token that may not read how far the file has come.
             wait_s = 0.0 if self._may_read else self._waits.left_s()
             sender = FileSender(transfer, file, metadata, locations, wait, wait_s)
@@ -396,10 +454,15 @@ class FolderSender:
         return stored
 
     def _finish(self, draw: OnFileProgress | None) -> None:
-        """The index comes before the wait, which the user may end while a node sleeps."""
-        outcome, options, began_s = self._outcome, self._options, time.monotonic()
-        waits = {"wait": options["wait"], "wait_s": self._waits.left_s()}
-        if receipt := put_index(self._client, outcome.prefix, self._index(), ttl=options["ttl"], **waits):
+        """Put the index, and then wait for the nodes. The user may end that wait while a node sleeps."""
+        outcome = self._outcome
+        options = self._options
+        began_s = time.monotonic()
+        wait_s = self._waits.left_s()
+        receipt = put_index(
+            self._client, outcome.prefix, self._index(), ttl=options.ttl, wait=options.wait, wait_s=wait_s
+        )
+        if receipt is not None:
             outcome.index_reach = receipt.reach
             self._waits.give_up_if_stalled(receipt.reach, began_s)
         else:
@@ -415,11 +478,12 @@ class FolderSender:
     def _index(self) -> FolderIndex:
         def entries() -> Iterator[IndexedFile]:
             for name, (_, file) in sorted(self._outcome.files.items()):
-                path, local = self._tree.files[name].path, self._read[name][0]
+                path = self._tree.files[name].path
+                local = self._read[name][0]
                 yield IndexedFile(path, file.id, local.size, local.sha256, local.mode, local.mtime_ms)
 
         def unsent(*, special: bool) -> list[str]:
-            """Such a path is only shown. The folder itself has none, so it stands as `*`."""
+            """Return the paths that were left out, for display only. The folder itself stands as `*`."""
             paths = (found.path for found, why in self._tree.left_out.items() if (why in SPECIAL) == special)
             return sorted({plain(path)[:PATH_CHARS_MAX] or "*" for path in paths})
 

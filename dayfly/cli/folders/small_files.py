@@ -21,41 +21,45 @@ from validator.manifest import CHUNK_BYTES, Manifest
 CHANGED = "it changed while it was read; send the folder again"
 
 # Well below the node's limits, so that peers fetch one batch while the next is uploaded.
-_GROUP_FILES, _GROUP_BYTES = 250, 4 * CHUNK_BYTES
+_GROUP_FILES = 250
+_GROUP_BYTES = 4 * CHUNK_BYTES
 
 
 class SmallFile(NamedTuple):
-    """`line` has `held` set. `source` is the path on the disk."""
+    """A file of a batch. `line` has `held` set, and `source` is the path on the disk."""
 
     line: BatchFile
     source: str
 
 
 def hash_small(source: str, name: str, type: str | None) -> Manifest:
-    """Raises OSError and BadOption."""
+    """Read a file of at most one chunk, and return its manifest. Raises OSError and BadOption."""
     type = checked_type(name, type)
     data, status = read_small(source, CHUNK_BYTES)
     if not len(data) == status.st_size <= CHUNK_BYTES or stamp(os.lstat(source))[1:3] != stamp(status)[1:3]:
         raise BadFile(CHANGED)
-    type, (mode, mtime_ms) = type_by_content(name, type, data[:HEAD_BYTES]), mode_and_time(status)
+    type = type_by_content(name, type, data[:HEAD_BYTES])
+    mode, mtime_ms = mode_and_time(status)
     return Manifest(name, len(data), type, hashlib.sha256(data).hexdigest(), mode=mode, mtime_ms=mtime_ms)
 
 
 def travels_in_batch(manifest: Manifest) -> bool:
-    """The answer to a batch does not say where a video is encoded."""
+    """Return whether a file is small and no video. A batch's answer does not say where one is encoded."""
     return manifest.size <= CHUNK_BYTES and not manifest.type.startswith("video/")
 
 
 def groups_of(manifests: Mapping[str, Manifest]) -> Iterator[list[str]]:
     """Yield the names for each batch, and each other name alone."""
-    group, size = list[str](), 0
+    group = list[str]()
+    size = 0
     for name, manifest in manifests.items():
         if not travels_in_batch(manifest):
             yield [name]
             continue
         if len(group) == _GROUP_FILES or size + manifest.size > _GROUP_BYTES:
             yield group
-            group, size = [], 0
+            group = []
+            size = 0
         group.append(name)
         size += manifest.size
     if group:

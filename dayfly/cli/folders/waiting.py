@@ -22,10 +22,16 @@ _BATCH_WAIT_S = 3.0
 
 
 class FolderWait:
-    """One time limit for all waits: `wait_s` from the first on, or else until a node has stalled once."""
+    """Waits for the files of a folder under one time limit.
+
+    That is `wait_s` from the first wait on, or else until a node has stalled once.
+    """
 
     def __init__(self, client: Client, prefix: str, wait: Literal["all"] | int, wait_s: float | None) -> None:
-        self._client, self._prefix, self._wait, self._wait_s = client, prefix, wait, wait_s
+        self._client = client
+        self._prefix = prefix
+        self._wait = wait
+        self._wait_s = wait_s
         self._seen = Counter[str]()
         self._listed: dict[str, FileView] = {}
         self._deadline_s: float | None = None
@@ -47,33 +53,42 @@ class FolderWait:
         for each in files.values():  # a node that has left since then still counts
             if any(node.name for node in each.nodes):
                 reach_of(each, self._seen)
-        yield from (confirmed := self._confirmed(files)).items()
-        waiting, rounds = [name for name in files if name not in confirmed], 0
-        total, done = (sum(file.size for file in some.values()) for some in (files, confirmed))
+        confirmed = self._confirmed(files)
+        yield from confirmed.items()
+        waiting = [name for name in files if name not in confirmed]
+        rounds = 0
+        total = sum(file.size for file in files.values())
+        done = sum(file.size for file in confirmed.values())
 
         def show(progress: FileProgress | None = None) -> None:
             if draw is not None:
                 draw(FileProgress("spread", done + (_spread_bytes(progress) if progress else 0), total))
 
         while waiting:
-            last = files[name := waiting.pop()]
+            name = waiting.pop()
+            last = files[name]
             if rounds or self._listed.get(last.id) is not last:
                 yield name, self._poll(last.id, show)
                 done += last.size
             else:  # nothing was uploaded, so the files have probably arrived
                 waiting.append(name)
             if len(waiting) * _LINES_A_REQUEST >= len(files) and (self._listed or not rounds):
-                began_s, listed, rest = time.monotonic(), self.list_files(), list[str]()
+                began_s = time.monotonic()
+                listed = self.list_files()
+                rest = list[str]()
                 for name in waiting:
-                    if (file := listed.get(files[name].id)) is None:
+                    file = listed.get(files[name].id)
+                    if file is None:
                         yield name, self._poll(files[name].id, show)
-                    elif self._is_over(reach := reach_of(file, self._seen), file):
-                        yield name, replace(file, reach=reach)
                     else:
-                        rest.append(name)
-                        continue
+                        reach = reach_of(file, self._seen)
+                        if not self._is_over(reach, file):
+                            rest.append(name)
+                            continue
+                        yield name, replace(file, reach=reach)
                     done += files[name].size
-                waiting, rounds = rest, rounds + 1
+                waiting = rest
+                rounds = rounds + 1
                 if waiting and rounds > 1:  # leave the node half of its time for the transfer
                     time.sleep(time.monotonic() - began_s)
         show()
@@ -83,8 +98,9 @@ class FolderWait:
         batched = {name: f for name, f in files.items() if f.reach and f.chunks == 1 and not f.nodes[0].name}
         whole = {name: f for name, f in batched.items() if f.reach and f.reach.ok == f.reach.of}
         sample = self._poll([*whole.values()][-1].id, None) if whole else None
-        if not isinstance(sample, FileView) or sample.targets or not (reach := sample.reach):
+        if not isinstance(sample, FileView) or sample.targets or sample.reach is None:
             return {}
+        reach = sample.reach
         return {
             name: replace(file, reach=reach, nodes=sample.nodes, nodes_lost=sample.nodes_lost)
             for name, file in whole.items()
@@ -92,11 +108,12 @@ class FolderWait:
         }
 
     def batch_wait_s(self) -> float:
-        """How long a batch waits for the other nodes. Once they have lagged, the uploads go ahead."""
+        """Return how long a batch waits for the other nodes. Once they have lagged, uploads go ahead."""
         return 0.0 if self._lags else min(_BATCH_WAIT_S, math.inf if self._wait_s is None else self._wait_s)
 
     def note_batch(self, reach: Reach | None) -> None:
-        self._lags |= reach is not None and not self._is_enough(reach)
+        if reach is not None and not self._is_enough(reach):
+            self._lags = True
 
     def left_s(self) -> float | None:
         if self._deadline_s is None and self._wait_s is not None:
@@ -104,7 +121,7 @@ class FolderWait:
         return None if self._deadline_s is None else max(self._deadline_s - time.monotonic(), 0)
 
     def give_up_if_stalled(self, reach: Reach | None, began_s: float) -> None:
-        """A node that hangs costs one wait, not one for each file."""
+        """End all later waits if this one has stalled, so that a node that hangs costs only one."""
         if self._has_stalled(reach, began_s):
             self._deadline_s = time.monotonic()
 
@@ -112,7 +129,8 @@ class FolderWait:
         return FileTransfer(self._client.addresses, RESPONSE_TIMEOUT_S, on_progress, is_under_way=True)
 
     def _poll(self, id: str, show: OnFileProgress | None) -> FileView | NodeRefused:
-        transfer, wait = self._transfer(show), self._wait
+        transfer = self._transfer(show)
+        wait = self._wait
         while True:
             began_s = time.monotonic()
             try:
@@ -144,8 +162,9 @@ class FolderWait:
 
 
 def _spread_bytes(progress: FileProgress) -> int:
-    """While a file spreads, the slowest node that fetches it counts."""
-    if (file := progress.file) is None:
+    """Return how much of a spreading file the slowest node has."""
+    file = progress.file
+    if file is None:
         return 0
     chunks = min((node.chunks for node in file.nodes if node.state != "off"), default=0)
     return file.size * chunks // file.chunks

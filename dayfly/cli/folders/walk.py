@@ -20,11 +20,16 @@ _AS_WALKED = getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_NONBLOCK", 0)
 
 
 # The reasons for leaving out what is neither a file nor a folder.
-SPECIAL = _LINK, _DEVICE = "it is a symbolic link", "it is a device, pipe or socket"
+_LINK = "it is a symbolic link"
+_DEVICE = "it is a device, pipe or socket"
+SPECIAL = (_LINK, _DEVICE)
 
 
 class Found(NamedTuple):
-    """`source` is on the disk. `path` is what receivers get: relative, with slashes and portable parts."""
+    """An entry of the folder.
+
+    `source` is on the disk. `path` is what receivers get: relative, with slashes and portable parts.
+    """
 
     source: str
     path: str
@@ -67,7 +72,8 @@ def walk(root: Path, prefix: str, excluded: Sequence[str] = ()) -> Tree:
         head = f"{folder.path}/" if folder.path else ""
         base = os.path.join(folder.source, "")
         for entry, part in entries.items():
-            source, path = base + entry, head + part
+            source = base + entry
+            path = head + part
             if exclusions.match(typed + entry, is_folder=False):
                 continue
             try:
@@ -91,7 +97,8 @@ def _add(tree: Tree, prefix: str, file: Found) -> None:
     name = name_for(prefix + file.path)
     if not name.startswith(prefix):
         raise OSError(errno.EINVAL, "the folder's name leaves no room for its own; shorten that with --name")
-    if (other := tree.files.setdefault(name, file)) is not file:
+    other = tree.files.setdefault(name, file)
+    if other is not file:
         raise OSError(errno.EINVAL, f"{other.source} has the same id")
 
 
@@ -119,8 +126,10 @@ def read_small(path: str, size_max: int) -> tuple[bytes, os.stat_result]:
     """Return the status from before the read, and up to one byte more than it or `size_max` allows."""
     descriptor = os.open(path, os.O_RDONLY | getattr(os, "O_BINARY", 0) | _AS_WALKED)
     try:
-        _check_regular(status := os.fstat(descriptor))
-        data, most = b"", min(status.st_size, size_max) + 1
+        status = os.fstat(descriptor)
+        _check_regular(status)
+        data = b""
+        most = min(status.st_size, size_max) + 1
         while block := os.read(descriptor, most - len(data)):
             data += block
         return data, status

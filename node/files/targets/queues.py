@@ -115,7 +115,8 @@ class Transfer:
         """The upload has become `file`. `Targets.wait` has the results."""
         if self._running:
             self._pin.enter_context(self._files.using(file))
-        self._file, self.tee.path = file, partial(self._queues[0].path, file)
+        self._file = file
+        self.tee.path = partial(self._queues[0].path, file)
         self.tee.end()
         for queue in self._queues:
             if queue in self._running:

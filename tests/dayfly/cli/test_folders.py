@@ -23,10 +23,7 @@ from tests.processes import cluster, wait_until
 
 heavy = pytest.mark.heavy
 
-OPTIONS = dict.fromkeys(("name", "prefix", "type", "ttl", "key_file", "wait_s")) | {
-    "attributes": {},
-    "wait": 1,
-}
+OPTIONS = sending.SendOptions()
 
 
 @pytest.fixture(scope="module")
@@ -127,7 +124,9 @@ def test_an_unchanged_folder_costs_no_request_for_each_file(nodes, tmp_path, mon
     paths, ask = [], FileTransfer.ask
 
     def send():
-        outcome = sending.FolderSender(Client(nodes[0].url), root, OPTIONS | {"wait": "all"}, None).send(None)
+        outcome = sending.FolderSender(
+            Client(nodes[0].url), root, sending.SendOptions(wait="all"), None
+        ).send(None)
         return [(result, file.reach.ok, file.reach.of) for result, file in outcome.files.values()]
 
     assert send() == [("sent", 2, 2)] * 3
@@ -158,7 +157,9 @@ def test_a_file_that_waits_its_turn_has_not_stalled(nodes, tmp_path, monkeypatch
     monkeypatch.setattr(waiting, "wait_for_nodes", wait_for_nodes)
     monkeypatch.setattr(waiting, "STALL_S", 0)
     monkeypatch.setattr(waiting.FolderWait, "_confirmed", lambda *_: {})
-    outcome = sending.FolderSender(Client(nodes[0].url), root, OPTIONS | {"wait": "all"}, None).send(None)
+    outcome = sending.FolderSender(Client(nodes[0].url), root, sending.SendOptions(wait="all"), None).send(
+        None
+    )
     assert (outcome.stop, outcome.files[waits[0].id][1].reach.ok) == (None, ok)
 
 
@@ -313,7 +314,7 @@ def test_small_files_travel_together_and_held_bytes_never(nodes, tmp_path, bodie
     large, client = b"<large>" + noise(MIB), Client(nodes[0].url)
     root = write(tmp_path / "once", small | {"twin": small["0"], "large": large, "large twin": large})
     for name in ("once", "renamed"):
-        outcome = sending.FolderSender(client, root, OPTIONS | {"name": name}, None).send(None)
+        outcome = sending.FolderSender(client, root, sending.SendOptions(name=name), None).send(None)
         assert (len(outcome.files), outcome.problems, outcome.stop) == (23, {}, None)
     assert client.send(root / "large", id="alone", wait="all").reach.ok == 2
     assert [count for _, body in bodies if (count := body.count(b"<bytes "))] == [20]
@@ -374,6 +375,8 @@ def test_files_that_their_batch_confirms_need_no_listing(nodes, tmp_path, monkey
     monkeypatch.setattr(waiting, "_BATCH_WAIT_S", 30)
     monkeypatch.delattr(FileTransfer, "availabilities")
     root = write(tmp_path / "prompt", {"a": b"prompt a", "b": b"prompt b"})
-    outcome = sending.FolderSender(Client(nodes[0].url), root, OPTIONS | {"wait": "all"}, None).send(None)
+    outcome = sending.FolderSender(Client(nodes[0].url), root, sending.SendOptions(wait="all"), None).send(
+        None
+    )
     copies = [[(node.name, node.state) for node in file.nodes] for _, file in outcome.files.values()]
     assert (outcome.stop, copies) == (None, [[("amber", "complete"), ("birch", "complete")]] * 2)
