@@ -4,7 +4,7 @@
 #   docker compose -f scripts/deploy/broadcaster.compose.yaml up --detach --wait
 #   curl -F file=@README.md http://127.0.0.1:7000/broadcast
 #
-# docs/reference/files.md says more.
+# docs/files.md says more.
 name: dayfly-broadcaster
 
 # The three are not a cluster. The readers stand for any servers that accept uploads.
