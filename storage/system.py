@@ -8,12 +8,8 @@ import tempfile
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    import ctypes
+from typing import NamedTuple
 
 # Whether file names must obey the rules of Windows.
 WINDOWS_NAMES = sys.platform == "win32"
@@ -156,23 +152,6 @@ def flush(fd: int, *, data_only: bool = False) -> None:
         (getattr(os, "fdatasync", os.fsync) if data_only else os.fsync)(fd)
 
 
-def start_flush(fd: int, offset: int, length: int) -> None:
-    """Let the disk begin with these bytes, so that a later `flush` waits less. This promises nothing."""
-    if sys.platform == "linux":
-        with suppress(ImportError, AttributeError):  # a Python without ctypes, or a libc without the call
-            import ctypes
-
-            # sync_file_range(2) with SYNC_FILE_RANGE_WRITE alone leaves any error for `flush` to report.
-            _libc().sync_file_range(fd, ctypes.c_int64(offset), ctypes.c_int64(length), 2)
-
-
-@cache
-def _libc() -> "ctypes.CDLL":
-    import ctypes
-
-    return ctypes.CDLL(None)
-
-
 def is_hole(fd: int, offset: int, length: int) -> bool:
     """Return True if the range is known to be unwritten."""
     try:
@@ -252,7 +231,13 @@ if sys.platform == "linux":
     import ctypes
     import re
 
-    _syncfs_libc = ctypes.CDLL(None, use_errno=True)
+    _libc = ctypes.CDLL(None, use_errno=True)
+
+    def start_flush(fd: int, offset: int, length: int) -> None:
+        """Let the disk begin with these bytes, so that a later `flush` waits less. This promises nothing."""
+        with suppress(AttributeError):  # a libc without the call
+            # sync_file_range(2) with SYNC_FILE_RANGE_WRITE alone leaves any error for `flush` to report.
+            _libc.sync_file_range(fd, ctypes.c_int64(offset), ctypes.c_int64(length), 2)
 
     def can_syncfs(folder: Path) -> bool:
         """Return whether `syncfs` is as safe there as a sync of each file, and likely to be faster."""
@@ -260,7 +245,7 @@ if sys.platform == "linux":
         if [int(part) for part in re.findall(r"\d+", os.uname().release)[:2]] < [5, 8]:
             return False
         status = (ctypes.c_ulong * 64)()  # a `struct statfs`, which begins with the type
-        if _syncfs_libc.statfs(bytes(folder), status) or status[0] not in _SYNCFS_TYPES:
+        if _libc.statfs(bytes(folder), status) or status[0] not in _SYNCFS_TYPES:
             return False
         with suppress(OSError):
             dirty = re.search(rb"Dirty: +(\d+)", Path("/proc/meminfo").read_bytes())
@@ -269,10 +254,13 @@ if sys.platform == "linux":
 
     def syncfs(fd: int) -> None:
         """Make everything on the file system of `fd` durable."""
-        if _syncfs_libc.syncfs(fd):
+        if _libc.syncfs(fd):
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 else:
+
+    def start_flush(fd: int, offset: int, length: int) -> None:
+        pass
 
     def can_syncfs(folder: Path) -> bool:
         return False
