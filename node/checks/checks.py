@@ -19,7 +19,6 @@ from node.checks.entries import (
     Check,
     LastAlert,
     Report,
-    is_from_the_future,
     report_of,
 )
 from node.checks.legacy import LegacyPlans
@@ -32,6 +31,7 @@ from node.plans.plan import Plan
 from node.sorted_names import SortedNames
 from validator import Record
 from validator.series import ending_of, is_notice, member
+from validator.stored_time import is_from_the_future
 
 # With texts of this length, a definition fits into an entry whatever its attributes.
 CUT_CHARS: Final = 250

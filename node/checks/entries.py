@@ -7,7 +7,6 @@ from msgspec import Struct
 from cluster.registry.machines import TimeMs
 from node.checks.schedule import Schedule
 from node.plans.plan import Plan
-from validator import FUTURE_MS_MAX
 from validator.series import FAILED_TAG, member, tags_in
 
 # The kinds of entries. That of reports is in `cluster.registry.table`, which does not flood them.
@@ -75,8 +74,3 @@ def report_of(plan: Plan, previous: Report | None) -> Report:
         # A plan whose alarm is sent has lost its label, but the id still ends with the token.
         _, series = member(plan.name, plan.id.rpartition("~")[2][-32:])
     return Report(plan.planned, plan.since, plan.gap, plan.due_at, plan.id, series, results[-RESULTS_MAX:])
-
-
-def is_from_the_future(time_ms: int, wall_ms: int) -> bool:
-    """Return whether a stored time lies so far ahead that no clock which nodes tolerate can have given it."""
-    return time_ms > wall_ms + 2 * FUTURE_MS_MAX

@@ -2,7 +2,8 @@
 
 from typing import Final, Literal, NamedTuple
 
-from node.checks.entries import Check, LastAlert, Report, is_from_the_future
+from node.checks.entries import Check, LastAlert, Report
+from validator.stored_time import is_from_the_future
 
 State = Literal["up", "late", "failed", "paused"]
 

@@ -1,0 +1,17 @@
+"""The rule for stored times: one that lies in the future does not count.
+
+A clock that is ahead for a moment leaves times behind that would hold things up until they come: the last
+heartbeat, a rate limit, a report. So whoever reads the time at which something happened asks this first. A
+time that may lie ahead, such as a due time or the end of a pause, is judged by when it was written.
+
+To a clock that is behind, every time is from the future. So the rule applies only to reading: it is no reason
+to write or delete anything, and no merge uses it. Definitions, destinations, tombstones and revocations
+always count. The stamps of records have their own rule (`TimeWindow`).
+"""
+
+from validator.size_and_time import FUTURE_MS_MAX
+
+
+def is_from_the_future(time_ms: int, wall_ms: int) -> bool:
+    """Return whether a stored time lies so far ahead that no clock which nodes tolerate can have given it."""
+    return time_ms > wall_ms + 2 * FUTURE_MS_MAX
