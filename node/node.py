@@ -134,7 +134,7 @@ class Node(StoreReplica):
             self.cluster.registry.use_disk(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
         registry = self.cluster.registry
         index = PlanIndex()
-        self.checks: Checks = Checks(registry.table, registry.write, index, admission, config.ttl_ms)
+        self.checks: Checks = Checks(registry.table, registry.write, index, store, admission, config.ttl_ms)
         self.plans = self._make_planner(index)
         context = NodeContext(
             self.id.hex(), self.name, config.cluster, store, admission, self.checks, config.ttl_ms

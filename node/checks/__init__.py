@@ -5,6 +5,7 @@ A report is a plan with `expects` (`node.plans`). Plans expire, so the registry 
     check/NAME   the definition, written only when it changes
     report/NAME  the newest report and the last results, which each node derives from the plans
     rung/NAME    the last alert, written by the node that stores it. An alert is an alarm or a reminder.
+    held/NAME    the newest report is a failure that a pause has held back
     pause/NAME   the end of a pause, also for a prefix
 
 These facts race, so each has a key of its own: no report can undo a pause or a retraction. A check that has
@@ -23,6 +24,7 @@ Each question has one module:
 
     state           Is a check paused, late, failed or up?
     alarms          When does an alarm or a reminder fire?
+    held_failures   What becomes of a failure during a pause?
     recovery        When is a recovery posted?
     schedule        When is the next report due?
     alert_schedule  Which time stamp does an alert get?

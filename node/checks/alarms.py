@@ -10,6 +10,8 @@ Every node decides for itself, and all make the same record. An alert fires when
 `Alarms._next_alert_ms` is 1 and 2, and sets the timer of each check. `Alarms.fire_due` is 3, and the
 scheduler calls it only while 4 holds. Neither a failure nor any other post brings an alarm forward.
 
+A failure that a pause has held back is due at the pause's end, and is posted under 3 and 4 as well.
+
 A node that was cut off from the reports fires all the same, and that alarm is retracted when the proof
 arrives. A report without a definition is not handled here: see `legacy`.
 """
@@ -52,6 +54,8 @@ class Alarms:
 
     def _next_alert_ms(self, status: Status, wall_ms: int) -> int | None:
         """Return when this check fires next, or None if it does not before its next report."""
+        if status.held is not None and status.trouble == "failed":
+            return max(status.held.planned, status.paused_until)
         due_ms = self._schedule(status).next_ms
         if status.last_alert is not None and self._is_lost(status, status.last_alert, wall_ms):
             due_ms = status.last_alert.time_stamp
@@ -86,6 +90,14 @@ class Alarms:
                 continue
             # The timer may be older than the status, so the times are checked again.
             schedule = self._schedule(status)
+            if status.held is not None and status.trouble == "failed":
+                if status.paused_until:
+                    self.due.set(name, status.paused_until)
+                    continue
+                self.due.set(name, wall_ms + RETRY_MS)  # until the failure's entry moves the timer
+                time_stamp = schedule.keep_alive(status.held.planned, horizon_ms)
+                results.append(self._checks.held_failures.post(status, status.held, time_stamp, wall_ms))
+                continue
             needed_ms = schedule.horizon_needed_ms(horizon_ms, wall_ms)
             at_ms = max(status.report.due_at, status.paused_until, needed_ms)
             if at_ms > horizon_ms:

@@ -42,12 +42,12 @@ class AlertSchedule(NamedTuple):
         """Return the alert to store at this time. That is the last one again if no new one is due."""
         last = self.last_alert
         if last is None:
-            time_stamp = self._keep_alive(self.report.due_at, now_ms)
+            time_stamp = self.keep_alive(self.report.due_at, now_ms)
             until = max(time_stamp, self._latest_reminder_ms(now_ms))
             return LastAlert(until, self.report.planned, time_stamp, is_reminder=False)
         if self.next_ms is None or now_ms < self.next_ms:
             return last
-        time_stamp = self._keep_alive(self._latest_reminder_ms(now_ms), now_ms)
+        time_stamp = self.keep_alive(self._latest_reminder_ms(now_ms), now_ms)
         return LastAlert(time_stamp, last.planned, time_stamp, is_reminder=True)
 
     def horizon_needed_ms(self, horizon_ms: int, wall_ms: int) -> int:
@@ -67,7 +67,7 @@ class AlertSchedule(NamedTuple):
         remind_ms = self.check.schedule.remind_ms
         return _round_down(now_ms, self.report.due_at, remind_ms) if remind_ms else 0
 
-    def _keep_alive(self, time_stamp: int, now_ms: int) -> int:
+    def keep_alive(self, time_stamp: int, now_ms: int) -> int:
         """Return the time stamp, moved forward in whole steps if its record has less than one to live."""
         if now_ms - time_stamp > self.life_ms - self._step_ms:
             return _round_down(now_ms, time_stamp, self._step_ms)

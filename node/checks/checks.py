@@ -14,13 +14,16 @@ from node.checks import messages, recovery
 from node.checks.entries import (
     CHECK,
     ENTRIES_MAX,
+    HELD,
     LAST_ALERT,
     PAUSE,
     Check,
+    HeldFailure,
     LastAlert,
     Report,
     report_of,
 )
+from node.checks.held_failures import HeldFailures
 from node.checks.legacy import LegacyPlans
 from node.checks.notice_queue import NoticeQueue
 from node.checks.pauses import Pauses, is_prefix
@@ -29,6 +32,7 @@ from node.plans import order
 from node.plans.index import PlanIndex
 from node.plans.plan import Plan
 from node.sorted_names import SortedNames
+from storage import Store
 from validator import Record
 from validator.series import ending_of, is_notice, member
 from validator.stored_time import is_from_the_future
@@ -61,11 +65,13 @@ class Checks:
         table: RegistryTable,
         write: Callable[[Sequence[RegistryEntry]], None],
         index: PlanIndex,
+        store: Store,
         admission: Admission,
         ttl_ms: int,
     ) -> None:
         self.pauses = Pauses(table)
         self.legacy = LegacyPlans(table, index, self.pauses, self.define)
+        self.held_failures = HeldFailures(table, write, store, admission)
         self.notices = NoticeQueue(admission, ttl_ms)
         self.warnings: dict[bytes, str] = {}
         self._table = table
@@ -113,7 +119,11 @@ class Checks:
             return self.legacy.status(name, wall_ms)
         report = self._report(name, check)
         last_alert = self._last_alert(name, report, wall_ms)
-        return status_of(name, check, report, last_alert, self.pauses.until(name, wall_ms), wall_ms)
+        status = status_of(name, check, report, last_alert, self.pauses.until(name, wall_ms), wall_ms)
+        held = read_value(self._table.of_kind(HELD).get(name), HeldFailure)
+        if held is None or held.is_posted or held.planned != report.planned:
+            return status
+        return status._replace(held=held)
 
     def under(self, prefix: str, after: str, wall_ms: int) -> Iterator[Status]:
         """Yield the status of each name that begins with `prefix` and sorts after `after`, in order."""
@@ -194,7 +204,7 @@ class Checks:
 
     def end(self, name: str, wall_ms: int) -> list[str]:
         """Write the tombstones of a check, and return their keys."""
-        kinds = [REPORT, LAST_ALERT]
+        kinds = [REPORT, LAST_ALERT, HELD]
         # Its pause goes too, or that would mute a new check. But a prefix also pauses other checks.
         if not is_prefix(name):
             kinds.append(PAUSE)
@@ -224,7 +234,7 @@ class Checks:
             self.warn(value, f"this is no report of {name}, because it has a tag that nodes give to notices")
             return None
         # The recovery ranks just before the value, which stays the newest. The plan ranks just after it.
-        if recovery.is_due_for_value(status, self.pauses, wall_ms):
+        if recovery.is_due_for_value(status):
             self.notices.add(messages.recovery(name, check, value.time_stamp - 1))
         planned = value.time_stamp + 1
         since, gap = order.continuity(self.last_plan(name, wall_ms), planned)
@@ -268,7 +278,7 @@ class Checks:
                 has_reported = dict.fromkeys(self.names(name, ""), False) | has_reported
             elif kind in (CHECK, REPORT):
                 has_reported[name] = True
-            elif kind in (LAST_ALERT, PAUSE):
+            elif kind in (LAST_ALERT, HELD, PAUSE):
                 has_reported.setdefault(name, False)
         for name in has_reported:
             if self.definition(name) is None:

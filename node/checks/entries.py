@@ -11,6 +11,7 @@ from validator.series import FAILED_TAG, member, tags_in
 
 # The kinds of entries. That of reports is in `cluster.registry.table`, which does not flood them.
 CHECK: Final = "check"
+HELD: Final = "held"
 LAST_ALERT: Final = "rung"
 PAUSE: Final = "pause"
 
@@ -57,6 +58,17 @@ class LastAlert(Struct, frozen=True):
     planned: TimeMs
     time_stamp: TimeMs
     is_reminder: bool
+
+
+class HeldFailure(Struct, frozen=True):
+    """Says that the report at `planned` is a failure that came during a pause.
+
+    `follows_alert`: an alarm was posted since the last success, so a recovery is due in any case.
+    """
+
+    planned: TimeMs
+    follows_alert: bool
+    is_posted: bool
 
 
 class Pause(Struct, frozen=True):

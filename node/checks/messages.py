@@ -67,6 +67,19 @@ def later_alarm(name: str, check: Check, report: Report, time_stamp: int, *, is_
     return Draft(id, text, _label(check, report, series, REMINDER_TAG), time_stamp)
 
 
+def held_failure(name: str, check: Check, report: Report, text: str, time_stamp: int) -> Draft:
+    """Return the failure that a pause has held back.
+
+    It must not outrank its report, because a later post ends a check. So it comes just before the report, as
+    every failure does. If it needs a later time stamp, it takes the report's rank, as an alarm does.
+    """
+    id, series = member(name, token_of(report.planned, time_stamp, name, text))
+    attributes = tagged(check.attributes, FAILED_TAG) | {"series": series}
+    if time_stamp == report.planned:
+        return Draft(id, text, join_label(attributes), time_stamp - 1)
+    return Draft(id, text, join_label(attributes | {"planned": str(report.planned)}), time_stamp)
+
+
 def recovery(name: str, check: Check, time_stamp: int) -> Draft:
     id, series = member(name, token_of(time_stamp, name, check.back))
     return Draft(id, check.back, join_label({"series": series, "tags": RECOVERED_TAG}), time_stamp)

@@ -7,10 +7,10 @@ A report comes in one of two ways:
 - As a value, if the check has `--values`. Every node that gets the value asks `is_due_for_value`, and they
   all make the same record.
 
-A pause does not hold a recovery back. A false alarm gets none: it is retracted instead.
+A pause does not hold a recovery back. A failure that a pause still holds gets none. Nor does a false alarm:
+it is retracted instead.
 """
 
-from node.checks.pauses import Pauses
 from node.checks.state import Status
 from node.plans.plan import Plan
 from validator import Record
@@ -18,7 +18,7 @@ from validator.series import is_planned
 
 
 def is_due_for_request(
-    status: Status | None, pauses: Pauses, previous: Plan | None, newest: Record | None, at_ms: int
+    status: Status | None, previous: Plan | None, newest: Record | None, at_ms: int
 ) -> bool:
     """Return whether a successful report at `at_ms` posts a recovery.
 
@@ -28,7 +28,7 @@ def is_due_for_request(
         newest: the current value of the name.
     """
     if status is not None:
-        if has_open_alert(status, pauses, at_ms):
+        if has_open_alert(status):
             return True
         if status.state == "late":
             # This node knows of no alarm, but another may have fired it.
@@ -40,24 +40,19 @@ def is_due_for_request(
     return newest is not None and is_planned(newest)
 
 
-def is_due_for_value(status: Status, pauses: Pauses, at_ms: int) -> bool:
+def is_due_for_value(status: Status) -> bool:
     """Return whether a value that counts as a report posts a recovery.
 
     To be late is not enough here. A node that gets the value after a delay would take it for late, and post a
     recovery from an alarm that never fired.
     """
-    return has_open_alert(status, pauses, at_ms)
+    return has_open_alert(status)
 
 
-def has_open_alert(status: Status, pauses: Pauses, at_ms: int) -> bool:
+def has_open_alert(status: Status) -> bool:
     """Return whether an alarm or a failure was posted since the last success."""
     if status.last_alert is not None:
         return True
-    paused_since_ms = pauses.since(status.name, at_ms)
-    for time_ms, outcome in reversed(status.report.results):
-        if outcome != "failed":
-            return False
-        # A failure during the pause was noted, but not posted.
-        if paused_since_ms is None or time_ms < paused_since_ms:
-            return True
-    return False
+    if status.held is not None:
+        return status.held.follows_alert
+    return status.report.has_failed

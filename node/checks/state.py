@@ -2,7 +2,7 @@
 
 from typing import Final, Literal, NamedTuple
 
-from node.checks.entries import Check, LastAlert, Report
+from node.checks.entries import Check, HeldFailure, LastAlert, Report
 from validator.stored_time import is_from_the_future
 
 State = Literal["up", "late", "failed", "paused"]
@@ -19,6 +19,8 @@ class Status(NamedTuple):
         last_alert: None until the alarm of this report is stored.
         paused_until: 0 if it is not paused.
         fault: why it counts as failed, if no report says so.
+        trouble: "late" or "failed" if that is its state, or would be without a pause.
+        held: its newest report is a failure that a pause has held back, and that is not posted yet.
     """
 
     name: str
@@ -28,6 +30,8 @@ class Status(NamedTuple):
     last_alert: LastAlert | None
     paused_until: int
     fault: str
+    trouble: Literal["late", "failed"] | None
+    held: HeldFailure | None = None
 
 
 def state_of(report: Report, last_alert: LastAlert | None, paused_until: int, wall_ms: int) -> State:
@@ -53,4 +57,6 @@ def status_of(
     """Return the status that follows from these entries."""
     state = state_of(report, last_alert, paused_until, wall_ms)
     fault = _FROM_THE_FUTURE if is_from_the_future(report.planned, wall_ms) else ""
-    return Status(name, state, check, report, last_alert, paused_until, fault)
+    unpaused = state_of(report, last_alert, 0, wall_ms)
+    trouble = unpaused if unpaused in ("late", "failed") else None
+    return Status(name, state, check, report, last_alert, paused_until, fault, trouble)

@@ -28,6 +28,7 @@ from validator.series import FAILED_TAG, MISSING_TAG, RECOVERED_TAG, is_planned,
 CLAIM_PREFIX = ".later/claim-v1/"
 
 _PAUSED = "the check is paused, so the failure was noted but not posted"
+_HELD = f"{_PAUSED}; it is posted when the pause ends, unless the job has succeeded by then"
 
 
 class Scheduled(NamedTuple):
@@ -183,7 +184,10 @@ class Planner:
             warning = self._checks.end_by_post(before, "a message for later has replaced its alarm", wall_ms)
             self.scheduler.next_tick.wake()
         if failure and notice is None:
-            warning = warning or _PAUSED
+            is_held = check_schedule is not None and self._checks.held_failures.hold(
+                plan, failure, before, wall_ms
+            )
+            warning = warning or (_HELD if is_held else _PAUSED)
         self._checks.warn(stored.record, warning)
         if notice is None:
             return Scheduled(plan, (stored.record,))
@@ -249,6 +253,7 @@ class Planner:
             return []
         if status.fault and self._index.get(name) is not None:
             self.scheduler.tracker.forget(name)  # No cancel could outrank a plan from the future.
+        self._checks.held_failures.erase_text(name, wall_ms)
         return self._checks.end(name, wall_ms)
 
     def cancel(self, name: str) -> Submission | None:
@@ -350,7 +355,7 @@ class Planner:
     def _is_recovery_due(self, name: str, status: Status | None, planned: int) -> bool:
         previous = self._index.get(name)
         newest = self._values.newest(name)
-        return recovery.is_due_for_request(status, self._checks.pauses, previous, newest, planned)
+        return recovery.is_due_for_request(status, previous, newest, planned)
 
     def _time_error(
         self, name: str, status: Status | None, due_ms: int, check_schedule: Schedule | None, wall_ms: int

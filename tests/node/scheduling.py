@@ -12,7 +12,7 @@ def add_scheduling(host, wall_ms, expired=(), table=None, write=lambda entries: 
     """Give `host` its `values`, `checks`, `scheduler` and `plans`. Without `table`, no check is defined."""
     store, bus, admission, ttl_ms = host.store, host.bus, host.admission, host.ttl_ms
     index = PlanIndex()
-    checks = Checks(RegistryTable() if table is None else table, write, index, admission, ttl_ms)
+    checks = Checks(RegistryTable() if table is None else table, write, index, store, admission, ttl_ms)
     host.values = Values(store, bus, admission, wall_ms, checks.takes_values)
     host.scheduler = Scheduler(store, bus, admission, host.values, index, checks, ttl_ms, wall_ms, expired)
     admission.filter_incoming = host.scheduler.tracker.filter_incoming

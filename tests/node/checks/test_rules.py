@@ -2,11 +2,9 @@
 
 import pytest
 
-from cluster.registry.table import RegistryTable
 from node.checks import recovery
 from node.checks.alert_schedule import AlertSchedule
-from node.checks.entries import Check, LastAlert, Report
-from node.checks.pauses import Pauses
+from node.checks.entries import Check, HeldFailure, LastAlert, Report
 from node.checks.schedule import Schedule
 from node.checks.state import state_of, status_of
 
@@ -62,24 +60,24 @@ def test_the_stamp_of_an_alert_and_the_time_of_the_next(remind_ms, last_alert, n
 
 
 @pytest.mark.parametrize(
-    ("outcomes", "last_alert", "paused_since", "now", "for_request", "for_value"),
+    ("outcomes", "last_alert", "paused_until", "held", "now", "for_request", "for_value"),
     [
-        (["ok"], None, None, DUE - 1, False, False),
-        (["ok"], None, None, DUE, True, False),
-        (["ok"], ALARM, None, DUE, True, True),
-        (["ok"], ALARM, DUE, DUE + 1, True, True),
-        (["ok"], None, REPORTED, DUE, False, False),
-        (["failed"], None, None, DUE - 1, True, True),
-        (["failed", "ok"], None, None, DUE - 1, False, False),
-        (["ok", "failed"], None, REPORTED - 1, DUE - 1, False, False),
-        (["failed", "failed"], None, REPORTED - 1, DUE - 1, True, True),
+        (["ok"], None, 0, None, DUE - 1, False, False),
+        (["ok"], None, 0, None, DUE, True, False),
+        (["ok"], ALARM, 0, None, DUE, True, True),
+        (["ok"], ALARM, DUE + DAY, None, DUE + 1, True, True),
+        (["ok"], None, DUE + DAY, None, DUE, False, False),
+        (["failed"], None, 0, None, DUE - 1, True, True),
+        (["failed", "ok"], None, 0, None, DUE - 1, False, False),
+        (["ok", "failed"], None, DUE + DAY, HeldFailure(REPORTED, False, False), DUE - 1, False, False),
+        (["ok", "failed"], None, DUE + DAY, HeldFailure(REPORTED, True, False), DUE - 1, True, True),
+        (["failed", "failed"], None, DUE + DAY, None, DUE - 1, True, True),
     ],
 )
-def test_whether_a_success_posts_a_recovery(outcomes, last_alert, paused_since, now, for_request, for_value):
-    table = RegistryTable()
-    pauses = Pauses(table)
-    if paused_since is not None:
-        table.merge(*pauses.to_pause("jobs/a", DUE + DAY, paused_since), bounded=False)
-    status = status_of("jobs/a", check(), report(*outcomes), last_alert, pauses.until("jobs/a", now), now)
-    assert recovery.is_due_for_request(status, pauses, None, None, now) == for_request
-    assert recovery.is_due_for_value(status, pauses, now) == for_value
+def test_whether_a_success_posts_a_recovery(
+    outcomes, last_alert, paused_until, held, now, for_request, for_value
+):
+    status = status_of("jobs/a", check(), report(*outcomes), last_alert, paused_until, now)
+    status = status._replace(held=held)
+    assert recovery.is_due_for_request(status, None, None, now) == for_request
+    assert recovery.is_due_for_value(status) == for_value

@@ -45,6 +45,8 @@ class Notice(NamedTuple):
 
 def kind_of(record):
     tags = tags_in(record.attributes)
+    if "command-failed" in tags and "report-missing" not in tags and "reminder" not in tags:
+        return "failed"
     if is_planned(record) and "reminder" not in tags:
         return "alarm"
     return next((kind for tag, kind in KINDS.items() if tag in tags), "")
@@ -82,7 +84,7 @@ class CheckPromises(Promises):
             if self.notices.setdefault(record.id, notice).record.digest != record.digest:
                 raise Violation(f"twice: {host} makes a second record with the id of {notice}")
             self.world.totals[kind] += 1
-            if is_planned(record):
+            if is_planned(record) and kind != "failed":
                 self._check_wishes(host, notice)
                 self._check_reports(host, notice)
 

@@ -1,0 +1,80 @@
+"""The failures that a pause holds back. `Alarms` posts one when the pause ends, if its check is still failed.
+
+The entry `held/NAME` says that the newest report is such a failure. Its text is in a hidden record, because
+a text must expire. Nothing is held for a check whose failure was posted before the pause.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.table import RegistryTable, read_value
+from node.admission import Admission, PostResult
+from node.checks import messages, recovery
+from node.checks.entries import HELD, HeldFailure
+from node.checks.state import Status
+from node.plans.plan import Plan
+from storage import Store
+from validator.label import join_label
+
+TEXT_PREFIX: Final = ".later/held-v1/"
+
+
+class HeldFailures:
+    """Writes the entries and the hidden records. `Checks.status` reads the entry."""
+
+    def __init__(
+        self,
+        table: RegistryTable,
+        write: Callable[[Sequence[RegistryEntry]], None],
+        store: Store,
+        admission: Admission,
+    ) -> None:
+        self._table = table
+        self._write = write
+        self._store = store
+        self._admission = admission
+
+    def hold(self, plan: Plan, text: str, before: Status | None, wall_ms: int) -> bool:
+        """Keep the failure that `plan` reports, and return True, unless subscribers know that the job fails.
+
+        `before` is the status before this report.
+        """
+        if before is not None and before.trouble == "failed" and before.held is None:
+            return False
+        self.erase_text(plan.name, wall_ms)
+        follows_alert = before is not None and recovery.has_open_alert(before)
+        self._write_entry(plan.name, HeldFailure(plan.planned, follows_alert, is_posted=False))
+        label = join_label({"ttl": plan.attributes["ttl"]} if "ttl" in plan.attributes else {})
+        self._admission.store_own(_text_id(plan.name, plan.planned), text, label, plan.planned, wall_ms)
+        return True
+
+    def post(self, status: Status, held: HeldFailure, time_stamp: int, wall_ms: int) -> PostResult:
+        """Store the failure, with its text if that is still there. Every node makes the same record."""
+        kept = self._store.get(_text_id(status.name, held.planned), wall_ms)
+        if kept is not None and kept.is_tombstone:
+            result = PostResult.EXISTS  # Another node has posted it.
+        else:
+            text = f"{status.name} failed during a pause" if kept is None else kept.raw
+            draft = messages.held_failure(status.name, status.check, status.report, text, time_stamp)
+            result = self._admission.store_own(*draft, wall_ms).result
+        if result not in (PostResult.FULL, PostResult.REFUSED):
+            self._write_entry(status.name, replace(held, is_posted=True))
+            self.erase_text(status.name, wall_ms)
+        return result
+
+    def erase_text(self, name: str, wall_ms: int) -> None:
+        """Retract the hidden record, if there is one. No client could."""
+        held = read_value(self._table.of_kind(HELD).get(name), HeldFailure)
+        kept = None if held is None else self._store.get(_text_id(name, held.planned), wall_ms)
+        if kept is not None and not kept.is_tombstone:
+            self._admission.store_tombstone(kept, wall_ms)
+
+    def _write_entry(self, name: str, held: HeldFailure) -> None:
+        self._write([self._table.edit(f"{HELD}/{name}", held, held.planned)])
+
+
+def _text_id(name: str, planned: int) -> str:
+    return TEXT_PREFIX + messages.token_of(planned, name)
