@@ -8,7 +8,8 @@ Every node decides for itself, and all make the same record. An alert fires when
 4. The node would have heard of a newer report by now (`node.plans.firing`, as for every plan).
 
 `Alarms._next_alert_ms` is 1 and 2, and sets the timer of each check. `Alarms.fire_due` is 3, and the
-scheduler calls it only while 4 holds. Neither a failure nor any other post brings an alarm forward.
+scheduler calls it only while 4 holds. Neither a failure nor any other post brings an alarm forward. A node
+may wait for one more ping to choose the same time stamp as its peers (`AlertSchedule.horizon_needed_ms`).
 
 A failure that a pause has held back is due at the pause's end, and is posted under 3 and 4 as well.
 
