@@ -51,6 +51,7 @@ class Endpoint:
 
     Attributes:
         headers: sent with each request.
+        has_connected: some request has got its connection, and so may have arrived.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class Endpoint:
         self._timeout_s = timeout_s
         self._threads = trio.CapacityLimiter(threads)
         self._wall_ms = wall_ms
+        self.has_connected = False
         self.headers = {"user-agent": f"dayfly/{VERSION}"}
         if parts.username or parts.password:
             self.headers |= url_auth(parts)
@@ -86,10 +88,12 @@ class Endpoint:
         path: str = "",
         read_bytes: int = 0,
         connect_s: float = math.inf,
+        is_probe: bool = False,
     ) -> Answer:
         """Post `body`, and return the answer. Raises OSError or HTTPException if there is none.
 
         `path` replaces that of the URL, and `read_bytes` says how much of the answer's body to read.
+        With `is_probe` nothing is sent, and a connection counts as the answer 204.
 
         `connect_s` limits resolving, connecting and the TLS handshake together. A connection that comes about
         later stays unused, because the caller may have let somebody else send by then.
@@ -106,6 +110,9 @@ class Endpoint:
                 connection.connect()
                 if connect_s < math.inf and not trio.from_thread.run_sync(is_in_time):
                     raise TimeoutError
+                self.has_connected = True
+                if is_probe:
+                    return Answer(http.client.NO_CONTENT, 0.0, b"")
                 with suppress(ConnectionError):  # the receiver may refuse a large body before it has read all
                     connection.request("POST", path or self._target, body, {**self.headers, **headers})
                 with connection.getresponse() as response:

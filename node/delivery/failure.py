@@ -21,6 +21,7 @@ class Failure(Exception):
         away: the receiver is unreachable or takes nothing at present, so the item is not the cause.
         pause_s: the delay that the receiver asked for.
         status: the HTTP status that the receiver gave, or that stands for the failure; 0 if there is none.
+        unconnected: no connection was made, so nothing can have arrived.
     """
 
     reason: str
@@ -28,6 +29,7 @@ class Failure(Exception):
     away: bool = False
     pause_s: float = 0.0
     status: int = 0
+    unconnected: bool = False
 
     def __str__(self) -> str:
         return self.reason

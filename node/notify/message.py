@@ -25,6 +25,7 @@ class Message(Struct, frozen=True):
         priority: 1 to 5.
         sequence: a later message with the same one replaces this one, where the service can do that.
         record: None for a summary, a test, a correction or a heartbeat.
+        is_probe: the destination is only connected to, and nothing is sent.
     """
 
     id: str
@@ -35,6 +36,7 @@ class Message(Struct, frozen=True):
     click: str = ""
     sequence: str = ""
     record: Record | None = None
+    is_probe: bool = False
 
 
 def own_message(id: str, text: str, title: str = "") -> Message:

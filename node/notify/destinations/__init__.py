@@ -87,12 +87,14 @@ async def send(
                 return await _post(rule, message, cluster, ttl_ms, wall_ms, connect_s)
             outcome = await through_apprise.send(rule.url, message, connect_s, READ_TIMEOUT_S, SEND_TIMEOUT_S)
         except OSError as error:
-            return Failure(f"{rule.shown_url} does not answer ({error.strerror or error})", away=True)
+            return _no_answer(rule, error, unconnected=False)
         except (http.client.HTTPException, ValueError) as error:
             # The text of these can quote the request.
             return Failure(f"{rule.shown_url} gave no valid answer ({type(error).__name__})", away=True)
         if isinstance(outcome, Answer):
             return _failure_of(rule, outcome)
+        if isinstance(outcome, through_apprise.NoConnection):
+            return Failure(f"{rule.shown_url} failed: {outcome.reason}", away=True, unconnected=True)
         if outcome:
             return Failure(f"{rule.shown_url} failed: {outcome}")
         return None
@@ -117,12 +119,22 @@ async def _post(
         body, headers = webhook.request(rule, message, ttl_ms, wall_ms())
     # Each endpoint has threads of its own, so a receiver that hangs holds up no other.
     endpoint = Endpoint(url, READ_TIMEOUT_S, 1, wall_ms, _tls() if protocol == "https" else None)
-    answer = await endpoint.post(body, headers, read_bytes=read_bytes, connect_s=connect_s)
+    try:
+        answer = await endpoint.post(
+            body, headers, read_bytes=read_bytes, connect_s=connect_s, is_probe=message.is_probe
+        )
+    except OSError as error:
+        return _no_answer(rule, error, unconnected=not endpoint.has_connected)
     if not answer.is_success:
         return _failure_of(rule, answer)
     if answer.body.lstrip().startswith(b"<"):
         return Failure(f"{rule.shown_url} answered with a web page; it is no ntfy server", away=True)
     return None
+
+
+def _no_answer(rule: Rule, error: OSError, *, unconnected: bool) -> Failure:
+    reason = f"{rule.shown_url} does not answer ({error.strerror or error})"
+    return Failure(reason, away=True, unconnected=unconnected)
 
 
 def _failure_of(rule: Rule, answer: Answer) -> Failure:

@@ -27,6 +27,10 @@ def main() -> None:
         outcome = _work(job)
     except Exception as error:
         outcome = {"error": f"Apprise raised {type(error).__name__}"}
+    _finish(outcome)
+
+
+def _finish(outcome: Json) -> None:
     print("\n" + json.dumps(outcome), end="", flush=True)
     os._exit(0)  # threads must not keep the process
 
@@ -53,9 +57,27 @@ def _work(job: Json) -> Json:
     failure: Json = {"error": "Apprise could not send the message; check the URL"}
     _watch_http(failure, job["connect_s"], job["read_s"])
     _watch_mail(failure, job["connect_s"], job["read_s"])
+    connected = _watch_connections(is_probe=job["is_probe"])
     kind = {4: "warning", 5: "failure"}.get(job["priority"], "info")
     sent = apprise.Apprise(service, asset=asset).notify(job["text"], job["title"], kind, body_format="text")
+    failure["unconnected"] = failure["error"].startswith("no answer") and not connected.is_set()
     return {"error": ""} if sent else failure
+
+
+def _watch_connections(*, is_probe: bool) -> threading.Event:
+    """Return an event that the first connection sets. A probe ends there, before anything is sent."""
+    connected = threading.Event()
+    socket_type: Any = socket.socket
+    connect = socket_type.connect
+
+    def watched(self: socket.socket, address: Any) -> None:
+        connect(self, address)
+        connected.set()
+        if is_probe:
+            _finish({"error": ""})
+
+    socket_type.connect = watched
+    return connected
 
 
 def _without_url(text: str, url: str) -> str:

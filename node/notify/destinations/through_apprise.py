@@ -30,6 +30,11 @@ class _Outcome(msgspec.Struct):
     error: str
     status: int = 0
     pause_s: float = 0.0
+    unconnected: bool = False
+
+
+class NoConnection(msgspec.Struct):
+    reason: str
 
 
 def missing(scheme: str) -> str:
@@ -47,7 +52,9 @@ async def check(url: str, total_s: float) -> str:
     return (await _run(url=url, total_s=total_s)).error
 
 
-async def send(url: str, message: Message, connect_s: float, read_s: float, total_s: float) -> Answer | str:
+async def send(
+    url: str, message: Message, connect_s: float, read_s: float, total_s: float
+) -> Answer | NoConnection | str:
     """Return "" after a success. Otherwise return the service's answer if it gave one, or else the reason."""
     text = f"{message.text}\n{message.click}" if message.click else message.text
     title = " ".join(message.title.split()).replace("=?", f"={_NO_WIDTH}?")
@@ -58,10 +65,13 @@ async def send(url: str, message: Message, connect_s: float, read_s: float, tota
         title=title,
         text=text if text.strip() else message.id,  # Apprise refuses an empty text
         priority=message.priority,
+        is_probe=message.is_probe,
         connect_s=connect_s,
         read_s=read_s,
         total_s=total_s,
     )
+    if outcome.unconnected:
+        return NoConnection(outcome.error)
     return Answer(outcome.status, outcome.pause_s, b"") if outcome.status else outcome.error
 
 

@@ -200,3 +200,14 @@ async def test_apprise_follows_no_redirect(receiver):
 async def test_a_send_that_hangs_is_ended(receiver, monkeypatch, scheme):
     monkeypatch.setattr(destinations, "SEND_TIMEOUT_S", 2.0)
     assert "does not answer (timed out)" in (await send(f"{scheme}://{receiver.host}/hang")).reason
+
+
+@pytest.mark.parametrize("scheme", ["ntfy+http", "json"])
+async def test_a_probe_only_connects_and_a_failure_says_if_it_could_not(receiver, scheme):
+    assert await send(f"{scheme}://{receiver.host}/topic", message(is_probe=True)) is None
+    assert receiver.requests == []
+    receiver.answer = (503, {}, b"")
+    assert not (await send(f"{scheme}://{receiver.host}/topic")).unconnected
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        assert (await send(f"{scheme}://127.0.0.1:{closed.getsockname()[1]}/topic")).unconnected

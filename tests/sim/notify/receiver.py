@@ -63,6 +63,6 @@ class Receiver:
                 answer(way_s, refusal)
 
         if self.is_away or host.machine in self.unreachable:
-            answer(job.connect_s, Failure("cannot connect", away=True))
+            answer(job.connect_s, Failure("cannot connect", away=True, unconnected=True))
         else:
             world.at(world.now_s + way_s, arrive)
