@@ -28,7 +28,7 @@ class ClusterState(NamedTuple):
     Attributes:
         reached: the ids of the other nodes that run, in hex.
         is_ready: this node has caught up after its start.
-        is_away: the result of the function `is_away`.
+        is_away: see the function `is_away`. It describes this node, while `Failure.away` describes a service.
     """
 
     contacts: Contacts

@@ -1,4 +1,7 @@
-"""The reasons why a node starts no request for a rule. `RuleSender._decide` chooses among them."""
+"""The reasons why a node starts no request for a rule.
+
+`RuleSender._decide` chooses among them. Only `STOPPING` is set by the `Forwarder`, which then asks no sender.
+"""
 
 from enum import Enum
 

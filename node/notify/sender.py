@@ -76,7 +76,10 @@ class RuleSender:
     # --- deciding ---------------------------------------------------------------------------------------
 
     def tick(self, cluster: ClusterState, now: Now, *, may_beat: bool) -> Job | None:
-        """Return the request to make now, or None and set `reason`. Heartbeats need `may_beat`."""
+        """Return the request to make now, or None and set `reason`.
+
+        `may_beat` is False while heartbeats are to stop, because another rule has long failed.
+        """
         self._log.flush(now)
         if now.s >= self._pruned_s + PRUNE_S:
             self._pruned_s = now.s
