@@ -39,4 +39,5 @@ def test_a_skip_fails_only_in_ci(tmp_path, ci, code, summary):
         capture_output=True,
         text=True,
     )
-    assert (done.returncode, summary in done.stdout) == (code, True), done.stdout + done.stderr
+    assert done.returncode == code, done.stdout + done.stderr
+    assert summary in done.stdout, done.stdout + done.stderr

@@ -35,7 +35,8 @@ def test_a_token_may_be_the_user_of_a_url(node):
 @pytest.mark.parametrize("body", ["hello", "", "42"])
 def test_a_text_without_a_topic_is_told_where_to_go(node, body):
     refused = node.ask("POST", "/", body, authorization=f"Bearer {WRITE}").json()
-    assert (refused["code"], "post a text to /TOPIC" in refused["error"]) == (40024, True)
+    assert refused["code"] == 40024
+    assert "post a text to /TOPIC" in refused["error"]
 
 
 def test_broken_json_keeps_its_cause(node):

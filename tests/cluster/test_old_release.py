@@ -55,7 +55,8 @@ async def test_a_label_from_elsewhere_ends_the_link_to_an_old_release() -> None:
         )
         bye = await heard(old)
         assert isinstance(bye, Bye)
-        assert (bye.code, "upgrade" in bye.reason) == ("version", True)
+        assert bye.code == "version"
+        assert "upgrade" in bye.reason
         await until(lambda: list(node.cluster.links) == [hello(node, 2).node_id], "the old peer is gone")
         assert reason(node.submit_many([LABELLED])[0]) == ""
 

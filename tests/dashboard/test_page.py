@@ -24,11 +24,13 @@ def test_the_theme_is_the_systems_until_one_is_chosen(demo: Cluster, open_tab: O
     tab = open_tab(demo.nodes[0], scheme="dark")
     assert _lightness(tab) < 60
     tab.page.click("#theme")
-    assert (tab.page.inner_text("#theme"), _lightness(tab) > 200) == ("Theme: light", True)
+    assert tab.page.inner_text("#theme") == "Theme: light"
+    assert _lightness(tab) > 200
     tab.page.reload()
     assert _lightness(tab) > 200
     tab.page.click("#theme")
-    assert (tab.page.inner_text("#theme"), _lightness(tab) < 60) == ("Theme: dark", True)
+    assert tab.page.inner_text("#theme") == "Theme: dark"
+    assert _lightness(tab) < 60
 
 
 def _lightness(tab: Tab) -> int:

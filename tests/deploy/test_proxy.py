@@ -305,7 +305,8 @@ def test_a_wrong_token_locks_out_only_its_client(kind, tmp_path) -> None:
 
 def test_doctor_checks_the_node_through_the_proxy(site) -> None:
     done = dayfly("doctor", "--http", site.url, "--ca", site.ca, DAYFLY_MULTICAST="off")
-    assert (done.code, f"answers at {site.url}" in done.out) == (0, True), done.out
+    assert done.code == 0, done.out
+    assert f"answers at {site.url}" in done.out, done.out
 
 
 def test_the_reference_names_the_public_scheme(site) -> None:

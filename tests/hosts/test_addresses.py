@@ -77,7 +77,8 @@ def test_hosts_with_ipv6_only():
         first = lan_node(cluster, one, "one")
         cluster.wait_listening()
         multicast = doctor(one)["multicast"]
-        assert (multicast["level"], "only loopback" in multicast["found"]) == ("warning", True)
+        assert multicast["level"] == "warning"
+        assert "only loopback" in multicast["found"]
         first.wait_logged("http://[2001:db8::1]:8080")
 
         lan_node(cluster, two, "two", "--join", "[2001:db8::1]:7946", "--files", "off")
@@ -109,7 +110,8 @@ def test_clients_are_not_sent_to_a_guessed_port_of_a_container():
 
         put("a.txt")
         status, headers, body = get("/v1/files/a.txt")
-        assert (headers["location"], b"--public-url" in body) == (None, True), status
+        assert headers["location"] is None, status
+        assert b"--public-url" in body, status
         assert "10.77.0.1" not in get("/play/a.txt")[1]["content-security-policy"]
         assert [p["http"] for p in json.loads(get("/v1/peers")[2])["peers"]] == [""]
 

@@ -102,7 +102,8 @@ def only_abandoned_temporary_folders_are_deleted(folder):
     abandoned.mkdir()
     (abandoned / "locked").touch()
     BlobStore(None, None).open()
-    assert ((ours / "locked").exists(), abandoned.exists()) == (True, False)
+    assert (ours / "locked").exists()
+    assert not abandoned.exists()
     store.close()
     assert not ours.exists()
 

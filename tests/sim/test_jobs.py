@@ -193,10 +193,8 @@ def test_a_flood_of_videos_without_bytes_is_bounded_and_delays_no_real_one() -> 
     node.lost = node.lacks = {f"forged {number}" for number in range(UNTRIED_JOBS_MAX + 100)}
     for id in sorted(node.lost):
         node.upload(id)
-    assert (len(node.job_index.jobs), len(node.job_index.next_jobs()) <= 3 * POLLED_JOBS) == (
-        UNTRIED_JOBS_MAX,
-        True,
-    )
+    assert len(node.job_index.jobs) == UNTRIED_JOBS_MAX
+    assert len(node.job_index.next_jobs()) <= 3 * POLLED_JOBS
     node.upload("video")
     world.run(10)
     assert node.scheduler.status(node.job("video")).state == "ready"

@@ -93,7 +93,8 @@ def test_the_sender_learns_that_no_peer_took_the_file():
         second.signal(signal.SIGSTOP)
         answer = first.ask("POST", "/t", picture(100))
         second.signal(signal.SIGCONT)
-        assert (answer.status, "no other node" in answer.json()["warning"]) == (202, True)
+        assert answer.status == 202
+        assert "no other node" in answer.json()["warning"]
         wait_until(lambda: bool(messages(second, "t")), "the message arrives")
         assert download(second, answer.json()).body == picture(100)
 
@@ -154,7 +155,8 @@ def test_a_file_that_is_too_large_leaves_nothing(node, tmp_path):
     (tmp_path / "big.png").write_bytes(data := picture(15 * MIB + 1))
     before, records = stored(node), node.records
     refused = ntfy(tmp_path, "publish", "--file=big.png", f"{node.url}/big")
-    assert (refused.returncode, "41301" in refused.stderr) == (1, True), refused.stderr
+    assert refused.returncode == 1, refused.stderr
+    assert "41301" in refused.stderr, refused.stderr
     for body in (data, iter([data])):
         answer = node.ask("PUT", "/big", body)
         assert (answer.status, answer.json()["code"]) == (413, 41301)
@@ -184,7 +186,8 @@ def test_dayfly_files_are_attachments_and_the_commands_show_attachments(node, tm
     own, posted, linked = messages(node, "own")
     assert (own["message"], download(node, own).body) == ("You received a file: a.jpg", picture(3003))
     listed = [headline(record) for record in Client(node.url).list(prefix="own/")]
-    assert ("look (file b.png, 66 B)" in listed, "chart (http://a.lan/c)" in listed) == (True, True), listed
+    assert "look (file b.png, 66 B)" in listed, listed
+    assert "chart (http://a.lan/c)" in listed, listed
     assert dayfly("get", f"own/{posted['id']}") == picture(66)
     for message, shown in ((posted, "look"), (linked, "Attachment: http://a.lan/c")):
         get = [
@@ -235,5 +238,7 @@ def test_a_node_that_cannot_take_a_file_says_why(tmp_path):
         with lone_node(*options) as node:
             resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (MIB, MIB))  # fails writes as a full disk does
             error = node.ask("POST", "/t", picture(3 * MIB if code == 50700 else 99)).json()
-            assert (error["code"], cause in error["error"], node.records) == (code, True, 0), error
+            assert error["code"] == code, error
+            assert cause in error["error"], error
+            assert node.records == 0, error
             assert code == 40301 or node.ask("POST", "/t", "a text").status == 200

@@ -169,7 +169,8 @@ def test_a_bucket_gets_a_file_that_passes_through_whole_or_not_at_all(moto):  # 
         with uploading(node, LARGE) as finish:
             assert finish() == (False, 200, 200)
         wait_until(lambda: "<Upload>" not in listed("?uploads"), "the broken upload is aborted")
-        assert (listed("").count("<Key>"), f"<Size>{len(LARGE)}<" in listed("")) == (1, True)
+        assert listed("").count("<Key>") == 1
+        assert f"<Size>{len(LARGE)}<" in listed("")
 
 
 @pytest.mark.heavy

@@ -80,7 +80,8 @@ def test_the_command_of_ntfy(nodes: list[NodeProcess], tmp_path: Path) -> None:
     ):
         assert ntfy("publish", *arguments).returncode == 0
     refused = ntfy("publish", "--delay=soon", posting)
-    assert (refused.returncode, "not a time" in refused.stderr) == (1, True)
+    assert refused.returncode == 1
+    assert "not a time" in refused.stderr
     first, log = map(json.loads, ntfy("subscribe", "--poll", "--since=1h30m", reading).stdout.splitlines())
     assert (first["message"], first["title"], first["priority"]) == (r"D:\new", "测试 Größe", 5)
     assert json.loads(first["actions"][0]["body"]) == {"q": '"hi"'}

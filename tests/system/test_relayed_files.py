@@ -122,7 +122,8 @@ def test_a_server_without_files_is_named_and_so_is_its_absence(tmp_path: Path) -
         wait_until(lambda: not a.peers, "the link has ended")
         assert a.ask("PUT", "/v1/files/alone?wait=all&timeout=0s", b"x").status == 202
         sent = dayfly("send", "--name", "alone", "--timeout", "1s", stdin=b"x", DAYFLY_NODE=a.url)
-        assert (sent.code, "this node has no link" in sent.err) == (4, True)
+        assert sent.code == 4
+        assert "this node has no link" in sent.err
 
 
 @pytest.mark.heavy
@@ -165,7 +166,8 @@ def test_a_long_video_is_encoded_once_by_a_home_that_can(tmp_path: Path) -> None
         gate.wait_running(1)
         gate.hold.unlink()
         view = wait_video(a, "film.mp4")
-        assert (view["node"] in ("b", "laptop"), len(view["tries"])) == (True, 1)
+        assert view["node"] in ("b", "laptop")
+        assert len(view["tries"]) == 1
         (b if view["node"] == "b" else laptop).wait_logged("encoded a video")
         assert (job_events(b) + job_events(laptop)).count("encoded a video") == 1
         assert all(node.ask("GET", "/v1/videos/film.mp4/v0.m3u8").status == 200 for node in (a, server))
@@ -182,4 +184,6 @@ def test_send_counts_and_names_a_node_that_dies_while_it_waits(tmp_path) -> None
             b.signal(signal.SIGSTOP)
             pipe.write(noise(1000))
         sent = sending.result()
-        assert (sent.code, "2 of 3" in sent.err, "b is lost" in sent.err) == (4, True, True)
+        assert sent.code == 4
+        assert "2 of 3" in sent.err
+        assert "b is lost" in sent.err

@@ -75,7 +75,8 @@ def test_each_target_gets_its_own_true_result() -> None:
         assert {(f["name"], f["type"]) for f in reader.get("/v1/files")["files"]} == {
             ("é 1.png", "image/png")
         }
-        assert (contents(reader) == [DATA, DATA], tus.passed < 40 * MIB) == (True, True)
+        assert contents(reader) == [DATA, DATA]
+        assert tus.passed < 40 * MIB
 
 
 def test_files_do_not_go_in_a_circle() -> None:
@@ -174,7 +175,8 @@ def test_buckets_get_whole_files_or_nothing(moto: NodeProcess) -> None:
             put(node, f"{id}?name=a.png", data)
             assert results(node, id) == [200, 200, 404], node.log.read_text()
             for found in (stored(f"/s3/{key}"), stored(f"/gs/{key}")):
-                assert (found.body == data, found.headers["content-type"]) == (True, "image/png")
+                assert found.body == data
+                assert found.headers["content-type"] == "image/png"
         assert node.get("/v1/node")["targets"][2]["message"] == "the bucket answered 404 NoSuchBucket"
     with relay_to(moto.port) as relay, lone_node(f"--target=s3://bucket?endpoint={relay.url}") as node:
         forget_peak(node)
@@ -184,7 +186,8 @@ def test_buckets_get_whole_files_or_nothing(moto: NodeProcess) -> None:
         wait_until(lambda: node.get("/v1/node")["targets"][0]["status"] == 410, "the upload ends", 240)
         print(f"the node needed {peak_mb(node) - idle_mb:.0f} MB more memory")
         assert peak_mb(node) - idle_mb < 120
-    assert (stored("/regret").status, b"<Upload>" in stored("?uploads").body) == (404, False)
+    assert stored("/regret").status == 404
+    assert b"<Upload>" not in stored("?uploads").body
 
 
 @pytest.mark.heavy

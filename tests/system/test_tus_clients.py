@@ -72,4 +72,5 @@ def test_tus_js_client(node: NodeProcess, tmp_path: Path) -> None:
         relay.cut_at(len(DATA) * 9 // 10)
         ids = javascript(TUS_JS, relay.url, cwd=tmp_path)
     assert [has_arrived(node, id) for id in ids] == [True] * 4
-    assert (relay.cuts, relay.passed < 4 * len(DATA) + MIB) == (1, True)
+    assert relay.cuts == 1
+    assert relay.passed < 4 * len(DATA) + MIB

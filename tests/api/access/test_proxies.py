@@ -109,7 +109,8 @@ def test_connections_count_against_the_client_of_the_open_request(node) -> None:
 def test_nothing_from_the_address_of_a_proxy_is_local(node) -> None:
     for headers in ({}, {"x_forwarded_for": "127.0.0.1"}):
         refused = node.ask("DELETE", "/v1/records/door", **headers)
-        assert (refused.status, "--trusted-proxy" in refused.json()["detail"]) == (403, True)
+        assert refused.status == 403
+        assert "--trusted-proxy" in refused.json()["detail"]
 
 
 def test_the_client_retracts_on_the_machine_of_the_proxy(node) -> None:
@@ -126,9 +127,11 @@ def test_a_node_on_loopback_warns_that_its_proxy_makes_it_public(node) -> None:
 def test_doctor_takes_a_url_without_a_port_and_refuses_a_path(tmp_path) -> None:
     """The unusable CA file ends the command before it connects to port 443."""
     taken = dayfly("doctor", "--http", "https://localhost", "--ca", __file__, cwd=tmp_path)
-    assert ("--ca" in taken.err, "has no port" in taken.err) == (True, False)
+    assert "--ca" in taken.err
+    assert "has no port" not in taken.err
     refused = dayfly("doctor", "--http", "https://localhost/dayfly", cwd=tmp_path)
-    assert (refused.code, "a host name or port of its own" in refused.err) == (2, True)
+    assert refused.code == 2
+    assert "a host name or port of its own" in refused.err
 
 
 @pytest.mark.parametrize("named", ["127.0.0.1", "::1"])

@@ -103,7 +103,8 @@ async def test_a_cookie_has_the_rights_of_its_secret():
             assert await status(node, "POST", "/v1/admin/stop", jar) == 401
         for secret, user in (("pw", ""), ("pw", "bob"), ("", ""), ("wrong", "")):
             refused = await log_in(node, secret, user=user)
-            assert (refused.status, "set-cookie" in refused.headers) == (401, False)
+            assert refused.status == 401
+            assert "set-cookie" not in refused.headers
         limited = cookie(await log_in(node, TOKEN))
         for forged in (limited.replace(".b.", ".r."), limited.replace(key_of(TOKEN).hex(), "write_token")):
             assert await status(node, "GET", "/v1/node", forged) == 401
@@ -144,7 +145,8 @@ async def test_other_sites_and_ports_cannot_use_the_cookie():
         assert len(node.node) == 0
         assert await status(node, "POST", "/a", jar, "Origin: http://127.0.0.1") == 200
         secure = (await log_in(node, "sesame", "Origin: https://127.0.0.1")).headers["set-cookie"]
-        assert (secure.startswith("__Host-dayfly="), secure.endswith("; Secure")) == (True, True)
+        assert secure.startswith("__Host-dayfly=")
+        assert secure.endswith("; Secure")
 
 
 @pytest.mark.heavy
@@ -198,7 +200,8 @@ async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip):
         ):
             assert await site(node, f"/user/{path}", name, password) == (401, "002")
         (entry,) = node.node.tokens.named("bob")
-        assert (entry.password_hash.startswith("$argon2id$"), len(node.node)) == (True, 0)
+        assert entry.password_hash.startswith("$argon2id$")
+        assert len(node.node) == 0
         code, id = await site(node, "/user/bob", "bob", "hunter2")
         session = f"X-Session-Id: {id}"
         assert (code, await status(node, "POST", "/upload/film", session, FORM, body=form("f"))) == (200, 201)

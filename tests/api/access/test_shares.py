@@ -91,7 +91,8 @@ async def test_bodies(monkeypatch):
             await almost()
         await eventually(lambda: endpoints.server.statistics.body_bytes == 150_000, 10)
         refused = await (await almost()).answer()
-        assert (refused.status, b"one address" in refused.body) == (503, True)
+        assert refused.status == 503
+        assert b"one address" in refused.body
         await owner_is_served(endpoints)
 
 

@@ -326,7 +326,8 @@ async def test_the_command_of_ntfy_with_a_limited_token(endpoints, tmp_path):
     for login in (f"--token={poster}", f"--user=me:{poster}"):
         assert (await ntfy("publish", login, f"{url}/in", "hello")).returncode == 0
     refused = await ntfy("publish", f"--token={poster}", f"{url}/out", "hello")
-    assert (refused.returncode, "only under in/" in refused.stderr) == (1, True)
+    assert refused.returncode == 1
+    assert "only under in/" in refused.stderr
     polled = await ntfy("subscribe", "--poll", f"--token={reader}", f"{url}/in")
     assert [json.loads(line)["message"] for line in polled.stdout.splitlines()] == ["hello"] * 2
     assert "hello" not in (await ntfy("subscribe", "--poll", f"--token={poster}", f"{url}/in")).stdout

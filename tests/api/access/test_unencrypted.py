@@ -64,7 +64,8 @@ async def test_a_valid_secret_is_named_until_it_ends_and_can_be_refused(fast, tm
         access.unencrypted.refuses = True
         for token in ("flag", TOKEN):
             refused = await ask(token, remote)
-            assert (refused.status, b"https://" in refused.body) == (403, True)
+            assert refused.status == 403
+            assert b"https://" in refused.body
         assert (await ask("flag", f"{remote}X-Forwarded-Proto: https\r\n")).status == 200
         assert await named() == ["--write-token", "backup"]
         await eventually(lambda: read_unencrypted(tmp_path) == {key_of(TOKEN)})

@@ -77,4 +77,6 @@ async def test_revoking_by_the_token_does_not_quote_it():
         token = await endpoints.token("backup", post=("backups/",))
         for given, words in ((token, b"its name is 'backup'"), (token[:-1], b"token list")):
             answer = await endpoints.ask(f"DELETE /v1/admin/tokens/{given}", ADMIN)
-            assert (answer.status, given.encode() in answer.body, words in answer.body) == (404, False, True)
+            assert answer.status == 404
+            assert given.encode() not in answer.body
+            assert words in answer.body

@@ -80,7 +80,8 @@ def test_the_limit_of_a_form_is_exact_and_listed(node):
 
 def test_the_routes_of_the_predecessors_say_what_stays(node):
     answer = post_form(node, file_part(b"a"), (b'name="file"; filename="b"', b"other"), path="/upload/twice")
-    assert (answer.status, answer.body.endswith(b"the first file is stored\n")) == (409, True)
+    assert answer.status == 409
+    assert answer.body.endswith(b"the first file is stored\n")
 
 
 @pytest.mark.parametrize(
@@ -236,9 +237,12 @@ def test_tus_js_client(node):
     results = javascript(TUS_JS, node.url)
     assert (results["twelve"], node.records - before) == (["ok"] * 12, 12)
     for status, detail, _ in (results["halves"], results["thirds"]):
-        assert (status, "Upload-Concat" in detail) == (400, True)
+        assert status == 400
+        assert "Upload-Concat" in detail
     status, detail, requests = results["huge"]
-    assert (status, f"at most {FILES_MAX} bytes" in detail, requests) == (413, True, 1)
+    assert status == 413
+    assert f"at most {FILES_MAX} bytes" in detail
+    assert requests == 1
     put(node, "big.iso", b"whole")
 
 

@@ -206,7 +206,8 @@ async def test_a_rebound_name_and_a_foreign_page_are_refused() -> None:
         assert (answer.status, answer.headers["content-type"]) == (421, "application/problem+json")
         assert b'"code":"bad-host"' in answer.body
         answer = await client.ask(post(b"abc", "/echo", b"Origin: http://evil.example"))
-        assert (answer.status, b'"code":"bad-origin"' in answer.body) == (403, True)
+        assert answer.status == 403
+        assert b'"code":"bad-origin"' in answer.body
         for change, status in (
             ((b"Host: 127.0.0.1", b"Host: evil.example"), 421),
             ((b"\r\n\r\n", b"\r\nOrigin: null\r\n\r\n"), 403),

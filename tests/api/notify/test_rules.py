@@ -92,10 +92,13 @@ async def test_nodes_that_cannot_sign_refuse_rules(key_file, tmp_path):
     keys.write_text("dayfly-public1:alerts:4G3e3WCvRGUMAykqMDRG-_TDTffbtNuL1374zye_VZc\n")
     async with site(key_file=key_file, validator="ed25519", validator_key_file=str(keys)) as it:
         answer = await it.ask(ADMIN, "PUT /v1/notify/x", RULE)
-        assert (answer.status, b"ed25519" in answer.body, adding.rules_named(it.node, "x")) == (409, True, {})
+        assert answer.status == 409
+        assert b"ed25519" in answer.body
+        assert adding.rules_named(it.node, "x") == {}
 
 
 def test_an_old_error_is_named_with_the_test_that_clears_it():
     nodes = [SenderView("a", ""), SenderView("b", "timed out")]
     (warning,) = views._of_rule(RuleView("x", "", [], 1, 0, "up", "a", nodes, 0, 2, "timed out", 1))
-    assert ("last try (b: timed out)" in warning.found, "notify test x" in warning.fix) == (True, True)
+    assert "last try (b: timed out)" in warning.found
+    assert "notify test x" in warning.fix

@@ -59,7 +59,8 @@ async def test_a_refused_message_is_neither_sent_nor_planned():
     async with live(fast=True) as it:
         for code, words, body, *headers in rows:
             refusal = json.loads((await ask(it, "POST", "/alerts", *headers, body=body.encode())).body)
-            assert (refusal["code"], words in refusal["error"]) == (code, True), refusal
+            assert refusal["code"] == code, refusal
+            assert words in refusal["error"], refusal
         assert it.node.page(b"", 9) == []
 
 

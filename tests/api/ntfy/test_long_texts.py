@@ -39,10 +39,12 @@ async def test_an_answer_is_cut_and_the_record_is_not():
             ("Title: a", "c" * 80_000),
         ):
             answer = await ask(node, "POST", "/t", header, body=text.encode())
-            assert (answer.status, len(answer.body) <= 4096) == (200, True)
+            assert answer.status == 200
+            assert len(answer.body) <= 4096
             assert json.loads(answer.body)["message"][0] == text[0]
         short, _, long = events(await ask(node, "GET", "/t/json?poll=1"))
-        assert (short["message"], "attachment" in short) == ("é" * 2500, False)
+        assert short["message"] == "é" * 2500
+        assert "attachment" not in short
         path = "/" + long["attachment"]["url"].split("/", 3)[3]
         assert (await ask(node, "GET", path)).body == b"c" * 80_000
 
@@ -63,7 +65,9 @@ async def test_an_external_attachment_is_only_a_name_and_a_link():
         *plain, named, script = events(await ask(node, "GET", "/t/json?poll=1"))
     assert [m["attachment"] for m in plain] == [{"name": name, "url": url} for url, name in names.items()]
     assert plain[0]["message"].endswith(": a b.png")
-    assert (named["message"], named["attachment"]["name"], "attachment" in script) == ("m", "b", False)
+    assert named["message"] == "m"
+    assert named["attachment"]["name"] == "b"
+    assert "attachment" not in script
 
 
 async def test_a_long_body_may_take_longer_than_a_short_one(virtual_clock):

@@ -265,7 +265,8 @@ async def test_a_page_of_another_site_needs_permission() -> None:
         posted = await ask(node, "POST", "/a", f"Origin: {page}")
         assert (posted.status, posted.headers["access-control-allow-origin"]) == (200, page)
         other = await ask(node, "POST", "/a", "Origin: https://evil.example")
-        assert (other.status, "access-control-allow-origin" in other.headers) == (403, False)
+        assert other.status == 403
+        assert "access-control-allow-origin" not in other.headers
 
 
 async def test_the_login_of_the_old_video_site_is_not_published() -> None:
@@ -289,7 +290,8 @@ async def test_the_login_of_the_old_video_site_is_not_published() -> None:
                     assert answer.status in (400, 401), body
                     assert (b"old video site" if method == "PUT" else b"error_code") in answer.body
                     assert b"hunter2" not in answer.body
-        assert (len(node.node), "hunter2" in str(logged)) == (0, False)
+        assert len(node.node) == 0
+        assert "hunter2" not in str(logged)
         for target, text in (
             ("/user", '{"user_name":"ann","event":"pwd"}'),
             ("/user/ann", "user_name: ann, pwd: expired"),

@@ -72,7 +72,8 @@ def test_only_message_title_and_priority_are_templates():
 def test_refusals(body, query, code, said):
     with pytest.raises(Problem) as refused:
         made(body, **query)
-    assert (refused.value.ntfy, said in refused.value.detail) == (code, True)
+    assert refused.value.ntfy == code
+    assert said in refused.value.detail
 
 
 @pytest.mark.parametrize("query", [{"template": "no"}, {"tpl": "1", "up": "1"}, {"tpl": "1", "f": "a.json"}])
@@ -141,7 +142,8 @@ def test_a_webhook_that_is_longer_than_a_text_is_no_attachment():
             node.ask("POST", "/t?template=alertmanager", json.dumps({"alerts": [one] * count})).json()
             for count in (3_000, 7_700)
         ]
-    assert (answers[0]["title"], "attachment" in answers[0]) == ("Alert: DiskFull (3000 firing)", False)
+    assert answers[0]["title"] == "Alert: DiskFull (3000 firing)"
+    assert "attachment" not in answers[0]
     assert answers[1]["code"] == 41303
 
 
@@ -175,4 +177,5 @@ def test_index_takes_an_element(template, text):
 def test_an_index_that_fails_is_named(action, code):
     with pytest.raises(Problem) as refused:
         made(LISTS, title="{{" + action + "}}")
-    assert (refused.value.ntfy, "the title has '{{" in refused.value.detail) == (code, True)
+    assert refused.value.ntfy == code
+    assert "the title has '{{" in refused.value.detail

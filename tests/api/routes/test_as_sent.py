@@ -174,7 +174,9 @@ async def test_the_json_socket_has_the_same_rule():
             assert it.node.get((await ws.ask(Op="post", **fields))["id"]).attributes == attributes
         for fields, name in MISPLACED:
             warned = await ws.ask(op="post", ref=7, **fields)
-            assert (warned["ref"], warned["status"], name in warned["warning"]) == (7, 201, True)
+            assert warned["ref"] == 7
+            assert warned["status"] == 201
+            assert name in warned["warning"]
         assert it.node.get((await ws.ask(op="post", raw="cut \ud83d"))["id"]).raw == "cut \ufffd"
 
 
@@ -199,7 +201,8 @@ def test_a_known_name_beside_a_body_is_never_dropped_in_silence(node):
         post(node, "x", "text/plain", "?title=a", dayfly_title="b"),
         post(node, "x", "text/plain", "?title=a", dayfly_signature=sign("x")),
     ):
-        assert (warned["status"], "`title`" in warned["warning"]) == (201, True)
+        assert warned["status"] == 201
+        assert "`title`" in warned["warning"]
     assert "`id`" in node.ask("PUT", "/v1/records/a?id=b", "x").json()["warning"]
 
 
@@ -254,7 +257,8 @@ def test_an_object_has_at_most_100000_fields(node):
     for body in (beside | unknown, beside | {"attributes": beside | unknown}):
         for kind in (JSON, NDJSON):
             answer = post(node, body, kind)
-            assert (answer["code"], "at most 100000 fields" in answer["detail"]) == ("bad-json", True)
+            assert answer["code"] == "bad-json"
+            assert "at most 100000 fields" in answer["detail"]
 
 
 @pytest.mark.parametrize("wait", [None, False])

@@ -96,7 +96,8 @@ def test_the_same_text_with_another_title_is_another_record(node: NodeProcess) -
     assert post_json(node, id="same", raw="x", attributes={"title": "a"}).status == 200
     assert post_json(node, id="same", raw="x").status == 200
     other = post_json(node, id="same", raw="x", attributes={"title": "b"})
-    assert (other.status, "title" in other.json()["detail"]) == (409, True)
+    assert other.status == 409
+    assert "title" in other.json()["detail"]
 
 
 @pytest.mark.heavy

@@ -299,7 +299,8 @@ def test_a_listing_that_has_not_changed_is_not_sent_again(
         assert node.ask("POST", path, if_none_match=tag).status == 200
     node.post("x")
     changed = node.ask("GET", path, accept=accept, if_none_match=tag)
-    assert (changed.status, changed.headers["etag"] != tag) == (200, True)
+    assert changed.status == 200
+    assert changed.headers["etag"] != tag
     assert len(changed.body) > len(got.body)
 
 
@@ -324,7 +325,9 @@ def test_wait_works_even_if_the_tag_matches(node: NodeProcess) -> None:
     end = node.get("/v1/records?since=now")["next"]
     tag = node.ask("GET", f"/v1/records?since={end}").headers["etag"]
     answer = node.ask("GET", f"/v1/records?since={end}&wait=50ms", if_none_match=tag)
-    assert (answer.status, answer.json()["records"], "etag" in answer.headers) == (200, [], True)
+    assert answer.status == 200
+    assert answer.json()["records"] == []
+    assert "etag" in answer.headers
 
 
 def test_head_is_get_without_the_body(node: NodeProcess) -> None:

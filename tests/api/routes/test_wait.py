@@ -106,7 +106,8 @@ def test_the_command_tells_the_reach_and_ends_with_4_when_it_fell_short(node: No
     assert "asked for 2 nodes, but the cluster has only 1" in short.err
     assert dayfly("post", "hi", "--timeout", "1s", "--node", node.url).code == 2
     refused = dayfly("post", "hi", "--wait", "none", "--node", node.url)
-    assert (refused.code, "wait='none'" in refused.err) == (1, True)
+    assert refused.code == 1
+    assert "wait='none'" in refused.err
 
 
 def test_the_limits_of_waiting_are_told(node: NodeProcess) -> None:

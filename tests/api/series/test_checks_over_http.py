@@ -65,12 +65,14 @@ async def test_a_wrong_definition_changes_nothing_but_its_failure_is_posted(pass
         before = (await say(it, "PUT", REPORT, "alarm"))["check"]
         for query, (code, reason) in rows.items():
             problem = await refused(it, "PUT", f"{JOB}?back=b&{query}")
-            assert (problem["code"], reason in problem["detail"]) == (code, True), problem
+            assert problem["code"] == code, problem
+            assert reason in problem["detail"], problem
         assert await check_of(it) == before
 
         for number, query in enumerate(rows):
             problem = await refused(it, "PUT", f"{JOB}?back=b&failure={number}&{query}")
-            assert (problem["subcode"], "failure was posted" in problem["detail"]) == ("failure-posted", True)
+            assert problem["subcode"] == "failure-posted"
+            assert "failure was posted" in problem["detail"]
         assert await heard(it) == [(str(number), "command-failed") for number in range(len(rows))]
         assert {"state": "failed", "within_ms": 60_000}.items() <= (await check_of(it)).items()
         metrics = (await ask(it, "GET", "/metrics")).body.decode().splitlines()
@@ -121,7 +123,8 @@ async def test_a_pause_holds_the_alarm_back_until_it_is_resumed(pass_time):
         assert [p["name"] for p in (await say(it, "GET", "/v1/pauses"))["pauses"]] == ["jobs/", "other/"]
 
         problem = await refused(it, "DELETE", "/v1/pauses/jobs/a")
-        assert (problem["code"], "'jobs/'" in problem["detail"]) == ("still-paused", True)
+        assert problem["code"] == "still-paused"
+        assert "'jobs/'" in problem["detail"]
         pass_time(it.node, 120)
         assert await heard(it) == []
         assert (await say(it, "DELETE", "/v1/pauses/jobs/"))["resumed"] == 1

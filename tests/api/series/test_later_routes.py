@@ -93,7 +93,8 @@ async def test_nodes_that_cannot_sign_refuse_plans_and_name_a_validator_that_can
     async with live(validator="ed25519", validator_key_file=str(keys)) as it:
         for path, status in (("/v1/series/alerts/a", 400), ("/alerts/a", 403)):
             answer = await ask(it, "PUT", f"{path}?in=1h", body=b"x")
-            assert (answer.status, b"--validator hmac-sha256" in answer.body) == (status, True), answer
+            assert answer.status == status, answer
+            assert b"--validator hmac-sha256" in answer.body, answer
         assert it.node.page(b"", 9) == []
 
 

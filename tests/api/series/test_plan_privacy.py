@@ -74,4 +74,5 @@ async def test_repeating_the_sent_message_of_another_does_not_show_its_attribute
         assert await it.status(ADMIN, f"{line}&title=SECRET", "text") == 201
         fire(it.node, "backups/db")
         answer = await it.ask(it.token("poster", post=("backups/",)), line, "text")
-        assert (answer.status, b"SECRET" in answer.body) == (201, False)
+        assert answer.status == 201
+        assert b"SECRET" not in answer.body

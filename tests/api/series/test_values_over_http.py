@@ -236,7 +236,8 @@ def test_a_node_that_is_catching_up_denies_no_value():
         assert late.ask("GET", "/a/b").status == 503
         assert refusal(late.ask("DELETE", "/v1/files/f", prefer="caught-up")) == (503, "catching-up")
         receipt = late.ask("DELETE", "/v1/files/f").json()
-        assert (receipt["status"], "later versions" in receipt["warning"]) == (200, True)
+        assert receipt["status"] == 200
+        assert "later versions" in receipt["warning"]
         assert "warning" not in late.ask("DELETE", "/v1/files/f?exact=1").json()
 
 

@@ -87,7 +87,8 @@ async def test_machines(monkeypatch, peers, paused, expected, limited):
             it.node.checks.pause(paused, it.node.wall_ms() + 3_600_000, it.node.wall_ms())
         assert await line(it) == expected
         ok, summary = await line(it, it.token("jobs", read=("jobs/",)))
-        assert (ok, "nas" in summary) == (limited, False)
+        assert ok == limited
+        assert "nas" not in summary
 
 
 async def test_a_node_that_cannot_vouch_for_its_rows_is_not_fine(monkeypatch):
@@ -138,7 +139,8 @@ async def test_only_the_administrator_learns_a_destination_from_its_errors(monke
     async with site() as it:
         assert error in json.dumps(await it.get_json(ADMIN, path))
         told = json.dumps(await it.get_json(it.token("all", read=("",)), path))
-        assert ("hidden" in told, "the service answered 503" in told) == (False, True)
+        assert "hidden" not in told
+        assert "the service answered 503" in told
 
 
 async def test_the_row_of_a_failed_ping_shows_the_end_of_its_log():

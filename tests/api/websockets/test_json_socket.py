@@ -51,7 +51,9 @@ async def test_a_post_is_answered_with_its_receipt_and_its_ref() -> None:
         )
         assert (await socket.ask(op="post", ref="two", id="a", raw="x"))["status"] == 200
         conflict = await socket.ask(op="post", id="a", raw="y")
-        assert (conflict["status"], conflict["code"], "ref" in conflict) == (409, "id-conflict", False)
+        assert conflict["status"] == 409
+        assert conflict["code"] == "id-conflict"
+        assert "ref" not in conflict
         assert (await socket.ask(op="post", ref=3, raw=""))["code"] == "empty-field"
         assert (await socket.ask(op="post", ref=4, raw="x", signature="0"))["code"] == "bad-signature"
 

@@ -89,7 +89,9 @@ def test_a_webhook_is_signed_waits_skips_and_goes_on_after_a_restart(
         watch = ("watch", "--node", node.url, "--prefix", "hook/", "--since", "all", "--retries", "0")
         options = ("--post", url, "--secret", SECRET, "--state", str(tmp_path / "state"))
         done = dayfly(*watch, *options)
-        assert (done.code, done.err.count("is skipped"), "410 Gone" in done.err) == (1, 2, True)
+        assert done.code == 1
+        assert done.err.count("is skipped") == 2
+        assert "410 Gone" in done.err
         assert "secret-path" not in done.err
         with running(*COMMAND, *watch, *options):
             wait_until(lambda: len(requests) == 7, "the rest has arrived")
@@ -112,7 +114,8 @@ def test_each_event_has_its_own_webhook_id_without_a_dot() -> None:
         send_all(url, first, first, *later, *dotted)
     ids = [headers["webhook-id"] for headers, _ in requests]
     assert ids[0] == ids[1] == f"door/state@{first.digest.hex()[:16]}"
-    assert (len(set(ids)), "." in "".join(ids)) == (6, False)
+    assert len(set(ids)) == 6
+    assert "." not in "".join(ids)
     for headers, body in requests:
         assert Webhook(SECRET).verify(body, headers)["id"] == unquote(headers["webhook-id"].partition("@")[0])
 

@@ -293,7 +293,8 @@ def test_a_login_over_tls(tmp_path: Path) -> None:
             done = dayfly(
                 "bridge", url, "--topic", "a", "--node", node.url, "--broker-password", "no", *options
             )
-            assert (done.code, says in done.err) == (1, True)
+            assert done.code == 1
+            assert says in done.err
         with bridge(node, url, *trust, "--broker-password", "right", "--in") as right:
             right.wait_for("carrying a/# from localhost")
 
@@ -312,7 +313,9 @@ def test_a_login_over_tls(tmp_path: Path) -> None:
 )
 def test_filters_that_cannot_work_are_refused(node: NodeProcess, topics: list[str], says: str) -> None:
     done = dayfly("bridge", "nonsense", "--node", node.url, *(f"--topic={topic}" for topic in topics))
-    assert (done.code, says in done.err, len(done.err) < 500) == (2, True, True)
+    assert done.code == 2
+    assert says in done.err
+    assert len(done.err) < 500
 
 
 @pytest.mark.parametrize(

@@ -53,7 +53,9 @@ def test_a_wrong_option_ends_with_the_reason(
 ) -> None:
     """The error names the attribute and what is wrong with it."""
     result = dayfly("post", *options, "x", "--node", node.url)
-    assert (result.code, result.out, words in result.err) == (code, "", True), result.err
+    assert result.code == code, result.err
+    assert result.out == "", result.err
+    assert words in result.err, result.err
 
 
 def test_people_see_priority_and_title_before_the_text(node: NodeProcess) -> None:
@@ -93,7 +95,8 @@ def test_retract_says_what_it_cannot_do(node: NodeProcess) -> None:
     assert "This node did not know the id." in on_terminal("retract", "secrte", "--node", node.url)
     assert node.ask("GET", "/v1/records/secret").status == 410
     again = dayfly("post", "--id", "secret", "sesame", "--node", node.url)
-    assert (again.code, "(retracted)" in again.err) == (1, True)
+    assert again.code == 1
+    assert "(retracted)" in again.err
 
 
 def test_an_empty_pipe_takes_nothing_back(node: NodeProcess) -> None:

@@ -62,7 +62,8 @@ def test_a_failure_is_posted_when_the_client_refuses_the_alarm(client):
         with pytest.raises(BadOption, match=r"not a duration.*the failure was posted"):
             client.expect(name, "soon", failure="broke")
         (posted,) = client.history(name)
-        assert ("broke" in posted.raw, posted.attributes["tags"]) == (True, "command-failed")
+        assert "broke" in posted.raw
+        assert posted.attributes["tags"] == "command-failed"
     assert (check(client, "own/known").state, check(client, "own/known").within_ms) == ("failed", 3_600_000)
     assert check(client, "own/new") is None
 
@@ -78,7 +79,9 @@ def test_cron_takes_the_zone_of_the_command_or_asks_for_one(run, client):
     expect = ("expect", "zone/a", "--cron", "30 2 * * 1-5")
     assert run(*expect, TZ="Asia/Tokyo").lines[0]["check"]["tz"] == "Asia/Tokyo"
     nameless = run(*expect, TZ="XXX-5:30")
-    assert (nameless.code, "--tz" in nameless.err, check(client, "zone/a").tz) == (2, True, "Asia/Tokyo")
+    assert nameless.code == 2
+    assert "--tz" in nameless.err
+    assert check(client, "zone/a").tz == "Asia/Tokyo"
 
 
 @heavy
@@ -103,9 +106,12 @@ def test_the_command_runs_and_its_failure_is_posted_once_whatever_is_wrong(run, 
     name = f"bad/{request.node.callspec.indices['bad']}"
     client.expect(name, "1h")
     done = run("expect", name, *bad, *FAILING)
-    assert (done.code, done.out, "posted" in done.err) == (7, "ran\n", True)
+    assert done.code == 7
+    assert done.out == "ran\n"
+    assert "posted" in done.err
     (posted,) = client.history(name)
-    assert (posted.raw.count("failed"), posted.raw.endswith("exit code 7\nran")) == (1, True)
+    assert posted.raw.count("failed") == 1
+    assert posted.raw.endswith("exit code 7\nran")
     assert (check(client, name).state, check(client, name).within_ms) == ("failed", 3_600_000)
 
 
@@ -122,7 +128,8 @@ def test_the_command_runs_and_its_failure_is_posted_once_whatever_is_wrong(run, 
 def test_a_post_that_ends_a_check_warns(run, client, name, post):
     client.expect(name, "1h")
     done = run(*post.split(), stdin=b"x")
-    assert (done.code, f"{name} is no longer watched" in done.err) == (0, True)
+    assert done.code == 0
+    assert f"{name} is no longer watched" in done.err
 
 
 @heavy
@@ -133,8 +140,10 @@ def test_list_get_and_doctor_show_checks_and_retract_ends_them(run, node, client
     assert run("pause", "shown/quiet", "--for", "2h").lines[0]["checks"] == 1
     shown = on_terminal("list", "--waiting", "--prefix", "shown/", "--node", node.url)
     _, broken, nightly, quiet = (" ".join(row.split()) for row in shown.splitlines())
-    assert ("failed due in 26h" in broken, broken.endswith("ago every 26 h; exit code 7")) == (True, True)
-    assert (" up " in nightly, nightly.endswith("cron 30 2 * * 1-5 (UTC), 1 h grace")) == (True, True)
+    assert "failed due in 26h" in broken
+    assert broken.endswith("ago every 26 h; exit code 7")
+    assert " up " in nightly
+    assert nightly.endswith("cron 30 2 * * 1-5 (UTC), 1 h grace")
     assert "paused until" in quiet
     assert "is a check without a value" in run("get", "shown/nightly").err
     (found,) = (each for each in run("doctor", "--no-multicast").lines if each["check"] == "checks")
@@ -155,7 +164,8 @@ def test_a_pause_names_the_node_that_has_not_confirmed():
         second.kill()
         for command in (("pause", "a/b", "--for", "2h"), ("resume", "a/b")):
             done = dayfly(*command, "--node", first.url)
-            assert (done.code, f"not confirmed by {done.lines[0]['unconfirmed'][0]}" in done.err) == (4, True)
+            assert done.code == 4
+            assert f"not confirmed by {done.lines[0]['unconfirmed'][0]}" in done.err
 
 
 @heavy
@@ -163,7 +173,8 @@ def test_a_user_without_a_token_is_told_how_to_get_one():
     with lone_node("--write-token", "a-secret-that-is-long-enough") as closed:
         for rest in ((), FAILING):
             done = dayfly("expect", "backups/nightly", "--within", "1h", "--node", closed.url, *rest)
-            assert (done.code, "token add NAME --post backups/" in done.err) == (7 if rest else 1, True)
+            assert done.code == (7 if rest else 1)
+            assert "token add NAME --post backups/" in done.err
 
 
 @heavy

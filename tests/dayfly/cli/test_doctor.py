@@ -115,7 +115,8 @@ def test_two_nodes_with_different_keys_say_that_they_have_found_each_other(tmp_p
                 "peers", "--node", node.url
             )
             (others,) = [line for line in doctor(node).lines if line["check"] == "others"]
-            assert (others["level"], address in others["found"]) == ("warning", True)
+            assert others["level"] == "warning"
+            assert address in others["found"]
             assert "--key-file" in others["fix"]
 
 
@@ -209,7 +210,8 @@ def test_a_node_with_https_is_found_there(tmp_path: Path) -> None:
         assert patient_doctor("--quiet", *node.arguments, "--ca", str(certificate)).code == 0
         assert doctor(node, "--quiet").code == 0
         stranger = dayfly("doctor", *node.arguments, HOME=str(tmp_path), XDG_STATE_HOME=str(tmp_path))
-        assert (stranger.code, "is not trusted" in stranger.lines[0]["found"]) == (3, True)
+        assert stranger.code == 3
+        assert "is not trusted" in stranger.lines[0]["found"]
 
 
 # --- single checks --------------------------------------------------------------------------------------
@@ -315,7 +317,8 @@ def test_a_journal_error_is_bad_and_damage_a_warning(shown: dict[str, Any]) -> N
 def test_a_files_error_is_a_warning(shown: dict[str, Any], changed: dict[str, Any], advice: str) -> None:
     """It is not bad, because records still work."""
     level, fix = of("files", facts(shown, files=shown["files"] | changed))[-1]
-    assert (level, advice in fix) == ("warning" if advice else "good", True)
+    assert level == ("warning" if advice else "good")
+    assert advice in fix
 
 
 def test_a_target_that_failed_last_is_a_warning(shown: dict[str, Any]) -> None:
@@ -329,7 +332,8 @@ def test_silent_multicast_closed_ports_and_other_settings_are_told(shown: dict[s
     base = facts(shown, peer())
     silent = replace(base, group="239.1.1.1:7", sent_on=["127.0.0.1", "10.0.0.1"], heard_on=["127.0.0.1"])
     (multicast,) = [f for f in findings(silent) if f.check == "multicast"]
-    assert (multicast.level, "does not work on 10.0.0.1" in multicast.found) == ("warning", True)
+    assert multicast.level == "warning"
+    assert "does not work on 10.0.0.1" in multicast.found
     assert of("peer port", replace(base, own=[Probe("127.0.0.1:7", "refused")]))[0][0] == "bad"
     assert of("version", replace(base, version="9"))[0][0] == "warning"
     assert of("settings", base) == []
@@ -345,7 +349,8 @@ def test_a_link_that_ends_again_and_again_is_a_warning_in_a_mesh(shown):
     assert of("link", facts(shown, peer(drops=2))) == []
     assert of("link", facts(shown, peer(drops=3), tier="partial")) == []
     ((level, fix),) = of("link", facts(shown, peer(drops=3)))
-    assert (level, "MTU" in fix) == ("warning", True)
+    assert level == "warning"
+    assert "MTU" in fix
 
 
 def test_nodes_that_are_heard_in_vain_point_to_the_firewall(shown):
@@ -382,5 +387,6 @@ def test_a_mac_that_cannot_reach_its_network_is_told_of_the_permission(shown: di
     for each in (refused, silent):
         assert of("permission", each) == []
         [(level, fix)] = of("permission", replace(each, permission_needed=True))
-        assert (level, "Local Network" in fix) == ("warning", True)
+        assert level == "warning"
+        assert "Local Network" in fix
     assert of("permission", replace(facts(shown, peer()), permission_needed=True)) == []

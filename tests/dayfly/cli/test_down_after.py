@@ -68,32 +68,42 @@ def written():
 def test_the_choice_is_written_and_explained(supplies, inviter, command, power, flags, value, said):
     supplies(*power)
     code, output = run(*command, *flags)
-    assert (code, written(), said in output, "down_after = " in output) == (0, value, True, True), output
+    assert code == 0, output
+    assert written() == value, output
+    assert said in output, output
+    assert "down_after = " in output, output
 
 
 def test_other_systems_are_not_watched(monkeypatch):
     monkeypatch.setattr(system, "has_battery", lambda: None)
-    assert ("may be a laptop" in run("init")[1], written()) == (True, None)
+    assert "may be a laptop" in run("init")[1]
+    assert written() is None
 
 
 @pytest.mark.parametrize("command", [("init",), ("join", "LINE")])
 def test_a_wrong_value_writes_nothing_and_keeps_the_invitation(home, inviter, command):  # noqa: F811
     code, output = run(*command, "--down-after", "9s")
-    assert (code, "--down-after: '9s'" in output, files(home), inviter.used) == (2, True, {}, False)
+    assert code == 2
+    assert "--down-after: '9s'" in output
+    assert files(home) == {}
+    assert inviter.used is False
 
 
 @pytest.mark.parametrize("flags", [(), ("--down-after", "1m")])
 def test_a_cluster_with_ed25519_is_joined_unwatched(inviter, flags):
     inviter.settings, inviter.signing_keys = {"validator": "ed25519"}, "keys"
     code, output = run("join", "LINE", *flags)
-    assert (code, written(), "no, because with ed25519" in output) == (0, None, True), output
+    assert code == 0, output
+    assert written() is None, output
+    assert "no, because with ed25519" in output, output
 
 
 def test_ed25519_after_a_set_up_is_a_warning():
     run("init")
     signed = ("up", "--print-config", "--validator", "ed25519", "--validator-key-file", "public")
     code, output = run(*signed)
-    assert (code, "this machine is not watched" in output) == (0, True), output
+    assert code == 0, output
+    assert "this machine is not watched" in output, output
     flags = {"validator": ["ed25519"], "validator_key_file": ["public"]}
     assert load(gather(flags, {}, None)).down_after_s is None
     assert run(*signed, "--down-after", "30s")[0] == 2

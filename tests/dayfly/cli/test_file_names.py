@@ -40,7 +40,9 @@ def test_an_empty_pipe_takes_no_id(node, run, tmp_path):
     before = node.records
     for arguments in (["--name", "db.sql"], [], ["/dev/stdin"], ["/dev/null"]):
         sent = run("send", *arguments)
-        assert (sent.code, "is empty" in sent.err, node.records) == (1, True, before)
+        assert sent.code == 1
+        assert "is empty" in sent.err
+        assert node.records == before
     assert run("send", "--name", "db.sql", stdin=b"real").lines[0]["size"] == 4
     (tmp_path / "blank").touch()
     assert run("send", "blank").lines[0]["size"] == 0
@@ -53,7 +55,9 @@ def test_the_number_of_a_pipe_is_no_name(node, tmp_path):
     sent = Result(subprocess.run(["bash", "-c", script, "-", *COMMAND], env=environment, capture_output=True))
     ids = [line["id"] for line in sent.lines]
     assert [node.ask("GET", f"/v1/files/{id}").body for id in ids] == [b"one\n", b"three\n", b"two\n"]
-    assert (min(map(len, ids)) > len("stdin"), sent.code, "is empty" in sent.err) == (True, 1, True)
+    assert min(map(len, ids)) > len("stdin")
+    assert sent.code == 1
+    assert "is empty" in sent.err
 
 
 def test_a_bad_file_does_not_stop_the_others(run, tmp_path):
@@ -70,7 +74,8 @@ def test_a_command_that_stops_names_what_is_left(run, tmp_path):
     for name in "abc":
         (tmp_path / name).write_text("x")
     sent = run("send", "a", "b", "c", "--ttl", "soon")
-    assert (sent.code, "stopped at a; not sent: b, c" in sent.err) == (2, True)
+    assert sent.code == 2
+    assert "stopped at a; not sent: b, c" in sent.err
 
 
 @pytest.mark.parametrize(
@@ -122,7 +127,8 @@ def test_ids_that_look_the_same_are_named(node, run):
     for id in ("twin\xa01", "twin\u202f1"):
         node.post(ascii(id), id)
     got = run("get", "twin 1")
-    assert (got.code, r"'twin\xa01', 'twin\u202f1'" in got.err) == (1, True)
+    assert got.code == 1
+    assert r"'twin\xa01', 'twin\u202f1'" in got.err
     assert run("get", "twin\xa01").out == r"'twin\xa01'"
 
 

@@ -41,7 +41,9 @@ def test_a_pipe_goes_to_all_nodes_and_comes_back(node: NodeProcess, tmp_path: Pa
     assert (sent["reach"]["ok"], sent["url"]) == (2, f"{node.url}/v1/files/a%20b.txt")
     assert run(node.url, tmp_path, "get", "a b.txt").out == "hello"
     first, second = (run(node.url, tmp_path, "get", "a b.txt", "-o", ".") for _ in range(2))
-    assert (first.code, second.code, "--force" in second.err) == (0, 1, True)
+    assert first.code == 0
+    assert second.code == 1
+    assert "--force" in second.err
     assert (tmp_path / "a b.txt").read_text() == "hello"
 
 
@@ -93,7 +95,8 @@ def test_a_mistake_is_explained(
 ) -> None:
     """The command says what is wrong, and ends with the right exit code."""
     sent = run(node.url, tmp_path, "send", *arguments, stdin=b"x")
-    assert (sent.code, words in sent.err) == (code, True), sent.err
+    assert sent.code == code, sent.err
+    assert words in sent.err, sent.err
 
 
 @pytest.mark.heavy
@@ -124,7 +127,8 @@ def test_the_commands_are_killed_at_ten_random_moments(tmp_path: Path) -> None:
                 with subprocess.Popen([*COMMAND, *arguments], cwd=tmp_path, env=environment) as process:
                     started.put(process)
                     assert process.wait(120) == -signal.SIGKILL
-                assert (node.records, (tmp_path / "copy").exists()) == (files, False)
+                assert node.records == files
+                assert not (tmp_path / "copy").exists()
             assert run(relay.url, tmp_path, *arguments).code == 0
             print(f"{arguments[0]} moved {(relay.passed - start) / len(data):.2f} times the file")
             assert relay.passed - start < 1.7 * len(data)  # each kill loses what waits in buffers

@@ -71,7 +71,8 @@ def test_a_node_that_still_scans_its_files_neither_gives_a_dropped_one_nor_denie
             node.ask, "POST", "/v1/jobs", '{"file_path": "b"}', content_type="application/json"
         )
         assert [*find_contents(Client(node.url), "p/").files] == ["b"]
-    assert (by_hash.result().body, by_name.result().status != 404) == (b"b", True)
+    assert by_hash.result().body == b"b"
+    assert by_name.result().status != 404
 
 
 def test_a_node_that_still_scans_its_files_knows_their_jobs(tmp_path):

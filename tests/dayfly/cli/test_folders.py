@@ -175,11 +175,9 @@ def test_what_is_left_out_retracted_or_deleted_is_told(run, tmp_path):
     for words in ("told/link: it is a symbolic link", "sent again: p/told/back", "or retracted: p/told/gone"):
         assert words in sent.err
     got = run("get", "p/told/", "-o", "copy")
-    assert (got.code, "warning: p/told/link " in got.err, read(tmp_path / "copy")) == (
-        0,
-        True,
-        {"back": b"b", "stays": b"s"},
-    )
+    assert got.code == 0
+    assert "warning: p/told/link " in got.err
+    assert read(tmp_path / "copy") == {"back": b"b", "stays": b"s"}
     assert run("send", "told/stays", "--prefix", "q/").lines[0]["id"] == "q/stays"
 
 
@@ -191,11 +189,14 @@ def test_get_stays_inside_and_replaces_only_with_force(run, nodes, tmp_path):
     root = write(tmp_path / "in", {"mine": b"mine"})
     (root / "link").symlink_to(tmp_path)
     got = run("get", "in/")
-    assert (got.code, got.err.count("left out in/"), "--force" in got.err) == (1, 4, True)
+    assert got.code == 1
+    assert got.err.count("left out in/") == 4
+    assert "--force" in got.err
     assert read(tmp_path) == {"in/mine": b"mine", "in/ok": b"theirs"}
     assert run("get", "in/", "--force").err.count("left out in/") == 3
     assert (root / "mine").read_bytes() == b"theirs"
-    assert (run("get", "nothing/").code, (tmp_path / "nothing").exists()) == (1, False)
+    assert run("get", "nothing/").code == 1
+    assert not (tmp_path / "nothing").exists()
 
 
 @heavy
@@ -214,7 +215,8 @@ def test_a_folder_past_the_limits_is_refused_before_any_upload(run, nodes, tmp_p
     write(tmp_path / "many", {str(number): b"" for number in range(FILES_MAX + 1)})
     for name, words in (("huge", "--files-max is 16"), ("many", f"at most {FILES_MAX:,}")):
         sent = run("send", name)
-        assert (sent.code, words in sent.err) == (1, True), sent.err
+        assert sent.code == 1, sent.err
+        assert words in sent.err, sent.err
         assert not Client(nodes[0].url).files(prefix=name)
 
 
@@ -222,7 +224,8 @@ def test_a_folder_past_the_limits_is_refused_before_any_upload(run, nodes, tmp_p
 def test_a_peer_that_is_full_or_hangs_costs_one_wait(run, nodes, tmp_path):
     write(tmp_path / "wide", {"a": b"a", "b": noise(9 * MIB)})
     sent = run("send", "wide")
-    assert (sent.code, "have wide/b; there is no room on birch" in sent.err) == (4, True), sent.err
+    assert sent.code == 4, sent.err
+    assert "have wide/b; there is no room on birch" in sent.err, sent.err
     write(tmp_path / "late", {str(number): b"late %d" % number for number in range(40)})
     nodes[1].signal(signal.SIGSTOP)
     try:
@@ -231,7 +234,8 @@ def test_a_peer_that_is_full_or_hangs_costs_one_wait(run, nodes, tmp_path):
         nodes[1].signal(signal.SIGCONT)
     # A long pause ends the link, and later tests need it.
     wait_until(lambda: all([p["state"] for p in n.peers] == ["up"] for n in nodes), "the nodes are linked")
-    assert (sent.code, "40 of 40 files are on too few nodes" in sent.err) == (4, True), sent.err
+    assert sent.code == 4, sent.err
+    assert "40 of 40 files are on too few nodes" in sent.err, sent.err
 
 
 @heavy
@@ -366,7 +370,9 @@ def test_without_batches_the_files_go_one_by_one(nodes, tmp_path, monkeypatch):
 def test_two_files_of_one_name_are_refused_and_a_replacement_is_told(run, tmp_path):
     write(tmp_path, {"2024/rep.pdf": b"old", "2025/rep.pdf": b"new"})
     both = run("send", "2024/rep.pdf", "2025/rep.pdf")
-    assert (both.code, both.out, "would both be rep.pdf" in both.err) == (2, "", True)
+    assert both.code == 2
+    assert both.out == ""
+    assert "would both be rep.pdf" in both.err
     assert "replaces" not in run("send", "2024/rep.pdf").lines[0]
     assert run("send", "2025/rep.pdf").lines[0]["replaces"] == "rep.pdf"
 

@@ -33,7 +33,8 @@ def test_health_works_with_https(tmp_path: Path) -> None:
     with lone_node(*files, tls=True) as node:
         assert told(dayfly("health", "--http", str(node.port), *files)) == (0, "ok\n", "")
         forgotten = dayfly("health", "--http", str(node.port))
-        assert (forgotten.code, "https://" in forgotten.err) == (1, True)
+        assert forgotten.code == 1
+        assert "https://" in forgotten.err
 
 
 def test_a_node_that_is_not_ready_is_told_from_one_that_does_not_answer() -> None:

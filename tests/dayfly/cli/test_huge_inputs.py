@@ -83,7 +83,8 @@ def test_one_sentence_names_the_limit(folder, command, limit):
         )
     assert done.returncode in (1, 2)
     (sentence,) = done.stderr.splitlines()
-    assert (limit in sentence, len(sentence) < 200) == (True, True), sentence
+    assert limit in sentence, sentence
+    assert len(sentence) < 200, sentence
 
 
 @pytest.mark.parametrize("name", ["700MB", "deep.json"])

@@ -80,7 +80,8 @@ def test_it_saves_files_and_respects_the_user_across_a_kill(node, inbox, tmp_pat
         }
         for state in (os.environ["XDG_STATE_HOME"], str(tmp_path / "of-another-user")):
             second = dayfly("inbox", str(box), "--node", node.url, XDG_STATE_HOME=state)
-            assert (second.code, "another inbox uses" in second.err) == (1, True)
+            assert second.code == 1
+            assert "another inbox uses" in second.err
     (box / "life/changed").write_bytes(b"u")
     (box / "life/own.txt").write_bytes(b"u")
     (box / "life/deleted").unlink()

@@ -71,7 +71,9 @@ def test_only_force_replaces_a_set_up_and_it_destroys_nothing(home):
     run("init")
     before, first = files(home), settings()
     code, output = run("init")
-    assert (code, "--force" in output, files(home)) == (1, True, before)
+    assert code == 1
+    assert "--force" in output
+    assert files(home) == before
     assert run("init", "--force")[0] == 0
     assert all(settings()[key] != first[key] for key in ("key_file", "data_dir", "http_key"))
     assert set(before.values()) < set(files(home).values())
@@ -82,7 +84,9 @@ def test_only_force_replaces_a_set_up_and_it_destroys_nothing(home):
 )
 def test_a_wrong_flag_writes_nothing(home, wrong):
     code, output = run("init", *wrong)
-    assert (code in (1, 2), files(home), "partial" in output) == (True, {}, False)
+    assert code in (1, 2)
+    assert files(home) == {}
+    assert "partial" not in output
 
 
 @pytest.mark.parametrize("earlier", [False, True])
@@ -102,7 +106,9 @@ def test_a_disk_that_fills_at_any_step_changes_nothing(home, monkeypatch, earlie
         code, output = run("init", "--force")
         if code == 0:
             break
-        assert (code, "No space left" in output, files(home)) == (1, True, before)
+        assert code == 1
+        assert "No space left" in output
+        assert files(home) == before
     assert 5 < step < 19
 
 
@@ -127,7 +133,9 @@ def test_a_kill_at_any_step_leaves_the_earlier_set_up_whole(home):
         if code != -signal.SIGKILL:
             break
         assert before.items() <= files(home).items()
-    assert (code, step > 5, list(home.rglob("*.partial"))) == (0, True, [])
+    assert code == 0
+    assert step > 5
+    assert list(home.rglob("*.partial")) == []
     ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(settings()["http_cert"], settings()["http_key"])
 
 
@@ -138,7 +146,8 @@ def test_a_file_in_the_current_directory_does_not_open_the_node(home, monkeypatc
     assert configured_node() == ("http://127.0.0.1:8099", True)
     for command in (["up", "--print-config"], ["service", "install", "--print"], ["doctor"], ["health"]):
         code, output = run(*command)
-        assert (code, "--config dayfly.toml" in output) == (2, True), command
+        assert code == 2, command
+        assert "--config dayfly.toml" in output, command
     assert run("up", "--print-config", "--config", "dayfly.toml")[0] == 0
     assert file_beside_setup() == Path("dayfly.toml").absolute()
     monkeypatch.chdir(config_folder())
@@ -164,7 +173,8 @@ def test_the_certificate_suits_phones_and_is_renewed_for_new_names(home, monkeyp
     monkeypatch.setattr(setup, "own_hosts", lambda config: ["192.0.2.7"])
     assert run("init", "--certificate")[0] == 0
     second, names = read()
-    assert ("192.0.2.7" in names, second.public_key()) == (True, first.public_key())
+    assert "192.0.2.7" in names
+    assert second.public_key() == first.public_key()
 
 
 @pytest.mark.parametrize(

@@ -167,8 +167,11 @@ def test_login_checks_remembers_and_pins(tmp_path, monkeypatch):
         wait_until(lambda: node.log.read_text().count('"node up"') == 2, "the node is back")
         for arguments in (["post", "x"], ["login", address, "--token", "right"]):
             done = run(*arguments)
-            assert (done.exit_code, f"dayfly logout https://{address}" in done.stderr) == (3, True)
-        assert (run("logout").exit_code, logins_path().exists(), run("logout").exit_code) == (0, False, 1)
+            assert done.exit_code == 3
+            assert f"dayfly logout https://{address}" in done.stderr
+        assert run("logout").exit_code == 0
+        assert not logins_path().exists()
+        assert run("logout").exit_code == 1
         assert run("login", address, "--token", "right").exit_code == 0
 
         for content, said in (('{"version": 2}', "later release"), ("junk", "damaged")):

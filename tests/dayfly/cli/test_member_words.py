@@ -58,7 +58,8 @@ def test_peers_names_a_member_that_is_off_and_shows_who_is_watched(monkeypatch):
 
 def test_forget_names_who_has_not_confirmed():
     result = run(commands.forget, {"forgotten": [NAS], "unconfirmed": ["laptop"]}, "nas")
-    assert (result.exit_code, "not confirmed by laptop" in result.stderr) == (0, True)
+    assert result.exit_code == 0
+    assert "not confirmed by laptop" in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -98,7 +99,8 @@ def test_an_optional_join_address_need_not_answer(shown):
 )
 def test_doctor_warns_of_what_hides_or_confuses_a_notice(shown, own, peers, fix):
     (found,) = faults(facts(shown | own, *peers))
-    assert (found.level, fix in found.fix) == ("warning", True)
+    assert found.level == "warning"
+    assert fix in found.fix
 
 
 def test_a_node_without_the_fields_is_judged_only_against_the_settings(shown):

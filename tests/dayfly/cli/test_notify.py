@@ -148,7 +148,8 @@ def test_a_refused_rule_is_not_stored(notify, key, receiver):
             ("would loop", "x", f"{node.url}/in", "--prefix", "in/"),
         ):
             refused = notify("add", *arguments)
-            assert (refused.code in (1, 2), reason in refused.err) == (True, True), refused.err
+            assert refused.code in (1, 2), refused.err
+            assert reason in refused.err, refused.err
         assert (notify("list").lines, receiver.count("good", "")) == ([], 0)
         assert [notify(verb, "x").code for verb in ("test", "remove")] == [1, 1]
         assert node.ask("PUT", "/v1/notify/x", json.dumps({"url": good})).status == 401

@@ -66,7 +66,8 @@ def test_the_worst_finding(access, peers, level, words):
 def test_a_node_that_answered_through_a_proxy_is_not_called_local():
     node = SimpleNamespace(access=AccessView(**OPEN), http=["http://127.0.0.1:8080"], links="open")
     (found,) = access_findings(node, [], "https://a.example", open_meant=False)
-    assert (found.level, "proxy" in found.found) == ("warning", True)
+    assert found.level == "warning"
+    assert "proxy" in found.found
 
 
 def test_only_valid_anonymous_entries_open_anything():

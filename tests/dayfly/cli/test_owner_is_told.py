@@ -88,7 +88,8 @@ def test_doctor_judges_the_certificate_that_is_served(age_days, address, level, 
         environment = ENVIRONMENT | {"XDG_STATE_HOME": os.environ["XDG_STATE_HOME"]}
         done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
     (found,) = [line for line in map(json.loads, done.stdout.splitlines()) if line["check"] == "https"]
-    assert (found["level"], said in found["found"]) == (level, True)
+    assert found["level"] == level
+    assert said in found["found"]
     assert ("dayfly init --certificate" in found["fix"]) == (level != "good")
     assert level != "bad" or done.returncode == 1
 

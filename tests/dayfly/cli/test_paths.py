@@ -15,7 +15,8 @@ def test_a_long_path_gets_a_valid_name_from_which_it_is_restored():
     names = [name_for(path) for path in paths]
     assert len(set(names)) == 3
     for name, path in zip(names, paths, strict=True):
-        assert (len(name.encode()) <= 256, id_parts(name)[0]) == (True, "p")
+        assert len(name.encode()) <= 256
+        assert id_parts(name)[0] == "p"
         assert path_of(name, attributes_for(path)) == path
     assert path_of("other/x", attributes_for(paths[0])) == "other/x"
     assert (name_for("p/a b"), attributes_for("p/a b")) == ("p/a b", {})

@@ -45,7 +45,8 @@ def test_a_home_names_far_stopped_and_lost_nodes_and_forgets_them_everywhere():
 
         for name, why in (("server", "is running"), ("ha", "is running"), ("h/b", "knows no node 'h/b'")):
             refused = dayfly("forget", name, *at)
-            assert (refused.code, why in refused.err) == (1, True), refused.err
+            assert refused.code == 1, refused.err
+            assert why in refused.err, refused.err
         assert home.ask("DELETE", "/v1/peers/hb", x_forwarded_for="192.0.2.1").json()["code"] == "local-only"
         assert on_terminal("forget", "hb", *at) == "hb is forgotten\n"
         assert home.ask("DELETE", "/v1/peers/desk").json()["forgotten"][0]["name"] == "desk"
@@ -57,7 +58,8 @@ def test_a_node_that_should_have_peers_says_so():
     words = "should have peers and has none"
     with cluster() as c:
         server, home = start_hub(c, "ha")
-        assert (home.get("/v1/node")["isolated"], words in home.log.read_text()) == (False, False)
+        assert home.get("/v1/node")["isolated"] is False
+        assert words not in home.log.read_text()
         server.kill()
         home.wait_logged(words)
         assert home.get("/v1/node")["isolated"]
@@ -65,7 +67,8 @@ def test_a_node_that_should_have_peers_says_so():
         assert any(words in fault for fault in faults(home))
         assert words in on_terminal("peers", "--node", home.url)
         posted = dayfly("post", "--wait", "all", "--timeout", "0.1s", "hello", "--node", home.url)
-        assert (posted.code, words in posted.err) == (4, True)
+        assert posted.code == 4
+        assert words in posted.err
         assert home.log.read_text().count(words) == 1
 
         assert dayfly("forget", "server", "--node", home.url).code == 0

@@ -47,7 +47,8 @@ def test_odd_ways_to_be_started_end_with_a_reason(
     script = ["/bin/sh", "-c", command, "sh", *COMMAND]
     environment = ENVIRONMENT | {"DAYFLY_NODE": node.url}
     ended = subprocess.run(script, env=environment, capture_output=True, cwd=ROOT, timeout=30, check=False)
-    assert (ended.returncode, "Traceback" in ended.stderr.decode()) == (code, False), ended.stderr
+    assert ended.returncode == code, ended.stderr
+    assert "Traceback" not in ended.stderr.decode(), ended.stderr
     assert told in ended.stderr.decode()
 
 
@@ -133,7 +134,8 @@ def test_post_on_a_terminal_says_how_long_it_lives(node: NodeProcess) -> None:
 def test_waiting_for_more_nodes_than_there_are_says_so(node: NodeProcess) -> None:
     """If `--wait` asks for more nodes than there are, the exit code is 4, and the error says so."""
     few = dayfly("post", "--wait", "3", "x", "--node", node.url)
-    assert (few.code, "asked for 3 nodes, but the cluster has only 1" in few.err) == (4, True), few.err
+    assert few.code == 4, few.err
+    assert "asked for 3 nodes, but the cluster has only 1" in few.err, few.err
 
 
 def test_list_is_ndjson_when_piped_in_order_of_arrival(node: NodeProcess) -> None:

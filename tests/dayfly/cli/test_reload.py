@@ -112,7 +112,8 @@ def test_the_token_goes_to_no_other_program_and_loopback_gives_no_right():
         node.signal(signal.SIGKILL)
         node.process.wait(10)
         assert local.path.exists()
-        assert (running_nodes(), local.path.exists()) == ([], False)
+        assert running_nodes() == []
+        assert not local.path.exists()
 
 
 @pytest.mark.heavy
@@ -125,14 +126,16 @@ def test_several_nodes_are_listed_and_node_chooses(keys, reload):
         assert done.code == 2
         assert f"ash (pid {ash.pid}, {ash.url})\n  elm (pid {elm.pid}, {elm.url})" in done.err
         done = reload("--node", "elm")
-        assert (done.code, "no --key-file" in done.err) == (1, True)
+        assert done.code == 1
+        assert "no --key-file" in done.err
         assert reload("--node", "oak").code == 3
         # As a node in another network namespace appears: running, with the same URL and another token.
         with registered(LocalNode(1, "twin", "twin", 1, ash.url, "other")):
             for wanted in ("ash", str(ash.pid), str(ash.port), ash.url, f"localhost:{ash.port}"):
                 assert reload("--node", wanted).out.startswith("ash: keys reloaded")
             done = reload("--node", "twin")
-            assert (done.code, "network namespace" in done.err) == (3, True)
+            assert done.code == 3
+            assert "network namespace" in done.err
 
 
 @pytest.mark.heavy
@@ -141,7 +144,8 @@ def test_a_node_that_cannot_write_its_file_runs(state, reload):
     with lone_node() as node:
         node.wait_logged("will not find this node")
         done = reload()
-        assert (done.code, "kill -HUP" in done.err) == (3, True)
+        assert done.code == 3
+        assert "kill -HUP" in done.err
 
 
 @pytest.mark.heavy

@@ -248,7 +248,8 @@ def test_at_is_in_the_zone_of_the_user(run, node, client):
     assert run("retract", "at/x").code == 0
     for bad in (["--at", "tomorow"], ["--at", "2001-01-01"], ["--in", "9d"], ["--in", "1h", "--lines"]):
         refused = run("post", "--prefix", "at/", *bad, stdin=b"hi")
-        assert (refused.code in (1, 2), refused.out) == (True, "")
+        assert refused.code in (1, 2)
+        assert refused.out == ""
     assert [*client.series(prefix="at/"), *client.list(prefix="at/")] == []
 
 
@@ -262,7 +263,8 @@ def test_expect_passes_output_and_exit_code_through(run, client):
     assert (head, tail[:2], tail[-9:]) == ("job/b failed: exit code 7", "…ü", "ü\nthe end")
     assert len(tail.encode()) <= TAIL_BYTES_MAX
     missing = run(*expect, "--", "no-such-program")
-    assert (missing.code, "no-such-program" in missing.err) == (127, True)
+    assert missing.code == 127
+    assert "no-such-program" in missing.err
     assert "cannot run 'no-such-program'" in client.newest("job/b").raw
     fine = run(*expect, *python("print('ok')"))
     assert (fine.code, fine.out, client.newest("job/b").raw) == (0, "ok\n", "job/b reports again")
@@ -323,7 +325,8 @@ def test_both_streams_share_the_tail(out, error):
     tail.add(b"o" * out, False)
     text = tail.text()
     assert TAIL_BYTES_MAX - 8 <= len(text.encode()) <= TAIL_BYTES_MAX
-    assert (text.count("o") >= min(out, 1_000), text.count("e") >= min(error, 1_000)) == (True, True)
+    assert text.count("o") >= min(out, 1_000)
+    assert text.count("e") >= min(error, 1_000)
 
 
 def started(node, name, code, **streams):
@@ -390,5 +393,6 @@ def test_an_earlier_release_gives_records_and_takes_no_delay(tmp_path):
             ["list", "--waiting"],
         ):
             refused = dayfly(*command, "--node", node.url)
-            assert (refused.code, "earlier release" in refused.err) == (1, True)
+            assert refused.code == 1
+            assert "earlier release" in refused.err
         assert node.records == 1

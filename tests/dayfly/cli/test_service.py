@@ -140,16 +140,19 @@ def test_install_enables_lingering_or_warns(tmp_path, monkeypatch, state, said, 
     monkeypatch.setattr(node_service, "install", lambda *_: SimpleNamespace(name="pi", url="http://pi"))
     done = CliRunner().invoke(command.install, catch_exceptions=False)
     assert (done.exit_code, (tmp_path / "lingers").exists()) == (0, not warned)
-    assert (said in done.stdout, "from boot on" in done.stdout) == (True, not warned)
+    assert said in done.stdout
+    assert ("from boot on" in done.stdout) == (not warned)
     assert "each login" not in done.stdout
-    assert (warned in done.stderr, "sudo loginctl enable-linger " in done.stderr) == (True, bool(warned))
+    assert warned in done.stderr
+    assert ("sudo loginctl enable-linger " in done.stderr) == bool(warned)
 
 
 @pytest.mark.heavy
 def test_the_life_of_a_service(user):
     user.configure('write_token = "s3cret"')
     printed = user.service("install", "--print").out
-    assert (user.service("status").code, user.written.exists()) == (4, False)
+    assert user.service("status").code == 4
+    assert not user.written.exists()
     assert not (user.home / "lingers").exists()
     Client(user.install(), token="s3cret").post("kept")
     assert (user.home / "lingers").exists() == (user.manager == "systemd")
@@ -200,7 +203,9 @@ def test_the_life_of_an_inbox_service(user):
 def test_a_service_that_cannot_work_is_not_installed(user):
     def refusal(code, *arguments, **environment):
         done = user.service("install", *arguments, **environment)
-        assert (done.code, done.out, user.written.exists()) == (code, "", False)
+        assert done.code == code
+        assert done.out == ""
+        assert not user.written.exists()
         return done.err
 
     assert f"Set lan in {user.settings}" in refusal(2, "--lan")

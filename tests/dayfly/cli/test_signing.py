@@ -126,7 +126,8 @@ def test_a_publisher_signs_titles_and_takes_its_own_texts_back(signed_only: Node
         answer = signed_only.ask("POST", "/v1/records", json.dumps(fields), content_type="application/json")
         assert answer.json()["code"] == "bad-signature"
     unsigned = dayfly("retract", "alerts/titled", *node)
-    assert (unsigned.code, "(unsigned)" in unsigned.err) == (1, True)
+    assert unsigned.code == 1
+    assert "(unsigned)" in unsigned.err
     other = signed_only.ask("DELETE", "/v1/records/alerts%2Ftitled", dayfly_signature=record["signature"])
     assert other.json()["code"] == "bad-signature"
     remote = signed_only.ask("DELETE", "/v1/records/alerts%2Ftitled", x_forwarded_for="10.0.0.9")
@@ -152,7 +153,8 @@ def test_nodes_with_one_secret_sign_for_clients_and_others_do_not_link(keys: Pat
         signature = read_signature("hmac-sha256", keys / "one").sign(record["id"], "hi")
         assert record["signature"] == signature
         wrong = dayfly("post", "--sign", str(keys / "two"), "x", "--node", a.url)
-        assert (wrong.code, "(bad-signature)" in wrong.err) == (1, True)
+        assert wrong.code == 1
+        assert "(bad-signature)" in wrong.err
         c.nodes.append(stranger)
         for node in (a, stranger):
             node.wait_logged("use the same on every")
@@ -217,7 +219,8 @@ def test_a_journal_is_opened_only_with_keys_its_records_pass(tmp_path: Path, key
     news = (keys / "news-public").read_text()
     listed.write_text(f"{news}\n")
     refused = dayfly("up", "--http", "127.0.0.1:0", "--no-multicast", *ED25519, str(listed), *data)
-    assert (refused.code, "1 records" in refused.err) == (1, True)
+    assert refused.code == 1
+    assert "1 records" in refused.err
     listed.write_text(f"{news}\n{(keys / 'publishers').read_text()}")
     with lone_node(*ED25519, str(listed), *data) as node:
         assert node.records == 1
@@ -252,5 +255,7 @@ def test_keygen_refuses_a_name_that_could_not_be_part_of_an_id() -> None:
 def test_nodes_that_cannot_sign_say_that_they_encode_no_videos(signed_only: NodeProcess, keys: Path) -> None:
     send = ("send", "--sign", str(keys / "alerts"), "--id", "alerts/a.mp4", "--node", signed_only.url)
     result = dayfly(*send, "--wait", stdin=b"film", XDG_CACHE_HOME=str(keys))
-    assert (result.code, result.lines[-1]["state"], "ed25519" in result.err) == (4, "off", True)
+    assert result.code == 4
+    assert result.lines[-1]["state"] == "off"
+    assert "ed25519" in result.err
     assert signed_only.ask("POST", "/v1/jobs", '{"file_path":"alerts/a.mp4"}').json()["code"] == "no-encoder"

@@ -88,4 +88,6 @@ def test_a_node_of_an_earlier_release_is_not_fine(tmp_path):
         old.code = tmp_path
         (node,) = old.start(1)
         result = dayfly("status", "--node", node.url)
-        assert (result.code, result.out, "earlier release" in result.err) == (1, "", True)
+        assert result.code == 1
+        assert result.out == ""
+        assert "earlier release" in result.err

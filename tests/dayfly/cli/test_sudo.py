@@ -63,7 +63,9 @@ def test_settings_that_cannot_be_read_stop_the_node(home, monkeypatch, levels_up
     with monkeypatch.context() as patch:
         lock((config_folder() / "x").parents[levels_up], patch)
         code, output = run("up", "--print-config")
-        assert (code, "Permission denied" in output, "sudo" in output) == (2, True, True)
+        assert code == 2
+        assert "Permission denied" in output
+        assert "sudo" in output
         assert run("up", "--print-config", "--config", os.devnull)[0] == 0
 
 
@@ -79,7 +81,8 @@ def test_a_closed_folder_of_the_machine_is_skipped_with_a_warning(home, tmp_path
         patch.setattr(sources, "SHARED_FOLDER", shared)
         lock(shared, patch)
         code, output = run("up", "--print-config")
-        assert (code, f"cannot open {shared}" in output) == (0, True)
+        assert code == 0
+        assert f"cannot open {shared}" in output
         assert run("init")[0] == 0
         assert "cannot open" not in run("up", "--print-config")[1]
 
@@ -96,7 +99,9 @@ def test_root_leaves_nothing_in_a_users_home(home, monkeypatch, set_up):
     before = set(home.rglob("*"))
     for line in lines:
         code, output = run(*line.split())
-        assert (code in (1, 2, 3), "without sudo" in output, "chown" in output) == (True, True, False), line
+        assert code in (1, 2, 3), line
+        assert "without sudo" in output, line
+        assert "chown" not in output, line
     with pytest.raises(RuntimeError):  # `send` then keeps nothing for a resume
         cache_folder()
     assert set(home.rglob("*")) == before

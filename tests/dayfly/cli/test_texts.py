@@ -57,14 +57,16 @@ def test_a_priority_is_stored_as_given_and_shown_by_its_name(node, given, shown)
 @pytest.mark.parametrize("word", ["critical", "6", ""])
 def test_only_the_option_refuses_what_is_no_priority(node, word):
     done = post(node, "--priority", word, "x")
-    assert (done.exit_code, "is no priority; use min, low" in done.stderr) == (2, True)
+    assert done.exit_code == 2
+    assert "is no priority; use min, low" in done.stderr
     assert headline(posted(node, "--attribute", f"priority=p{word}", "x")) == f"[p{word}] x"
 
 
 @pytest.mark.parametrize("option", ["--tag", "--attribute", "--ttl", "--wait"])
 def test_an_option_in_another_encoding_is_named(node, option):
     done = post(node, option, "click=T\udcfcr", "x")
-    assert (done.exit_code, "not UTF-8" in done.stderr) == (2, True)
+    assert done.exit_code == 2
+    assert "not UTF-8" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -99,7 +101,8 @@ def test_the_command_and_the_client_post_the_text_that_was_meant(node, tmp_path,
 )
 def test_what_is_no_text_is_refused_with_its_cause(node, data, cause):
     done = post(node, stdin=data)
-    assert (done.exit_code, cause in done.stderr) == (1, True), done.stderr
+    assert done.exit_code == 1, done.stderr
+    assert cause in done.stderr, done.stderr
 
 
 def test_the_client_changes_neither_a_str_nor_signed_bytes(node):

@@ -97,7 +97,8 @@ def test_a_token_revoked_on_one_node_ends_on_the_other(tmp_path, key, run):
         with watching(elm, token) as watch:
             assert run("token", "revoke", "on/call", "--node", "ash").code == 0
             assert status(elm, token) == 401
-            assert (watch.wait(20), "'on/call' was revoked" in watch.stderr.read()) == (1, True)
+            assert watch.wait(20) == 1
+            assert "'on/call' was revoked" in watch.stderr.read()
         assert run("token", "revoke", "typo", "--node", "ash").code == 1
 
         added = run("token", "add", "push", "--post", "up*", "--anonymous", "--node", "ash")
@@ -105,7 +106,8 @@ def test_a_token_revoked_on_one_node_ends_on_the_other(tmp_path, key, run):
         assert [elm.ask("PUT", f"/v1/records/{id}", "x").status for id in ("upA/1", "b/1")] == [201, 401]
         elm.kill()
         revoked = run("token", "revoke", "push", "--node", "ash")
-        assert (revoked.code, "not confirmed by elm" in revoked.err) == (4, True)
+        assert revoked.code == 4
+        assert "not confirmed by elm" in revoked.err
 
 
 @pytest.mark.heavy
@@ -142,16 +144,16 @@ def test_reload_ends_the_secrets_that_are_gone(tmp_path, run):
             (("revoke", "phone"), 1, "delete its line"),
         ):
             done = run("token", *arguments)
-            assert (done.code, done.out, said in done.err) == (code, "", True), done.err
+            assert done.code == code, done.err
+            assert done.out == "", done.err
+            assert said in done.err, done.err
         with watching(node, "old") as by_flag, watching(node, token) as by_file:
             secret.write_text("new")
             tokens.write_text("junk")
             done = run("reload")
-            assert (done.code, "line 1" in done.err, "--write-token has changed" in done.err) == (
-                1,
-                True,
-                True,
-            )
+            assert done.code == 1
+            assert "line 1" in done.err
+            assert "--write-token has changed" in done.err
             assert [status(node, t) for t in ("old", "new", token)] == [401, 200, 200]
             assert (by_flag.wait(20), by_file.poll()) == (1, None)
             tokens.write_text("")
@@ -189,7 +191,8 @@ def test_commands_make_ids_under_the_first_prefix_and_need_no_right_to_read(tmp_
             assert ids[0] == ids[1] == f"{prefix}db.txt" != ids[2]
             assert dayfly("send", str(file), "--wait", "2", **own).code == 4
             refused = dayfly("send", str(file), "--id", "b/db.txt", **own)
-            assert (refused.code, "may not post 'b/db.txt'" in refused.err) == (1, True), refused.err
+            assert refused.code == 1, refused.err
+            assert "may not post 'b/db.txt'" in refused.err, refused.err
 
             client = Client(node.url, token=token)
             assert [client.post("hi").id[: len(prefix)] for _ in range(2)] == [prefix] * 2

@@ -126,7 +126,8 @@ def test_a_watch_that_cannot_start_says_why(node: NodeProcess, tmp_path: Path) -
     assert dayfly("watch", "--node", node.url, "--", "no-such-command").code == 2
     assert dayfly("watch", "--node", node.url, "--since", "yesterday").code == 1
     unwritable = dayfly("watch", "--node", node.url, "--state", str(tmp_path / "none" / "state"))
-    assert (unwritable.code, "cannot write" in unwritable.err) == (1, True)
+    assert unwritable.code == 1
+    assert "cannot write" in unwritable.err
     damaged = tmp_path / "state"
     largest = '{"cursors":{},"seen":""}'.ljust(STATE_BYTES_MAX)
     damaged.write_text(largest)
@@ -135,7 +136,8 @@ def test_a_watch_that_cannot_start_says_why(node: NodeProcess, tmp_path: Path) -
     for text in ("{", '{"cursors":{},"seen":"?"}', largest + " "):
         damaged.write_text(text)
         result = dayfly("watch", "--node", node.url, "--state", str(damaged))
-        assert (result.code, "cannot continue from" in result.err) == (1, True)
+        assert result.code == 1
+        assert "cannot continue from" in result.err
 
 
 # --- commands -------------------------------------------------------------------------------------------

@@ -101,7 +101,8 @@ def test_a_download_uses_what_an_earlier_one_left(
     (tmp_path / f"data.{hashlib.sha256(DATA).hexdigest()[:8]}.part").write_bytes(part)
     with relay_to(node.port) as relay:
         Client(relay.url).fetch("data", tmp_path)
-    assert (os.listdir(tmp_path), (tmp_path / "data").read_bytes() == DATA) == (["data"], True)
+    assert os.listdir(tmp_path) == ["data"]
+    assert (tmp_path / "data").read_bytes() == DATA
     assert relay.passed < most
 
 
@@ -161,7 +162,8 @@ def test_the_next_node_takes_over() -> None:
         assert fetched(Client(off.url), "f") == DATA
         with relay_to(second.port) as relay:
             relay.cut_at(5 * MIB, second.kill)
-            assert (fetched(Client(relay.url, third.url), "f") == DATA, relay.cuts) == (True, 1)
+            assert fetched(Client(relay.url, third.url), "f") == DATA
+            assert relay.cuts == 1
 
 
 @pytest.mark.heavy
@@ -203,7 +205,8 @@ def test_an_upload_waits_for_a_node_that_restarts(tmp_path: Path) -> None:
 
         relay.cut_at(47 * MIB, restart)
         Client(relay.url).send(io.BytesIO(DATA * 4), id="f")
-        assert (relay.cuts, relay.passed < 90 * MIB) == (1, True)
+        assert relay.cuts == 1
+        assert relay.passed < 90 * MIB
         assert fetched(Client(node.url), "f") == DATA * 4
 
 

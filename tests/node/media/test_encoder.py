@@ -111,7 +111,8 @@ def test_an_encoder_cannot_write_more_than_all_files_may_take(tmp_path: Path) ->
 @pytest.mark.heavy
 def test_unknown_sound_and_a_longer_duration_of_the_whole_file_are_no_failure(tmp_path: Path) -> None:
     result = trio.run(encoder(tmp_path, clip("late-start.mkv").replace(b"A_AAC", b"A_XYZ")).run)
-    assert (result.sounds, "sound is left out" in result.warning) == ([], True)
+    assert result.sounds == []
+    assert "sound is left out" in result.warning
 
 
 def test_a_broken_ffprobe_is_not_the_fault_of_the_video(tmp_path: Path) -> None:

@@ -141,7 +141,8 @@ def test_a_file_that_is_cut_off_is_still_told(make, tmp_path, name, options, fil
     error = failure(
         encoder(tmp_path, original[: len(original) // 2] + filler * (len(original) - len(original) // 2))
     )
-    assert (error.code, "of 8.0 s" in str(error)) == ("incomplete", True)
+    assert error.code == "incomplete"
+    assert "of 8.0 s" in str(error)
 
 
 NO_SOUND = f"{PICTURE} {TONES} -map 0 -map 1 -bsf:a noise=drop=1"

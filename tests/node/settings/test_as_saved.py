@@ -102,7 +102,9 @@ def test_a_mistake_in_the_file_is_explained(save, text, advice):
     with pytest.raises(ConfigError) as caught:
         settings(save(text))
     said = str(caught.value)
-    assert (advice in said, "hunter2" in said, len(said) < 300) == (True, False, True), said
+    assert advice in said, said
+    assert "hunter2" not in said, said
+    assert len(said) < 300, said
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -81,7 +81,8 @@ def test_a_report_from_the_future_is_a_fault_that_does_not_silence_the_next_defi
     cluster.stop(host, "leave")
     cluster.restore(host.machine, ((), cluster.backup(host)[1]))  # a node drops records from the future
     (host,) = cluster.blackout(-300 * DAY_S)
-    assert (host.state(NAME), "future" in host.status(NAME).fault) == ("failed", True)
+    assert host.state(NAME) == "failed"
+    assert "future" in host.status(NAME).fault
     plan = cluster.ping(host, NAME)
     assert (host.state(NAME), host.status(NAME).fault) == ("up", "")
     cluster.run(15)

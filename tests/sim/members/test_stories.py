@@ -30,7 +30,8 @@ def test_a_machine_is_reported_once_and_says_that_it_is_back():
     house.stop(nas)
     house.run(25)
     (down,) = pi.host.notices("nas")
-    assert (down.raw, "priority: high" in down.label) == ("nas is down", True)
+    assert down.raw == "nas is down"
+    assert "priority: high" in down.label
     house.run(420)
     house.start(nas)
     house.run(10)
