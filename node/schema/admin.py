@@ -30,7 +30,7 @@ class InviteView(msgspec.Struct, frozen=True):
 class RekeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request to change the cluster key.
 
-    `remove` names nodes, and `keep` tokens or notification rules, if need be as `token:NAME` or `rule:NAME`.
+    `remove` names nodes, and `keep` tokens or destinations, if need be as `token:NAME` or `destination:NAME`.
     `dry_run` changes nothing. With `invitation`, which stands alone, the node takes the inviter's key instead
     of making one.
     """

@@ -73,7 +73,7 @@ def invite(addresses: tuple[str, ...], expires: str, for_member: bool, wanted: s
     multiple=True,
     metavar="NAME",
     help="Keep this token, which the machine must never have seen, or this destination, whose URL it "
-    "knows. If both have the name, write token:NAME, or rule:NAME for the destination.",
+    "knows. If both have the name, write token:NAME or destination:NAME.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @_address_option
@@ -96,8 +96,8 @@ def rekey(
         hint(f"Nodes that stay: {', '.join([node.name, *plan.staying])}")
         hint(f"Tokens to revoke: {', '.join(plan.revoked) or 'none'}")
         if plan.dropped_rules:
-            hint(f"Alerts will stop. Rules to drop: {', '.join(plan.dropped_rules)}")
-            hint("A removed machine knows their URLs. To keep one all the same, add: --keep rule:NAME")
+            hint(f"Alerts will stop. Destinations to drop: {', '.join(plan.dropped_rules)}")
+            hint("A removed machine knows their URLs. To keep one all the same, add: --keep destination:NAME")
         if not sys.stdin.isatty():
             end("nothing was changed; to go ahead, add --yes", EXIT_USAGE)
         if not click.confirm("Go ahead?", err=True):
@@ -131,13 +131,13 @@ def report_key(node: "LocalNode", view: RekeyView) -> None:
         hint(f"Revoked: {', '.join(view.revoked)}. Make new ones with: dayfly token add")
     if view.dropped_rules:
         hint(
-            f"Alerts have stopped. Dropped rules: {', '.join(view.dropped_rules)}. A removed machine knows "
-            "their URLs, so change each at its service, then: dayfly notify add NAME URL"
+            f"Alerts have stopped. Dropped destinations: {', '.join(view.dropped_rules)}. A removed machine "
+            "knows their URLs, so change each at its service, then: dayfly notify add NAME URL"
         )
     if view.kept_rules:
         hint(
-            f"Kept rules: {', '.join(view.kept_rules)}. A removed machine knows their URLs, so change them "
-            "soon. It could also have replaced one; see that a test reaches you: dayfly notify test NAME"
+            f"Kept destinations: {', '.join(view.kept_rules)}. A removed machine knows their URLs, so change "
+            "them soon. It could also have replaced one; see that a test reaches you: dayfly notify test NAME"
         )
     if view.unchanged:
         flags = ", ".join(f"--{key.replace('_', '-')}" for key in view.unchanged)

@@ -187,7 +187,9 @@ class Members:
         if entries := removals(registry.table, kept, self._node.wall_ms()):
             registry.write(entries)
         if names:
-            _log.warning("alerts have stopped: a new cluster key drops these rules", rules=sorted(names))
+            _log.warning(
+                "alerts have stopped: a new cluster key drops these destinations", rules=sorted(names)
+            )
         return names, [entry.key for entry in entries]
 
     def _with_addresses(self, names: Sequence[str], path: Path) -> _Removed:
@@ -219,20 +221,29 @@ class Members:
         kept = _Kept(set(), set())
         known = rule_names(self._node.cluster.registry.table)
         for text in names:
-            kind, name = text.split(":", 1) if text.startswith(("token:", "rule:")) else ("", text)
-            tokens = [entry for entry in self._shared_entries() if entry.name == name and kind != "rule"]
+            kind, name = "", text
+            if text.startswith(("token:", "destination:", "rule:")):
+                kind, name = text.split(":", 1)
+            if kind == "rule":  # the word of earlier releases
+                kind = "destination"
+            tokens = [
+                entry for entry in self._shared_entries() if entry.name == name and kind != "destination"
+            ]
             rules = [digest for digest in known if known[digest] == name and kind != "token"]
             has_token = not all(entry.revoked for entry in tokens)
             if not (has_token or rules):
                 lists = "dayfly token list, dayfly notify list"
-                raise InviteError(f"there is no {kind or 'token or rule'} {name!r} to keep; see: {lists}")
+                what = kind or "token or destination"
+                raise InviteError(f"there is no {what} {name!r} to keep; see: {lists}")
             if has_token and rules:
                 raise InviteError(
-                    f"{name!r} is a token and a rule; write --keep token:{name}, --keep rule:{name}, or both"
+                    f"{name!r} is a token and a destination; "
+                    f"write --keep token:{name}, --keep destination:{name}, or both"
                 )
             if (count := len(rules or tokens)) > 1:
+                what = "destinations" if rules else "tokens"
                 raise InviteError(
-                    f"cannot keep {name!r}: {count} {'rules' if rules else 'tokens'} have had this name, and "
+                    f"cannot keep {name!r}: {count} {what} have had this name, and "
                     "the removed machine may have added one; add it again afterwards"
                 )
             kept.rules.update(rules)

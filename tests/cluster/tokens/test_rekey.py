@@ -117,7 +117,12 @@ async def test_each_node_drops_the_rules_that_are_not_kept(start, monkeypatch, c
         await a.tokens.add(KEPT)
         for name in ("kept", "altered", "chat"):
             add_rule(a, name, name)
-        for name, why in (("kept", "a token and a rule"), ("token:chat", "no token"), ("x", "token or rule")):
+        for name, why in (
+            ("kept", "a token and a destination"),
+            ("token:chat", "no token"),
+            ("destination:x", "no destination 'x'"),
+            ("x", "token or destination"),
+        ):
             with pytest.raises(InviteError, match=why):
                 await Members(a).rekey(RekeyRequest(keep=[name]))
         request = RekeyRequest(remove=["gone"], keep=["rule:kept", "altered"])
@@ -136,8 +141,8 @@ async def test_each_node_drops_the_rules_that_are_not_kept(start, monkeypatch, c
         assert (view.revoked, rules(a)) == (["kept"], ["altered", "kept"])
         report_key(a, view)
         said = " ".join(capsys.readouterr().err.split())
-        assert "Alerts have stopped. Dropped rules: chat, late." in said
-        assert "Kept rules: altered, kept." in said
+        assert "Alerts have stopped. Dropped destinations: chat, late." in said
+        assert "Kept destinations: altered, kept." in said
 
         add_rule(gone, "later", "later")
         add_rule(gone, "altered", "altered", version=2, url="elsewhere")
