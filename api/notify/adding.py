@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 import trio
 
+from api.away import away_among
 from api.errors import Problem
 from api.notify.views import rule_view, rule_views, warnings
 from api.publish import wait_for_registry
@@ -81,7 +82,8 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
     if not done.saved:
         found.append("no disk has saved the destination, so it ends with the last node; use --data-dir")
     view = rule_view(node, key, rule)
-    return AddedRuleView(view, is_new, new.test, list(done.unconfirmed), list(done.unable), found)
+    away = away_among(node, done.unconfirmed)
+    return AddedRuleView(view, is_new, new.test, list(done.unconfirmed), list(done.unable), found, away)
 
 
 def _parse(name: str, new: NewRule) -> Rule:

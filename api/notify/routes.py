@@ -7,6 +7,7 @@ from quart import Blueprint, Response
 
 from api.access.grant import Need, current_grant, needs
 from api.access.policy import NOTIFY_PATH
+from api.away import away_among
 from api.errors import Problem
 from api.http.params import parse_json
 from api.http.reply import json_response
@@ -106,7 +107,9 @@ def _add_changes(routes: Blueprint, node: Node) -> None:
         registry.write([registry.table.tombstone(key, node.wall_ms()) for key in keys])
         await wait_for_registry(node)
         unconfirmed = (await registry.confirm(keys)).unconfirmed
-        return json_response(RemovedRuleView(name, list(unconfirmed)), _HEADERS)
+        return json_response(
+            RemovedRuleView(name, list(unconfirmed), away_among(node, unconfirmed)), _HEADERS
+        )
 
 
 async def _prepare(node: Node, name: str) -> None:

@@ -6,6 +6,7 @@ import msgspec
 from quart import Blueprint, Response, request
 
 from api.access.grant import Need, current_grant, needs
+from api.away import away_among
 from api.errors import Problem
 from api.http.params import Query
 from api.http.reply import json_response
@@ -26,22 +27,25 @@ from node.node import Node
 
 class PausedView(msgspec.Struct, frozen=True):
     """`checks` and `machines` count what the pause covers now. `unconfirmed` names the nodes that may still
-    ring: they have not confirmed the pause, or run a release that knows none."""
+    ring: they have not confirmed the pause, or run a release that knows none. `away` names those of them
+    that are away and not watched."""
 
     name: str
     until: int
     checks: int
     machines: int
     unconfirmed: list[str]
+    away: list[str]
 
 
 class ResumedView(msgspec.Struct, frozen=True):
     """`resumed` is the number of pauses that were ended. `unconfirmed` names the nodes that have not
-    confirmed it. They learn of it when they link."""
+    confirmed it. They learn of it when they link. `away` names those of them that are not watched."""
 
     name: str
     resumed: int
     unconfirmed: list[str]
+    away: list[str]
 
 
 class PauseView(msgspec.Struct, frozen=True):
@@ -137,7 +141,7 @@ async def _pause(node: Node, name: str, query: Query) -> PausedView:
     await wait_for_registry(node)
     confirmation = await node.cluster.registry.confirm(keys)
     unconfirmed = sorted((*confirmation.unconfirmed, *confirmation.unable))
-    return PausedView(name, now_ms + length_ms, checks, machines, unconfirmed)
+    return PausedView(name, now_ms + length_ms, checks, machines, unconfirmed, away_among(node, unconfirmed))
 
 
 async def _resume(node: Node, name: str) -> ResumedView:
@@ -153,7 +157,7 @@ async def _resume(node: Node, name: str) -> ResumedView:
         raise Problem("still-paused", f"{own}{name[:80]!r} stays paused {left}; resume that prefix")
     if not keys:
         _covered(node, name)  # for its refusal of an unknown name
-    return ResumedView(name, len(keys), unconfirmed)
+    return ResumedView(name, len(keys), unconfirmed, away_among(node, unconfirmed))
 
 
 def _covered(node: Node, name: str) -> tuple[int, int]:

@@ -9,9 +9,9 @@ from typing import Any
 import click
 
 from dayfly.cli.clock import now_ms
+from dayfly.cli.confirmation import allow_away_option, end_unconfirmed
 from dayfly.cli.connect.local import admin_response
 from dayfly.cli.options import json_option, wants_json
-from dayfly.cli.peer_words import FORGET_HINT
 from dayfly.cli.reload import choose, own_node_option
 from dayfly.cli.series.plans import delay_option
 from dayfly.cli.table import print_table, time_span, wrapped
@@ -29,7 +29,7 @@ from node.schema.notify import (
     TestedRuleView,
     name_error,
 )
-from node.terminal import EXIT_PARTIAL, EXIT_REFUSED
+from node.terminal import EXIT_REFUSED
 
 # The node answers only when its tests have ended.
 _RESPONSE_S_MAX = 120.0
@@ -79,10 +79,18 @@ def notify() -> None:
 )
 @click.option("--secret", metavar="SECRET", help="Sign a webhook's requests. file:PATH reads it from a file.")
 @click.option("--no-test", is_flag=True, help="Send no test, and so notice no wrong URL and no loop.")
+@allow_away_option
 @own_node_option
 @json_option
 def add(
-    name: str, url: str, secret: str | None, no_test: bool, wanted: str, as_json: bool, **settings: Any
+    name: str,
+    url: str,
+    secret: str | None,
+    no_test: bool,
+    allow_away: bool,
+    wanted: str,
+    as_json: bool,
+    **settings: Any,
 ) -> None:
     """Send a test to URL, and add it as a destination if the test arrives.
 
@@ -113,7 +121,7 @@ def add(
     _warn(added.warnings)
     if added.unable:
         _warn([f"unable to send, because the release is too old: {', '.join(added.unable)}; upgrade"])
-    _end_unconfirmed(added.unconfirmed, "they cannot send")
+    end_unconfirmed(added.unconfirmed, added.away, "they cannot send", _tell, allow_away=allow_away)
 
 
 @notify.command("list")
@@ -162,9 +170,10 @@ def test_rule(name: str, wanted: str, as_json: bool) -> None:
 
 @notify.command()
 @_name_argument
+@allow_away_option
 @own_node_option
 @json_option
-def remove(name: str, wanted: str, as_json: bool) -> None:
+def remove(name: str, allow_away: bool, wanted: str, as_json: bool) -> None:
     """Remove a destination from every node.
 
     The exit code is 4 if a node has not confirmed.
@@ -172,7 +181,8 @@ def remove(name: str, wanted: str, as_json: bool) -> None:
     response = _ask(wanted, "DELETE", f"/{name}")
     removed = response.decode(RemovedRuleView)
     _print(response, as_json, [f"{name}  removed"])
-    _end_unconfirmed(removed.unconfirmed, "they may go on sending")
+    _warn(removed.warnings)
+    end_unconfirmed(removed.unconfirmed, removed.away, "they may go on sending", _tell, allow_away=allow_away)
 
 
 def _read_url(given: str) -> str:
@@ -231,11 +241,8 @@ def _print(response: NodeResponse, as_json: bool, lines: Sequence[str]) -> None:
 
 def _warn(warnings: Sequence[str]) -> None:
     for warning in warnings:
-        click.echo(wrapped(f"warning: {warning}"), err=True)
+        _tell(f"warning: {warning}")
 
 
-def _end_unconfirmed(nodes: Sequence[str], risk: str) -> None:
-    if nodes:
-        _warn([f"not confirmed by {', '.join(nodes)}; {risk} until they have linked"])
-        click.echo(wrapped(FORGET_HINT), err=True)
-        sys.exit(EXIT_PARTIAL)
+def _tell(sentence: str) -> None:
+    click.echo(wrapped(sentence), err=True)

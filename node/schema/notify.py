@@ -70,7 +70,8 @@ class RulesView(msgspec.Struct, frozen=True):
 
 class AddedRuleView(msgspec.Struct, frozen=True):
     """The destination that was added. `new` is false if it existed already. `unconfirmed` names the nodes
-    that have not confirmed it, and `unable` those whose release knows no destinations."""
+    that have not confirmed it, and `unable` those whose release knows no destinations. `away` names those
+    of `unconfirmed` that are away and not watched."""
 
     rule: RuleView
     new: bool
@@ -78,13 +79,17 @@ class AddedRuleView(msgspec.Struct, frozen=True):
     unconfirmed: list[str]
     unable: list[str]
     warnings: list[str]
+    away: list[str] = []
 
 
 class RemovedRuleView(msgspec.Struct, frozen=True):
-    """A removed destination. `unconfirmed` names the nodes that may send until they have linked."""
+    """A removed destination. `unconfirmed` names the nodes that may send until they have linked, and `away`
+    those of them that are away and not watched. `warnings` says if the alarm of a heartbeat will ring."""
 
     name: str
     unconfirmed: list[str]
+    away: list[str] = []
+    warnings: list[str] = []
 
 
 class TestedRuleView(msgspec.Struct, frozen=True):

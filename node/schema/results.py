@@ -84,6 +84,7 @@ class PauseReceipt(msgspec.Struct, frozen=True):
         until: after `pause`, its end in Unix milliseconds.
         checks, machines: after `pause`, how many it covers now.
         resumed: after `resume`, how many pauses have ended.
+        away: those of `unconfirmed` that are away and not watched, such as a sleeping laptop.
     """
 
     name: str
@@ -92,6 +93,7 @@ class PauseReceipt(msgspec.Struct, frozen=True):
     checks: int = 0
     machines: int = 0
     resumed: int = 0
+    away: list[str] = []
 
 
 class Plan(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -1,16 +1,14 @@
 """`dayfly pause` and `dayfly resume`."""
 
-import sys
-
 import click
 import msgspec
 
+from dayfly.cli.confirmation import allow_away_option, end_unconfirmed
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
-from dayfly.cli.peer_words import FORGET_HINT
 from dayfly.cli.series.plans import delay_option, moment
 from dayfly.cli.table import wrapped
 from node.client import Client, PauseReceipt
-from node.terminal import EXIT_PARTIAL, shown_json, tell
+from node.terminal import shown_json, tell
 
 
 @click.command()
@@ -23,9 +21,10 @@ from node.terminal import EXIT_PARTIAL, shown_json, tell
     metavar="TIME",
     help="How long the pause lasts, such as 2h. At most a year.",
 )
+@allow_away_option
 @node_options
 @json_option
-def pause(name: str, duration: str, client: Client, as_json: bool) -> None:
+def pause(name: str, duration: str, allow_away: bool, client: Client, as_json: bool) -> None:
     """Hold back the alarms of a check or a machine for a time.
 
     \b
@@ -45,14 +44,15 @@ def pause(name: str, duration: str, client: Client, as_json: bool) -> None:
     _print(done, what, as_json)
     if not covered:
         tell(f"warning: so far, there is no check and no machine below {name}")
-    _end_unconfirmed(done, "alarms may ring there")
+    end_unconfirmed(done.unconfirmed, done.away, "alarms may ring there", tell, allow_away=allow_away)
 
 
 @click.command()
 @click.argument("name", callback=text_to_send)
+@allow_away_option
 @node_options
 @json_option
-def resume(name: str, client: Client, as_json: bool) -> None:
+def resume(name: str, allow_away: bool, client: Client, as_json: bool) -> None:
     """End a pause now.
 
     \b
@@ -63,7 +63,7 @@ def resume(name: str, client: Client, as_json: bool) -> None:
     """
     done = client.resume(name)
     _print(done, "resumed" if done.resumed else "was not paused", as_json)
-    _end_unconfirmed(done, "the pause may hold there")
+    end_unconfirmed(done.unconfirmed, done.away, "the pause may hold there", tell, allow_away=allow_away)
 
 
 def _covered(done: PauseReceipt) -> str:
@@ -82,10 +82,3 @@ def _print(done: PauseReceipt, what: str, as_json: bool) -> None:
         click.echo(shown_json(msgspec.json.encode(done)))
     else:
         click.echo(wrapped(f"{done.name}  {what}"))
-
-
-def _end_unconfirmed(done: PauseReceipt, risk: str) -> None:
-    if done.unconfirmed:
-        tell(f"warning: not confirmed by {', '.join(done.unconfirmed)}; {risk} until they have linked")
-        tell(FORGET_HINT)
-        sys.exit(EXIT_PARTIAL)
