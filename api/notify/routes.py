@@ -30,6 +30,7 @@ from node.schema.notify import (
     WarningsView,
     name_error,
 )
+from node.status.registry import room_warnings
 
 # A node may first have to finish another request. Each ends within 30 s.
 TEST_S_MAX: Final = 65.0
@@ -71,7 +72,8 @@ def make_blueprint(node: Node) -> Blueprint:
     async def list_warnings() -> Response:
         """List the reasons why an alert might reach nobody, each with its fix."""
         views = shown_to(current_grant(), rule_views(node))
-        return json_response(WarningsView(warnings(node, views)), _HEADERS)
+        found = WarningsView(warnings(node, views), room_warnings(node.cluster.registry.table))
+        return json_response(found, _HEADERS)
 
     return routes
 

@@ -17,7 +17,9 @@ from api.routes.records import ID
 from api.series.checks import span_ms
 from api.series.later import refuse_delay
 from api.series.values import FRESH, check_name
-from node.checks.entries import ENTRIES_MAX
+from cluster.protocol.table_messages import VALUE_BYTES_MAX
+from cluster.registry.shares import SHARES
+from node.checks.entries import PAUSE
 from node.checks.pauses import covers, is_prefix
 from node.checks.schedule import span_error
 from node.inputs.duration import duration_text
@@ -137,7 +139,8 @@ async def _pause(node: Node, name: str, query: Query) -> PausedView:
     now_ms = node.wall_ms()
     keys = node.checks.pause(name, now_ms + length_ms, now_ms)
     if not keys:
-        raise Problem("cannot-pause", f"the cluster has {ENTRIES_MAX} pauses; resume some, or pause a prefix")
+        limit = node.cluster.registry.table.limit_met(f"{PAUSE}/{name}", VALUE_BYTES_MAX)
+        raise Problem("cannot-pause", f"{limit}; {SHARES[PAUSE].fix}")
     await wait_for_registry(node)
     confirmation = await node.cluster.registry.confirm(keys)
     unconfirmed = sorted((*confirmation.unconfirmed, *confirmation.unable))

@@ -20,6 +20,7 @@ from api.http.params import Query
 from api.openapi.declare import BYTES, EXTENDED_RECORD, PLAIN, TEXT, Parameter, ResponseDoc, operation
 from api.publish import create_check, report
 from api.routes.catching_up import await_registry
+from api.routes.misplaced import warned
 from api.routes.posting import body_bytes
 from api.routes.records import ID
 from api.series.values import SWITCHES, check_name, is_on
@@ -105,8 +106,10 @@ def make_blueprint(node: Node) -> Blueprint:
         failure = _failure(target, body)
         if refusal is not None and not failure:
             raise refusal
+        warning = ""
         if target.suffix not in ("start", "log"):
-            await report(node, target.name, known or _new_check(target.name), failure, run)
+            planned = await report(node, target.name, known or _new_check(target.name), failure, run)
+            warning = planned.warning
         elif known is None:
             await create_check(node, target.name, _new_check(target.name))
         if refusal is not None:
@@ -114,8 +117,9 @@ def make_blueprint(node: Node) -> Blueprint:
             refusal.subcode = "failure-posted"
             raise refusal
         if known is None:
-            return Response("Created", 201, _HEADERS, PLAIN)
-        return Response("OK", 200, _HEADERS, PLAIN)
+            text = f"Created\nwarning: {warning}" if warning else "Created"
+            return Response(text, 201, warned(_HEADERS, warning), PLAIN)
+        return Response("OK", 200, warned(_HEADERS, warning), PLAIN)
 
     return routes
 

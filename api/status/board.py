@@ -21,6 +21,7 @@ from node.node import Node
 from node.schema.notify import RuleView, WarningView
 from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, Status
 from node.status.links import link_warnings
+from node.status.registry import room_warnings
 from node.status.rows import bad_first, check_row, machine_row
 from node.status.summary import Condition, summarize
 from validator.series import FAILED_TAG, tags_in
@@ -36,7 +37,7 @@ class _Facts(NamedTuple):
 
     condition: Condition
     refusal: str
-    link_warnings: list[WarningView]
+    node_warnings: list[WarningView]
     machines: list[MachineStatus]
     rules: list[RuleView]
 
@@ -75,7 +76,7 @@ class Board:
             found.append(WarningView(f"posts are refused: {facts.refusal}", "run dayfly doctor"))
         if grant.reads_everything:
             rules = shown_to(grant, facts.rules)
-            found += facts.link_warnings
+            found += facts.node_warnings
             found += warnings(self._node, rules, self._statuses)
             destinations = bad_first(_destination(rule, grant) for rule in rules)
             starting = [rule.name for rule in rules if is_starting(rule)]
@@ -112,7 +113,8 @@ class Board:
         if is_store_full(store.records, store.records_max, store.bytes, store.bytes_max):
             refusal = refusal or "the store is full"
         condition = Condition(node.name, node.ready, bool(refusal), is_cut_off)
-        return _Facts(condition, refusal, link_warnings(cluster, is_cut_off), machines, rule_views(node))
+        found = link_warnings(cluster, is_cut_off) + room_warnings(node.cluster.registry.table)
+        return _Facts(condition, refusal, found, machines, rule_views(node))
 
     def _machines(self, known: list[PeerView]) -> tuple[list[MachineStatus], bool]:
         """Return the rows, and whether this node may be cut off."""

@@ -4,11 +4,11 @@ Of two entries with one key, the greater in (version, value) stays. The merge lo
 at a clock, so kinds and fields of later releases pass through. A writer takes its wall clock as the version,
 or the held version plus one if that is greater. Facts that different nodes write at once need separate keys.
 
-Tombstones do not expire, so an old data directory revives nothing. Only beyond `TOMBSTONES_MAX` do the oldest
-go, and all nodes drop the same ones.
+A writer keeps to its kind's share (`shares.py`). No node drops an entry that it has merged, since the tables
+would then never become equal. Only tombstones go (`tombstones.py`).
 """
 
-from bisect import bisect_left, insort
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import TypeVar
@@ -26,11 +26,14 @@ from cluster.protocol.table_messages import (
     RegistryPoll,
     RegistryWant,
 )
+from cluster.registry.shares import BYTES_MAX, ENTRIES_MAX, SHARES, kind_of
+from cluster.registry.tombstones import Tombstones
 from cluster.tables.table import Table
 
-TOMBSTONES_MAX = 16_384
-# Beyond these, a node ignores what peers add.
-MERGED_MAX, MERGED_BYTES_MAX = 65_536, 32 * 1024 * 1024
+# Beyond these, a node ignores what peers add to a kind that is past its share. They exceed the sum of the
+# shares, because nodes write at the same time, and release 0.3.0 knows no shares.
+MERGED_MAX = 2 * ENTRIES_MAX
+MERGED_BYTES_MAX = 2 * BYTES_MAX
 
 # The kind of the lazy entries: the newest report of each check (`node.checks`).
 REPORT = "report"
@@ -49,18 +52,54 @@ def read_value(entry: RegistryEntry | None, kind: type[_Value]) -> _Value | None
 
 
 class RegistryTable(Table[RegistryEntry]):
+    """The entries, with an index by kind.
+
+    Attributes:
+        is_ignoring: an entry of a peer has found no room, and nothing has been deleted since.
+    """
+
     feature = REGISTRY_FEATURE
     hash_message, want_message, answer_message = RegistryHash, RegistryWant, RegistryAnswer
 
     def __init__(self, entries: Iterable[RegistryEntry] = ()) -> None:
         self._kinds: dict[str, dict[str, RegistryEntry]] = {}  # without tombstones
-        self._tombstones: list[tuple[int, str]] = []  # version and key, sorted
+        self._tombstones = Tombstones()
         self._bytes = 0
+        self._used = Counter[str]()  # by kind, the bytes that count against its share
+        self.is_ignoring = False
         super().__init__(entries)
 
     def of_kind(self, kind: str) -> Mapping[str, RegistryEntry]:
         """Return the entries of a kind by name, without tombstones."""
         return self._kinds.get(kind, {})
+
+    def fits(self, key: str, value_bytes: int) -> bool:
+        """Return whether its kind's share has room for a value of this size. One that does not grow has."""
+        return not self.limit_met(key, value_bytes)
+
+    def limit_met(self, key: str, value_bytes: int) -> str:
+        """Return the limit that a value of this size would pass, in words, or an empty text if it fits."""
+        kind = kind_of(key)
+        charge = max(len(key) + value_bytes, SHARES[kind].entry_bytes_min)
+        held = self.get(key)
+        if held is None or not held.value:
+            return self._limit(kind, 1, charge)
+        return self._limit(kind, 0, charge - _charge(held))
+
+    def _limit(self, kind: str, added: int, growth: int) -> str:
+        """Return the limit that so many further entries and bytes would pass, or an empty text."""
+        share = SHARES[kind]
+        if added > 0 and len(self.of_kind(kind)) + added > share.entries:
+            return f"the cluster has {share.entries} {share.noun}"
+        if growth > 0 and self._used[kind] + growth > share.bytes:
+            return f"the cluster's {share.noun} fill their {share.bytes / 2**20:.2g} MiB of the registry"
+        return ""
+
+    def limits_met(self) -> dict[str, str]:
+        """Return, by kind, the limits that clients have reached: a further entry may not fit."""
+        kinds = (kind for kind, share in SHARES.items() if share.noun)
+        limits = {kind: self._limit(kind, 1, VALUE_BYTES_MAX) for kind in kinds}
+        return {kind: limit for kind, limit in limits.items() if limit}
 
     def edit(self, key: str, value: msgspec.Struct, time_ms: int) -> RegistryEntry:
         """Return the entry that sets these fields, and keeps those of later releases. Nothing is merged."""
@@ -86,9 +125,14 @@ class RegistryTable(Table[RegistryEntry]):
 
     def merge(self, entry: RegistryEntry, *, bounded: bool) -> bool:
         changed = super().merge(entry, bounded=bounded)
-        if len(self._tombstones) > TOMBSTONES_MAX:
-            version, key = self._tombstones[0]
-            self._remove(RegistryEntry(key, version, b""))
+        moved = self._tombstones.balance()
+        if moved is not None:
+            self._toggle_hash(moved)
+        surplus = self._tombstones.surplus()
+        if surplus is not None:
+            self._remove(surplus)
+        if changed and not entry.value:
+            self.is_ignoring = False
         return changed
 
     def is_lazy(self, entry: RegistryEntry) -> bool:
@@ -101,14 +145,17 @@ class RegistryTable(Table[RegistryEntry]):
         return (new.version, new.value) > (held.version, held.value)
 
     def has_room(self, new: RegistryEntry, held: RegistryEntry | None) -> bool:
-        growth = _size(new) - (0 if held is None else _size(held))
         if not new.value:
             # A tombstone that would be dropped at once must not count as a change, or it would circle.
-            is_full = len(self._tombstones) >= TOMBSTONES_MAX
-            return held is not None or not is_full or (new.version, new.key) > self._tombstones[0]
-        if held is None and len(self) >= MERGED_MAX:
-            return False
-        return growth <= 0 or self._bytes + growth <= MERGED_BYTES_MAX
+            return held is not None or self._tombstones.would_keep(new)
+        if kind_of(new.key) in SHARES and self.fits(new.key, len(new.value)):
+            return True
+        growth = _size(new) - (0 if held is None else _size(held))
+        has_bytes = growth <= 0 or self._bytes + growth <= MERGED_BYTES_MAX
+        if has_bytes and (held is not None or len(self) < MERGED_MAX):
+            return True
+        self.is_ignoring = True
+        return False
 
     def to_wire(self, entry: RegistryEntry) -> RegistryEntry:
         return entry
@@ -132,8 +179,9 @@ class RegistryTable(Table[RegistryEntry]):
         if entry.value:
             kind, _, name = entry.key.partition("/")
             self._kinds.setdefault(kind, {})[name] = entry
-        else:
-            insort(self._tombstones, (entry.version, entry.key))
+            self._used[kind] += _charge(entry)
+        elif self._tombstones.add(entry):
+            self._toggle_hash(entry)  # An older tombstone is not in the hash.
 
     def _remove(self, entry: RegistryEntry) -> None:
         super()._remove(entry)
@@ -141,9 +189,16 @@ class RegistryTable(Table[RegistryEntry]):
         if entry.value:
             kind, _, name = entry.key.partition("/")
             self._kinds[kind].pop(name, None)  # the keys `a` and `a/` have one kind and name
-        else:
-            del self._tombstones[bisect_left(self._tombstones, (entry.version, entry.key))]
+            self._used[kind] -= _charge(entry)
+        elif self._tombstones.remove(entry):
+            self._toggle_hash(entry)
 
 
 def _size(entry: RegistryEntry) -> int:
     return len(entry.key) + len(entry.value)
+
+
+def _charge(entry: RegistryEntry) -> int:
+    """Return the bytes that an entry takes of its kind's share."""
+    share = SHARES.get(kind_of(entry.key))
+    return max(_size(entry), 0 if share is None else share.entry_bytes_min)

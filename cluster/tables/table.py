@@ -121,16 +121,18 @@ class Table(ABC, Generic[E]):
         self._has_lazy = False
 
     def _insert(self, entry: E) -> None:
-        at = self.bucket_of(entry.key) % BUCKETS
-        self._buckets[at][entry.key] = entry
-        self._hashes[at] ^= self.digest_of(entry)
+        self._buckets[self.bucket_of(entry.key) % BUCKETS][entry.key] = entry
+        self._toggle_hash(entry)
         self._count += 1
 
     def _remove(self, entry: E) -> None:
-        at = self.bucket_of(entry.key) % BUCKETS
-        del self._buckets[at][entry.key]
-        self._hashes[at] ^= self.digest_of(entry)
+        del self._buckets[self.bucket_of(entry.key) % BUCKETS][entry.key]
+        self._toggle_hash(entry)
         self._count -= 1
+
+    def _toggle_hash(self, entry: E) -> None:
+        """Add the entry to its bucket's hash, or take it out again."""
+        self._hashes[self.bucket_of(entry.key) % BUCKETS] ^= self.digest_of(entry)
 
     @property
     def hashes(self) -> bytes:

@@ -1,6 +1,7 @@
 """Read and write the entries of checks."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from heapq import merge
 from typing import Final, NamedTuple
 
@@ -8,12 +9,12 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.protocol.table_messages import VALUE_BYTES_MAX, RegistryEntry
+from cluster.registry.shares import SHARES
 from cluster.registry.table import REPORT, RegistryTable, read_value
 from node.admission import Admission
 from node.checks import messages, recovery
 from node.checks.entries import (
     CHECK,
-    ENTRIES_MAX,
     HELD,
     LAST_ALERT,
     PAUSE,
@@ -41,6 +42,7 @@ from validator.stored_time import is_from_the_future
 CUT_CHARS: Final = 250
 
 _WARNINGS_MAX: Final = 1_024
+_GUESS_VERSION: Final = 0
 
 
 class Changed(NamedTuple):
@@ -70,8 +72,8 @@ class Checks:
         ttl_ms: int,
     ) -> None:
         self.pauses = Pauses(table)
-        self.legacy = LegacyPlans(table, index, self.pauses, self.define)
         self.held_failures = HeldFailures(table, write, store, admission)
+        self.legacy = LegacyPlans(table, index, self.pauses, partial(self.define, is_guess=True))
         self.notices = NoticeQueue(admission, ttl_ms)
         self.warnings: dict[bytes, str] = {}
         self._table = table
@@ -171,26 +173,48 @@ class Checks:
 
     # --- what clients do --------------------------------------------------------------------------------
 
-    def has_room(self, name: str) -> bool:
-        """Return whether this name may be defined. One that has been a check always may."""
-        return len(self) < ENTRIES_MAX or self._table.get(f"{CHECK}/{name}") is not None
+    def limit_met(self, name: str) -> str:
+        """Return the limit that keeps this name from being defined, or an empty text. A check meets none."""
+        if name in self._table.of_kind(CHECK):
+            return ""
+        return self._table.limit_met(f"{CHECK}/{name}", VALUE_BYTES_MAX)
 
-    def define(self, plan: Plan, check: Check, wall_ms: int) -> str:
+    def define(self, plan: Plan, check: Check, wall_ms: int, *, is_guess: bool = False) -> str:
         """Write the definition if it differs, with the report of `plan`. Return a warning, if any.
 
-        Its version is the time of that report, so an old plan cannot undo a later edit or retraction.
+        Its version is the time of that report, so an old plan cannot undo a later edit or retraction. A guess
+        gets the lowest version, so it loses against each definition or tombstone that this node has not seen.
         """
-        if not self.has_room(plan.name):
-            return f"the cluster has {ENTRIES_MAX} checks, so this alarm rings only once; retract some checks"
+        limit = self.limit_met(plan.name)
+        if limit:
+            return f"{limit}, so this alarm rings only once; {SHARES[CHECK].fix}"
+        check, warning = self.fit(plan.name, check)
+        held = self._table.of_kind(CHECK).get(plan.name)
+        confirms_guess = not is_guess and held is not None and held.version == _GUESS_VERSION
+        if confirms_guess or check != self.definition(plan.name):
+            version = _GUESS_VERSION if is_guess else plan.planned
+            definition = self._table.edit(f"{CHECK}/{plan.name}", check, version)
+            report = self._report_entry(plan, wall_ms)
+            self._write([definition] if report is None else [report, definition])
+        return warning
+
+    def fit(self, name: str, check: Check) -> tuple[Check, str]:
+        """Return a definition that fits into an entry and into the checks' share, and a warning, if any.
+
+        The schedule is always taken.
+        """
         warning = ""
         if len(msgspec.json.encode(check)) > VALUE_BYTES_MAX:
             check = replace(check, raw=check.raw[:CUT_CHARS], back=check.back[:CUT_CHARS])
             warning = f"the texts are long, so the alarm may have only their first {CUT_CHARS} characters"
-        if check != self.definition(plan.name):
-            definition = self._table.edit(f"{CHECK}/{plan.name}", check, plan.planned)
-            report = self._report_entry(plan, wall_ms)
-            self._write([definition] if report is None else [report, definition])
-        return warning
+        held = self.definition(name)
+        limit = self._table.limit_met(f"{CHECK}/{name}", len(msgspec.json.encode(check)))
+        if held is None or not limit:
+            return check, warning
+        shorter = replace(check, raw=held.raw, back=held.back, attributes=held.attributes)
+        if shorter == check:
+            return check, warning
+        return shorter, f"{limit}, so the check keeps its earlier texts; {SHARES[CHECK].fix}"
 
     def create(self, name: str, check: Check, at_ms: int) -> str:
         """Write the definition of a new check, without a report. Return its key.
@@ -250,12 +274,14 @@ class Checks:
                 del self.warnings[next(iter(self.warnings))]
 
     def pause(self, name: str, until_ms: int, wall_ms: int) -> list[str]:
-        """Pause a name or a prefix. Return the written keys, or none if there are too many pauses."""
-        active = self.pauses.active(wall_ms)
-        if len(active) >= ENTRIES_MAX and name not in active:
+        """Pause a name or a prefix. Return the written keys, or none if the pauses' share is full."""
+        *ended, pause = self.pauses.to_pause(name, until_ms, wall_ms)
+        if ended:
+            self._write(ended)
+        if not self._table.fits(pause.key, len(pause.value)):
             return []
-        self._write(self.pauses.to_pause(name, until_ms, wall_ms))
-        return [f"{PAUSE}/{name}"]
+        self._write([pause])
+        return [pause.key]
 
     def resume(self, name: str, wall_ms: int) -> list[str]:
         """End the pause of a name, or all pauses under a prefix. Return their keys."""

@@ -15,8 +15,6 @@ HELD: Final = "held"
 LAST_ALERT: Final = "rung"
 PAUSE: Final = "pause"
 
-# A node refuses to add more checks, and more pauses.
-ENTRIES_MAX: Final = 10_000
 RESULTS_MAX: Final = 10
 
 

@@ -24,7 +24,7 @@ from validator.series import MISSING_TAG, tags_in
 
 
 class LegacyPlans:
-    """The legacy plans in `index`. `define` is `Checks.define`."""
+    """The legacy plans in `index`. `define` is `Checks.define` for a guess."""
 
     def __init__(
         self,

@@ -2,8 +2,9 @@
 
 from typing import Final
 
+from cluster.registry.shares import SHARES
 from node.admission import PostedRecord
-from node.checks.entries import ENTRIES_MAX
+from node.checks.entries import CHECK
 from node.checks.schedule import Schedule
 from node.inputs.duration import duration_text
 from node.plans.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, LIFE_MS_MIN, TEXT_BYTES_MAX
@@ -23,10 +24,6 @@ UNSIGNED: Final = Verdict(
     "unsigned",
     "a message for later is signed by the nodes, which cannot sign with --validator ed25519; "
     "post it when it is due, or use --validator hmac-sha256",
-)
-
-TOO_MANY_CHECKS: Final = Verdict(
-    Outcome.REJECT, "bad-request", f"the cluster has {ENTRIES_MAX} checks; retract some checks"
 )
 
 
@@ -60,6 +57,19 @@ def of_delay(delay_ms: int, delay_ms_max: int) -> Verdict | None:
         allowed += f" ({DELAY_TTLS_MAX} times --ttl)"
         return _reject("bad-delay", f"the time is too far, {duration_text(delay_ms)} ahead; {allowed}")
     return None
+
+
+def of_room(limit: str) -> Verdict | None:
+    """Refuse a new check if it meets this limit of the registry."""
+    return _reject("bad-request", f"{limit}; {SHARES[CHECK].fix}") if limit else None
+
+
+def of_delay_without_room(delay_ms: int, delay_ms_max: int, limit: str) -> Verdict | None:
+    """Like `of_delay`, for a check that meets this limit, and so is only a message for later."""
+    if delay_ms <= delay_ms_max:
+        return of_delay(delay_ms, delay_ms_max)
+    longest = f"a further one can wait at most {duration_text(delay_ms_max)}"
+    return _reject("bad-delay", f"{limit}, so {longest}; {SHARES[CHECK].fix}")
 
 
 def of_schedule(schedule: Schedule, wall_ms: int) -> Verdict | None:

@@ -113,6 +113,8 @@ class Planner:
         failure: str = "",
         report_id: str | None = None,
         check_schedule: Schedule | None = None,
+        *,
+        is_guess: bool = False,
     ) -> Scheduled | Submission:
         """Replace the plan of `name`, or return the refusal. With the same ids, a repeat posts nothing twice.
 
@@ -122,6 +124,7 @@ class Planner:
             failure: posted first in place of `back`, with the attributes of the message.
             report_id: the id for `back` or `failure`. It must belong to `name`, with the message's `series`.
             check_schedule: with `back`, defines the check. `due_ms` must follow from it.
+            is_guess: the client has not stated that definition (see `Checks.define`).
         """
         wall_ms = self._wall_ms()
         status = self._checks.status(name, wall_ms)
@@ -153,11 +156,14 @@ class Planner:
             planned += 1  # The plan ranks after the notice, which would otherwise replace it.
 
         if back:
-            posted = _as_alarm(posted, is_defined=check_schedule is not None, has_failed=bool(failure))
+            # Under the tombstone of a check, only a report without a definition rings (`LegacyPlans`).
+            stays_ended = self._checks.was_ended(name) and bool(self._checks.limit_met(name))
+            is_defined = check_schedule is not None and not stays_ended
+            posted = _as_alarm(posted, is_defined=is_defined, has_failed=bool(failure))
         plan = self._make(name, posted, planned, due_ms, wall_ms, expects=bool(back))
         if isinstance(plan, Submission):
             return plan
-        return self._store_plan(plan, notice_record, status, check_schedule, back, failure, wall_ms)
+        return self._store_plan(plan, notice_record, status, check_schedule, back, failure, wall_ms, is_guess)
 
     def _store_plan(
         self,
@@ -168,6 +174,7 @@ class Planner:
         back: str,
         failure: str,
         wall_ms: int,
+        is_guess: bool,
     ) -> Scheduled | Submission:
         """Store the plan, then define or end its check, and then store the recovery or the failure.
 
@@ -179,7 +186,7 @@ class Planner:
         warning = ""
         if check_schedule is not None:
             check = Check(check_schedule, plan.raw, back, own_attributes(plan.attributes))
-            warning = self._checks.define(plan, check, wall_ms)
+            warning = self._checks.define(plan, check, wall_ms, is_guess=is_guess)
         elif before is not None and not plan.expects:
             warning = self._checks.end_by_post(before, "a message for later has replaced its alarm", wall_ms)
             self.scheduler.next_tick.wake()
@@ -205,7 +212,11 @@ class Planner:
         posted = PostedRecord(check.raw, attributes=check.attributes | {"series": series})
         due_ms = check.schedule.due_ms(self._wall_ms())
         report_id = id if run and failure else None
-        return self.schedule(name, posted, due_ms, check.back, failure, report_id, check.schedule)
+        # A name that is expected has its definition already, or `check` is guessed from its plan.
+        is_guess = self._checks.status(name, self._wall_ms()) is not None
+        return self.schedule(
+            name, posted, due_ms, check.back, failure, report_id, check.schedule, is_guess=is_guess
+        )
 
     def create(self, name: str, check: Check) -> str | Submission:
         """Define a new check, and report nothing. Return the key that was written, or the refusal.
@@ -217,9 +228,8 @@ class Planner:
             plan_errors.of_name(name)
             or plan_errors.of_schedule(check.schedule, wall_ms)
             or self._order_error(name, wall_ms)
+            or plan_errors.of_room(self._checks.limit_met(name))
         )
-        if verdict is None and not self._checks.has_room(name):
-            verdict = plan_errors.TOO_MANY_CHECKS
         if verdict is not None:
             return self._admission.refuse(verdict)
         at_ms = self._rank(name, wall_ms)
@@ -361,8 +371,12 @@ class Planner:
         self, name: str, status: Status | None, due_ms: int, check_schedule: Schedule | None, wall_ms: int
     ) -> Verdict | None:
         """Return why the due time is refused. A check may have a longer period than a plan alone."""
-        if check_schedule is None or not self._checks.has_room(name):
-            return plan_errors.of_delay(due_ms - wall_ms, self.scheduler.lifetimes.delay_ms_max)
+        delay_ms_max = self.scheduler.lifetimes.delay_ms_max
+        if check_schedule is None:
+            return plan_errors.of_delay(due_ms - wall_ms, delay_ms_max)
+        limit = self._checks.limit_met(name)
+        if limit:
+            return plan_errors.of_delay_without_room(due_ms - wall_ms, delay_ms_max, limit)
         if status is not None and check_schedule == status.check.schedule:
             return None
         return plan_errors.of_schedule(check_schedule, wall_ms)

@@ -111,6 +111,7 @@ class WarningView(msgspec.Struct, frozen=True):
 
 
 class WarningsView(msgspec.Struct, frozen=True):
-    """The body of `/v1/warnings`. `notify` has the warnings about destinations."""
+    """The body of `/v1/warnings`. `notify` is about destinations, and `registry` about a full registry."""
 
     notify: list[WarningView]
+    registry: list[WarningView] = []

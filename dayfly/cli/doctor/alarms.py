@@ -14,10 +14,11 @@ def alarm_findings(client: Client) -> Iterator[Finding]:
     yield from _checks(client)
     try:
         with client.ask("GET", "/v1/warnings") as response:
-            warnings = response.decode(WarningsView).notify
+            warnings = response.decode(WarningsView)
     except (NodeRefused, NodeUnreachable):  # an earlier release, or other findings name the cause
         return
-    yield from (Finding("notify", "warning", warning.found, warning.fix) for warning in warnings)
+    yield from (Finding("notify", "warning", warning.found, warning.fix) for warning in warnings.notify)
+    yield from (Finding("registry", "warning", warning.found, warning.fix) for warning in warnings.registry)
 
 
 def _checks(client: Client) -> Iterator[Finding]:

@@ -42,7 +42,7 @@ def retract_below(
         ]
         for _, id, name in sorted(listed):
             if name not in spared and id not in done:
-                response = _paced(retract, client, id)
+                response = paced(retract, client, id)
                 client = asking_first(client, response.address)
                 done.add(id)
                 yield name, response
@@ -50,7 +50,8 @@ def retract_below(
             return
 
 
-def _paced(retract: Callable[[Client, str], NodeResponse], client: Client, id: str) -> NodeResponse:
+def paced(retract: Callable[[Client, str], NodeResponse], client: Client, id: str) -> NodeResponse:
+    """Call `retract`, and again after a pause for as long as the node's rate limit refuses it."""
     while True:
         try:
             return retract(client, id)

@@ -13,7 +13,7 @@ import msgspec
 from dayfly.cli.clock import now_ms
 from dayfly.cli.lookup import plain_record
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
-from dayfly.cli.post.below import asking_first, retract_below, waiting_below
+from dayfly.cli.post.below import asking_first, paced, retract_below, waiting_below
 from dayfly.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query
 from dayfly.cli.reach_words import tell_lost
 from node.client import Client, NodeRefused, NodeUnreachable, Reach, Receipt, ReceivedRecord, Series
@@ -30,6 +30,7 @@ from validator.series import name_in
 @click.command()
 @click.argument("id", callback=text_to_send)
 @click.option("--exact", is_flag=True, help="Only the record with this id, not a series or a folder.")
+@click.option("--checks", "with_checks", is_flag=True, help="With PREFIX/: also end the checks below it.")
 @click.option(
     "--sign", "key_file", type=click.Path(path_type=Path), help="Sign the request with the key in this file."
 )
@@ -40,6 +41,7 @@ from validator.series import name_in
 def retract(
     id: str,
     exact: bool,
+    with_checks: bool,
     key_file: Path | None,
     wait: str | None,
     timeout: str | None,
@@ -52,9 +54,11 @@ def retract(
     dayfly retract alerts/door
     dayfly retract --wait all alerts/door
     dayfly retract project/
+    dayfly retract old-server/ --checks
 
     A name loses all its values or versions, its plan and its check. With a slash at the end, every file,
     text and value below it is retracted; checks and messages for later stay, and the exit code is then 1.
+    With --checks, the checks end too.
 
     Whoever has read the text still has it. The id cannot be used again until the time that the command
     prints. The name of a series can get a new value at once.
@@ -64,6 +68,11 @@ def retract(
     query = waiting_query(wait, timeout)
     if key_file is not None:
         signing(key_file)  # a bad key is named before any node is asked
+    if with_checks:
+        if exact or not id.endswith("/"):
+            raise click.UsageError("--checks needs a prefix that ends with a slash, and no --exact")
+        _retract_with_checks(client, id, key_file, query, as_json)
+        return
     if not exact and _retract_many(client, id, key_file, query, as_json):
         return
     response = _ask_retract(client, id, key_file, query)
@@ -103,6 +112,43 @@ def _retract_many(
         if state.plan or state.late_since or state.check:
             _retract_series(client, state, query, as_json)  # nodes that take plans can sign
     return True
+
+
+def _retract_with_checks(
+    client: Client, prefix: str, key_file: Path | None, query: dict[str, str | None], as_json: bool
+) -> None:
+    """End the checks below `prefix`, and then retract the rest of the folder."""
+    names = [row.name for row in client.series(prefix=prefix, waiting=True) if row.check]
+    unconfirmed = set[str]()
+    short: Reach | None = None
+
+    def ask(client: Client, name: str) -> NodeResponse:
+        waiting = query if short is None else {}  # one timeout is enough
+        with SeriesRequests(client.ask, now_ms).ask_retract(name, waiting) as response:
+            response.read()
+        return response
+
+    for count, name in enumerate(names):
+        try:
+            response = paced(ask, client, name)
+        except (NodeRefused, NodeUnreachable):
+            tell(f"stopped after {count:,} of {len(names):,} checks; the same command ends the rest")
+            raise
+        shown = response.decode(dict[str, Any])
+        unconfirmed.update(shown.get("unconfirmed") or ())
+        if response.status == 202:
+            short = msgspec.convert(shown["reach"], Reach)
+        if wants_json(as_json):
+            click.echo(json.dumps(shown | {"check_ended": True}))
+        else:
+            click.echo(f"{plain(name)}  retracted, with all values; it is no longer watched")
+    if unconfirmed:
+        nodes = ", ".join(sorted(unconfirmed))
+        tell(f"warning: not confirmed by {nodes}; the checks may ring there until they have linked")
+    if not _retract_folder(client, prefix, key_file, query, as_json) and not names:
+        tell(f"nothing is below {prefix!r}; check it for a typing error")
+    if short is not None:
+        end_partial(short, query["wait"], "have deleted the values")
 
 
 def _retract_folder(
@@ -146,6 +192,8 @@ def _retract_folder(
         click.echo(f"{plain(prefix)}  retracted{reached(reach)}")
     for name in waiting:
         tell(f"{name} stays, because it has an alarm or a message for later; retract it by its name")
+    if len(waiting) > 1:
+        tell(f"to end all checks below {prefix}, add --checks")
     tell_lost(reach, "may still serve the folder")
     if reach is not None and is_partial:
         end_partial(reach, query["wait"], "have deleted the folder")

@@ -10,6 +10,7 @@ from structlog.testing import capture_logs
 from api.access.rules import Credentials
 from api.http.body import PING_BYTES_MAX
 from api.http.state import ServerState
+from cluster.registry.shares import SHARES
 from cluster.tokens.entry import key_of
 from node.admission import PostedRecord
 from node.checks.schedule import Schedule
@@ -139,7 +140,7 @@ async def test_a_check_that_has_only_started_rings_and_recovers(monkeypatch):
 
 
 async def test_start_is_refused_if_the_check_cannot_be_made(monkeypatch):
-    monkeypatch.setattr("node.checks.checks.ENTRIES_MAX", 0)
+    monkeypatch.setitem(SHARES, "check", SHARES["check"]._replace(entries=0))
     async with private_node() as it:
         answer = await it.ask("POST /v1/ping/a/start?create=1", ADMIN)
         assert answer.status == 400

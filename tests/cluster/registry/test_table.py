@@ -7,6 +7,7 @@ import pytest
 
 from cluster.protocol.table_messages import RegistryEntry as Entry
 from cluster.registry import table
+from cluster.registry import tombstones as tombstones_module
 from cluster.registry.machines import MemberValue
 from cluster.registry.table import RegistryTable, read_value
 
@@ -66,7 +67,7 @@ def test_a_junk_value_reads_as_missing_and_can_be_overwritten(value):
 
 def test_beyond_the_limit_all_nodes_drop_the_same_oldest_tombstones(monkeypatch):
     """Tombstones do not expire. Only past this limit can an old disk bring an entry back."""
-    monkeypatch.setattr(table, "TOMBSTONES_MAX", 2)
+    monkeypatch.setattr(tombstones_module, "TOMBSTONES_MAX", 2)
     tombstones, live = [Entry(f"a/{n}", n, b"") for n in range(1, 5)], Entry("a/live", 0, b"1")
     for order in permutations([*tombstones, live]):
         result = merged(order)

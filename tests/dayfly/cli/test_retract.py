@@ -53,6 +53,21 @@ def test_an_alarm_below_a_folder_stays_and_is_named(client, retract):
     assert [row.name for row in client.series(prefix="backups/", waiting=True)] == ["backups/nightly"]
 
 
+def test_the_checks_below_a_prefix_end_on_request_and_a_message_for_later_stays(client, retract):
+    for name in ("old/a", "old/sub/b", "older/c"):
+        client.expect(name, "1h")
+    client.post("a text", id="old/text")
+    assert retract("old", "--checks").code == 2
+    done = retract("old/", "--checks")
+    assert done.code == 0
+    assert [line["name"] for line in done.lines if line.get("check_ended")] == ["old/a", "old/sub/b"]
+    assert ids(client, "old/") == []
+    assert [row.name for row in client.series(prefix="old", waiting=True)] == ["older/c"]
+    client.schedule("soon", delay="1h", name="old/later")
+    assert retract("old/", "--checks").code == 1
+    assert [row.name for row in client.series(prefix="old/", waiting=True)] == ["old/later"]
+
+
 @pytest.mark.parametrize("id", ["bare", "slash/"])
 def test_a_record_with_the_id_of_a_folder_goes_alone(client, retract, id):
     send(client, file := id.rstrip("/") + "/a")

@@ -1,0 +1,63 @@
+"""How the registry's room is divided among the kinds of entries.
+
+A node stops writing new entries of a kind at that kind's share, and tells its client. So no kind crowds out
+another. Together with the tombstones, the shares fit into what release 0.3.0 takes from its peers.
+"""
+
+from typing import Final, NamedTuple
+
+_KIB: Final = 1024
+_MIB: Final = 1024 * 1024
+
+# Release 0.3.0 ignores what peers add beyond these.
+ENTRIES_MAX: Final = 65_536
+BYTES_MAX: Final = 32 * _MIB
+
+# So many of the newest tombstones are kept whatever their kind. Release 0.3.0 keeps no others.
+TOMBSTONES_MAX: Final = 16_384
+TOMBSTONE_BYTES: Final = _MIB
+# Of the older tombstones, each kind keeps as many as it may have entries, and at least so many.
+OLDER_TOMBSTONES_MIN: Final = 4_096
+
+CHECKS_MAX: Final = 10_000
+CHECK_BYTES_MAX: Final = 6 * _MIB
+PAUSES_MAX: Final = 10_000
+PAUSE_BYTES_MAX: Final = _MIB
+
+
+class Share(NamedTuple):
+    """The room of one kind. Bytes are those of keys and values.
+
+    Attributes:
+        noun: the entries, in the plural, for messages. It is empty if another kind's limit bounds this one.
+        fix: what makes room.
+        entry_bytes_min: a smaller entry counts as this large, so it can still change when the share is full.
+    """
+
+    entries: int
+    bytes: int
+    noun: str = ""
+    fix: str = ""
+    entry_bytes_min: int = 0
+
+
+SHARES: Final = {
+    "member": Share(256, 384 * _KIB),
+    "absence": Share(256, 128 * _KIB),
+    "notice": Share(256, 128 * _KIB),
+    "replaced": Share(256, 96 * _KIB),
+    "rule": Share(64, 544 * _KIB),
+    "check": Share(
+        CHECKS_MAX, CHECK_BYTES_MAX, "checks", "retract some checks: dayfly retract PREFIX/ --checks", 512
+    ),
+    "report": Share(CHECKS_MAX, 18 * _MIB),
+    "rung": Share(CHECKS_MAX, 1280 * _KIB),
+    "pause": Share(PAUSES_MAX, PAUSE_BYTES_MAX, "pauses", "resume some, or pause a prefix"),
+    "held": Share(2_000, 256 * _KIB, "paused failures", "resume or mend the checks that have failed"),
+    "told": Share(4_064, _MIB, "open alerts", "mend or retract the checks that are late or failed"),
+    "output": Share(2_000, 2 * _MIB, "kept outputs", "state some checks without --keep-output"),
+}
+
+
+def kind_of(key: str) -> str:
+    return key.partition("/")[0]
