@@ -151,12 +151,17 @@ class Backlog:
             if held is not None and held.is_tombstone:
                 self._add_correction(held, now)
 
-    def note_refusal(self, item: Item) -> None:
-        """Count a failure that the item may have caused, and move it back once it is deprioritized."""
+    def apply_refusals(self, key: bytes, count: int) -> None:
+        """Note how many failures an item may have caused, and move it back once it is deprioritized."""
+        if count <= self._refusals.get(key, 0):
+            return
+        item = self._items.get(key)
+        old_place = self.place_of(item) if item else None
+        self._refusals[key] = count
+        if item is None or not self.is_deprioritized(item):
+            return
         queue = self._queues[item.category]
-        old_place = self.place_of(item)
-        self._refusals[item.key] = self._refusals.get(item.key, 0) + 1
-        if self.is_deprioritized(item) and old_place in queue:
+        if old_place is not None and old_place in queue:
             queue[queue.index(old_place)] = self.place_of(item)
             heapify(queue)
 
@@ -207,11 +212,14 @@ class Backlog:
         return any(item.key in self._items for item in self._withheld)
 
     def place_of(self, item: Item) -> Place:
-        demotions = max(self._refusals.get(item.key, 0) + 1 - REFUSALS_MAX, 0)
+        demotions = max(self.refusals_of(item) + 1 - REFUSALS_MAX, 0)
         return Place(demotions, item.time_stamp, item.key)
 
+    def refusals_of(self, item: Item) -> int:
+        return self._refusals.get(item.key, 0)
+
     def is_deprioritized(self, item: Item) -> bool:
-        return self._refusals.get(item.key, 0) >= REFUSALS_MAX
+        return self.refusals_of(item) >= REFUSALS_MAX
 
     def message_of(self, item: Item) -> Message:
         if not item.is_correction:

@@ -8,10 +8,11 @@ their way (`settling`), and sends all that is in no receipt, because every node 
 message that the service took, but whose receipt had not left the dead node, is thus sent twice. A record is
 lost only if the dead node held its only copy. When that node returns, it goes to the end of the line.
 
-A sender whose request fails takes a new ticket too, so the next node tries at once. In a split, each side has
-a sender of its own.
+A sender whose request fails takes a new ticket too, so the next node tries, as soon as `retry` lets it. In a
+split, each side has a sender of its own.
 """
 
+from collections.abc import Callable
 from math import inf
 from typing import Final
 
@@ -122,6 +123,19 @@ class Election:
         context = self._context
         return Ticket(context.node_id, context.name, taken=at, issued=at, is_full=self._is_full())
 
+    def among_refused(self, ticket: Ticket, is_refused: Callable[[Ticket], bool]) -> Ticket:
+        """Return the new ticket of a node that got no answer, moved ahead of all refused nodes but one.
+
+        Those wait for a shared pause, one after the other. This node may be the only one that the service
+        accepts, so it must not wait for them all. It passes no node that is not refused.
+        """
+        others = [each for each in self.line if each.node != ticket.node and not each.is_full]
+        refused = [each for each in others if is_refused(each)]
+        if len(refused) < 2:
+            return ticket
+        before = [refused[0], *(each for each in others if not is_refused(each))]
+        return replace(ticket, taken=max(each.taken for each in before) + 1)
+
     def renewed(self, own: Ticket, now: Now, last_success_ms: int) -> Ticket:
         """Return a ticket with the same place as `own`, and a new lifetime.
 
@@ -129,7 +143,7 @@ class Election:
         """
         ticket = replace(own, issued=max(now.wall_ms, own.issued + 1))
         if own.failed_at < last_success_ms:
-            return replace(ticket, error="", test="")
+            return replace(ticket, error="", test="", refusals=0)
         return ticket
 
     def _is_full(self) -> bool:

@@ -36,6 +36,8 @@ class Ticket(Struct, frozen=True, omit_defaults=True, tag="ticket"):
         failing_since: the first failure of any node since the last success.
         retry_at: until when the service wants no request.
         test: the id of the `TestRequest` that this failure answers.
+        refusals: if the service has answered, how many refusals all nodes have had in a row (see `retry`).
+        item, item_refusals: the key of the item that may have caused the failure, and how often it has.
     """
 
     node: str
@@ -48,6 +50,9 @@ class Ticket(Struct, frozen=True, omit_defaults=True, tag="ticket"):
     failing_since: TimeMs = 0
     retry_at: TimeMs = 0
     test: str = ""
+    refusals: int = 0
+    item: bytes = b""
+    item_refusals: int = 0
 
 
 class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):

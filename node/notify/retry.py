@@ -1,17 +1,22 @@
 """When to try again after a failure.
 
-A node backs off alone, since another one may have a route. A service's `Retry-After` binds all nodes, so it
-travels in the ticket.
+A *refusal* is a failure with which the service has answered. The service sees the sum of all nodes, so they
+back off from refusals as one. Each node has one try at once, since the service may refuse only the others.
+From then on it waits after the refusal of any node, as if that were its own. The count travels in the
+tickets, and any success ends it. Each node times the pause from the ticket's arrival, so clocks may differ.
+
+A node that gets no answer backs off alone. A service's `Retry-After` binds all nodes.
 """
 
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.pacing import backoff_s
 from cluster.protocol.engine_io import Now
 from node.delivery.failure import Failure
+from node.notify.backlog import REFUSALS_MAX
 from node.notify.notification_log import Delivered, Ticket
 
 # The first pause and the longest in seconds, and the factor from one to the next.
@@ -19,6 +24,17 @@ BACKOFF: Final = (1.0, 60.0, 2.0)
 RETRY_AFTER_S_MAX: Final = 6 * 3_600.0
 
 _ERROR_CHARS_MAX: Final = 300
+
+
+class _Pause(NamedTuple):
+    """The wait after a failure. `blames_item` says that the failure was that of a deprioritized item."""
+
+    until_s: float = -inf
+    blames_item: bool = False
+
+
+def _pause_after(failures: int, ticket: Ticket, now: Now) -> _Pause:
+    return _Pause(now.s + backoff_s(failures, *BACKOFF), ticket.item_refusals >= REFUSALS_MAX)
 
 
 class RetryState:
@@ -35,18 +51,33 @@ class RetryState:
         self.last_failure: Ticket | None = None
         self.own_failures = 0
         self._retry_after_ms = 0  # until when the service wants no request from any node
-        self._backoff_until_s = -inf
-        self._blames_item = False  # this node's last failure was that of a deprioritized item
+        self._last_refusal: Ticket | None = None
+        self._shared_pause = _Pause()
+        self._own_pause = _Pause()
 
     # --- all nodes, from the log ------------------------------------------------------------------------
 
-    def apply_ticket(self, ticket: Ticket) -> None:
+    def apply_ticket(self, ticket: Ticket, now: Now) -> None:
         if ticket.error and (self.last_failure is None or self.last_failure.failed_at < ticket.failed_at):
             self.last_failure = ticket
+        last = self._last_refusal
+        if self.is_refused(ticket) and (last is None or last.failed_at < ticket.failed_at):
+            self._last_refusal = ticket
+            self._shared_pause = _pause_after(ticket.refusals, ticket, now)
         self._retry_after_ms = max(self._retry_after_ms, ticket.retry_at)
 
     def apply_receipt(self, receipt: Delivered) -> None:
         self.last_success_ms = max(self.last_success_ms, receipt.at)
+
+    def is_refused(self, ticket: Ticket | None) -> bool:
+        """Return whether the ticket's node was refused at its last try, and no node has succeeded since."""
+        return ticket is not None and ticket.refusals > 0 and ticket.failed_at > self.last_success_ms
+
+    @property
+    def refusals(self) -> int:
+        """How many refusals the nodes have had in a row. The first tries of all count as one."""
+        last = self._last_refusal
+        return last.refusals if last is not None and self.is_refused(last) else 0
 
     def is_paused_by_service(self, now: Now) -> bool:
         return now.wall_ms < self._retry_after_ms
@@ -71,21 +102,28 @@ class RetryState:
 
     # --- this node --------------------------------------------------------------------------------------
 
-    def back_off(self, now: Now, *, blames_item: bool) -> None:
+    def refusals_after(self, own: Ticket | None) -> int:
+        """Return `refusals` with one more refusal of this node, which held the ticket `own`."""
+        if self.is_refused(own):
+            return self.refusals + 1
+        return max(self.refusals, 1)
+
+    def back_off(self, ticket: Ticket, now: Now) -> None:
+        """Count the failure in this node's new ticket. The pause after a refusal comes from the log."""
         self.own_failures += 1
-        self._blames_item = blames_item
-        self._backoff_until_s = now.s + backoff_s(self.own_failures, *BACKOFF)
+        self._own_pause = _Pause() if ticket.refusals else _pause_after(self.own_failures, ticket, now)
 
     def reset_backoff(self) -> None:
         self.own_failures = 0
-        self._backoff_until_s = -inf
+        self._own_pause = _Pause()
 
-    def is_backing_off(self, now: Now, *, has_other_item: bool) -> bool:
-        """Return whether this node must still wait after its last failure.
+    def is_backing_off(self, own: Ticket | None, now: Now, *, has_other_item: bool) -> bool:
+        """Return whether this node, which holds the ticket `own`, must still wait after a failure.
 
         An item that the service refuses again and again holds up no other one. `has_other_item` says that
         the next item is not of that kind.
         """
-        if self._blames_item and has_other_item:
+        pause = self._shared_pause if self.is_refused(own) else self._own_pause
+        if pause.blames_item and has_other_item:
             return False
-        return now.s < self._backoff_until_s
+        return now.s < pause.until_s

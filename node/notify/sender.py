@@ -127,7 +127,7 @@ class RuleSender:
         if not self._settling.is_line_settled(now):
             return Reason.SETTLING
         has_other_item = bool(due) and not self.backlog.is_deprioritized(due[0])
-        if self._retry.is_backing_off(now, has_other_item=has_other_item):
+        if self._retry.is_backing_off(self._election.own_ticket, now, has_other_item=has_other_item):
             return Reason.BACKING_OFF
         if self._settling.waits_for_comparison(cluster.contacts, now):
             return Reason.COMPARING
@@ -202,14 +202,22 @@ class RuleSender:
             self._renew_ticket(own, now)
 
     def _record_failure(self, job: Job, failure: Failure, now: Now) -> None:
-        blames_item = False
+        election, retry = self._election, self._retry
+        ticket = replace(election.new_ticket(now), test=job.test)
+        ticket = retry.with_failure(ticket, failure, self.failing_since(), now)
+        if failure.status:
+            ticket = replace(ticket, refusals=retry.refusals_after(election.own_ticket))
+        else:
+            ticket = election.among_refused(ticket, retry.is_refused)
         if job.items and not failure.away:
             item = min(job.items, key=self.backlog.place_of)
-            self.backlog.note_refusal(item)
-            blames_item = self.backlog.is_deprioritized(item)
-        self._retry.back_off(now, blames_item=blames_item)
-        ticket = replace(self._election.new_ticket(now), test=job.test)
-        self._log.append(self._retry.with_failure(ticket, failure, self.failing_since(), now), now)
+            count = self.backlog.refusals_of(item)
+            # The first tries of all nodes count as one, for the item too.
+            if not failure.status or ticket.refusals > retry.refusals:
+                count += 1
+            ticket = replace(ticket, item=item.key, item_refusals=count)
+        retry.back_off(ticket, now)
+        self._log.append(ticket, now)
 
     def _stand_in_line(self, cluster: ClusterState, now: Now, *, is_caught_up: bool) -> None:
         """Take or renew this node's ticket if that is due, and form the line."""
@@ -254,7 +262,8 @@ class RuleSender:
         match entry:
             case Ticket():
                 self._election.apply_ticket(entry)
-                self._retry.apply_ticket(entry)
+                self._retry.apply_ticket(entry, now)
+                self.backlog.apply_refusals(entry.item, entry.item_refusals)
                 self._tests.apply_result(entry.test, entry.node, entry.error)
             case Delivered():
                 self.backlog.apply_receipt(entry, time_stamp, now)

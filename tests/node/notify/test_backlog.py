@@ -116,7 +116,7 @@ def test_a_record_that_is_often_refused_lets_a_newer_one_go_first():
     for _ in range(REFUSALS_MAX):
         (head,) = backlog.heads(at(2), is_away=False)
         assert head.record == refused
-        backlog.note_refusal(head)
+        backlog.apply_refusals(head.key, backlog.refusals_of(head) + 1)
     assert next_records(backlog) == [newer]
 
 

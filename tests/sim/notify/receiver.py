@@ -25,6 +25,7 @@ class Receiver:
     unreachable: the machines that cannot connect.
     loses_answers: it accepts messages, but their senders time out.
     refusals: by rule, the answer in place of a success.
+    refusals_of: the same by machine.
     banned: texts that it refuses.
     """
 
@@ -32,6 +33,7 @@ class Receiver:
         self.got, self.tries = defaultdict(list), defaultdict(list)
         self.is_away = self.loses_answers = False
         self.unreachable, self.refusals, self.banned = set(), {}, set()
+        self.refusals_of = {}
 
     def texts(self, rule="phone"):
         return [each.message.text for each in self.got[rule]]
@@ -52,8 +54,9 @@ class Receiver:
 
         def arrive():
             self.tries[rule].append(world.now_s)
-            is_banned = job.message.text in self.banned
-            refusal = Failure("403") if is_banned else self.refusals.get(rule)
+            refusal = self.refusals_of.get(host.machine, self.refusals.get(rule))
+            if job.message.text in self.banned:
+                refusal = Failure("403", status=403)
             if refusal is None:
                 world.note(f"{rule} gets {job.message.text!r} from {host}")
                 self.got[rule].append(Delivery(world.now_s, host, job.message, [i.record for i in job.items]))

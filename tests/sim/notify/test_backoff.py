@@ -1,0 +1,74 @@
+"""The cluster backs off as one from a service that refuses, and each node alone if it cannot connect."""
+
+import pytest
+
+from node.delivery.failure import Failure
+from tests.sim.notify.cluster import NotifyCluster
+
+UNAVAILABLE = Failure("503", away=True, status=503)
+FORBIDDEN = Failure("403", status=403)
+
+
+@pytest.mark.parametrize(("count", "tries"), [(1, 7), (4, 10)])
+def test_a_service_that_refuses_gets_one_try_from_each_node_and_then_those_of_one(count, tries):
+    cluster = NotifyCluster([20_000 * (n % 2) for n in range(count)])
+    cluster.receiver.refusals["phone"] = UNAVAILABLE
+    record = cluster.post(cluster.first[0])
+    cluster.run(100)
+    assert len(cluster.receiver.tries["phone"]) == tries
+    cluster.receiver.refusals.clear()
+    cluster.run(65)
+    assert cluster.receiver.records() == [record]
+
+
+def test_the_node_that_the_service_accepts_gets_its_try_at_once():
+    cluster = NotifyCluster((0, 0, 0, 0))
+    *refused, accepted = cluster.in_line()
+    cluster.receiver.refusals_of = {host.machine: FORBIDDEN for host in refused}
+    cluster.wait_for(cluster.post(accepted), 1.5)
+
+
+def test_nodes_that_cannot_connect_do_not_lengthen_the_pause_of_the_others():
+    cluster = NotifyCluster()
+    connected, *others = cluster.in_line()
+    cluster.receiver.unreachable = {host.machine for host in others}
+    cluster.receiver.refusals["phone"] = UNAVAILABLE
+    record = cluster.post(connected)
+    cluster.run(1)
+    cluster.receiver.refusals.clear()
+    cluster.wait_for(record, 6)
+
+
+def test_a_node_that_cannot_connect_does_not_wait_for_the_pauses_of_all_refused_nodes():
+    cluster = NotifyCluster((0, 0, 0, 0))
+    accepted, *refused = cluster.in_line()
+    cluster.receiver.refusals_of = {host.machine: FORBIDDEN for host in refused}
+    cluster.receiver.unreachable.add(accepted.machine)
+    record = cluster.post(accepted)
+    cluster.run(150)
+    assert cluster.world.run_until(lambda: accepted.sender().is_busy, 200, 0.5)
+    cluster.receiver.unreachable.clear()
+    cluster.wait_for(record, 80)  # the open request, and one pause
+
+
+def test_the_refusals_of_one_message_count_on_all_nodes():
+    """If each node had to be refused three times, the others would wait for a minute of shared pauses."""
+    cluster = NotifyCluster((0, 0, 0, 0))
+    cluster.receiver.banned.add("spam")
+    cluster.post(cluster.first[0], "spam")
+    cluster.run(0.01)
+    cluster.wait_for(cluster.post(cluster.first[0]), 6)
+
+
+def test_a_success_gives_each_node_its_try_back():
+    cluster = NotifyCluster()
+    receiver = cluster.receiver
+    receiver.refusals["phone"] = UNAVAILABLE
+    record = cluster.post(cluster.first[0])
+    cluster.run(20)
+    receiver.refusals.clear()
+    cluster.wait_for(record, 20)
+    cluster.run(1)
+    *refused, accepted = cluster.in_line()
+    receiver.refusals_of = {host.machine: FORBIDDEN for host in refused}
+    cluster.wait_for(cluster.post(accepted), 1)
