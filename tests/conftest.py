@@ -56,6 +56,7 @@ LONGEST_FIRST = (
 """The order in which files start, by the beginning of their paths. All others follow."""
 
 TOGETHER = {
+    "dashboard/test_play.py": "videos",
     "dashboard/": "browser",
     "api/media/": "videos",
     "node/media/": "videos",
