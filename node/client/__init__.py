@@ -20,8 +20,18 @@ from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.media.views import VideoView
 from node.reach import Reach
 from node.schema.records import ReceivedRecord, RecordPage
-from node.schema.results import Check, CheckResult, Pause, PauseReceipt, Plan, Receipt, Series
-from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, Status
+from node.schema.results import (
+    Check,
+    CheckResult,
+    Definition,
+    Pause,
+    PauseReceipt,
+    Plan,
+    Receipt,
+    Run,
+    Series,
+)
+from node.schema.status import CheckDetail, CheckStatus, DestinationStatus, MachineStatus, Status
 
 # Aliases that earlier releases exported.
 Record = ReceivedRecord
@@ -31,10 +41,12 @@ Page = RecordPage
 __all__ = [
     "BadOption",
     "Check",
+    "CheckDetail",
     "CheckResult",
     "CheckStatus",
     "Client",
     "CopyView",
+    "Definition",
     "DestinationStatus",
     "FileProgress",
     "FileView",
@@ -50,6 +62,7 @@ __all__ = [
     "ReceivedRecord",
     "Record",
     "RecordPage",
+    "Run",
     "Series",
     "Status",
     "TargetView",

@@ -1,19 +1,29 @@
 """The requests behind the client's methods for checks, pauses and the status."""
 
-from collections.abc import Callable, Generator, Mapping, Sequence
+import math
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Final
-from uuid import uuid4
+from uuid import NAMESPACE_OID, UUID, uuid4, uuid5
 
 import msgspec
 
 from node.client.encoding import attribute_headers, record_path, with_query
-from node.client.request import BadOption, NodeResponse
-from node.client.series import OLD_NODE, TEXT, SeriesRequests, is_from_old_node, name_path, span_text
+from node.client.request import LISTING_LIMIT, BadOption, NodeResponse
+from node.client.series import (
+    OLD_NODE,
+    TEXT,
+    SeriesRequests,
+    is_from_old_node,
+    name_path,
+    own_fields,
+    span_text,
+)
 from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.inputs.run import exit_of, failures_of, without_heading
 from node.new_id import new_id
-from node.schema.results import Pause, PauseReceipt, Plan
-from node.schema.status import Status
+from node.schema.results import Definition, Pause, PauseReceipt, Plan
+from node.schema.status import CheckDetail, CheckPage, Status
 from validator.series import FAILED_TAG, id_under
 
 FAILURE_POSTED: Final = "failure-posted"
@@ -22,7 +32,7 @@ _OLD: Final = "the node is of an earlier release, without {}; upgrade it"
 
 
 class When(msgspec.Struct, frozen=True):
-    """The arguments of `Client.expect` that make the schedule."""
+    """The arguments of `Client.expect` that say when the check rings, and what it keeps."""
 
     within: str | float | None
     cron: str | None
@@ -30,6 +40,8 @@ class When(msgspec.Struct, frozen=True):
     tz: str | None
     remind: str | float | None
     values: bool
+    failures: int | str | None = None
+    keep_output: bool = False
 
     def query(self) -> dict[str, object]:
         """Return the schedule as query parameters.
@@ -39,7 +51,12 @@ class When(msgspec.Struct, frozen=True):
         if (self.within is None) == (self.cron is None):
             raise BadOption("give either --within, such as 26h, or --cron, such as '30 2 * * *'")
         remind = self.remind if self.remind in (None, "off") else _span("remind", self.remind)
-        query: dict[str, object] = {"remind": remind, "values": 1 if self.values else None}
+        query: dict[str, object] = {
+            "remind": remind,
+            "values": 1 if self.values else None,
+            "failures": None if self.failures is None else _failures(self.failures),
+            "keep_output": 1 if self.keep_output else None,
+        }
         if self.cron is None:
             if self.grace is not None or self.tz is not None:
                 raise BadOption("--grace and --tz work only with --cron; --within includes the margin")
@@ -53,6 +70,43 @@ class When(msgspec.Struct, frozen=True):
             "tz": local_zone() if self.tz is None else self.tz,
             **query,
         }
+
+
+class RunFacts(msgspec.Struct, frozen=True):
+    """The arguments of `Client.expect` and `Client.report` that describe the run."""
+
+    id: str | None = None
+    time_s: float | None = None
+    exit_code: int | None = None
+    signal: str | None = None
+
+    def rid(self) -> str:
+        """Return the id as a UUID, which is what nodes take. Without an id, return a new one."""
+        if not self.id:
+            return str(uuid4())
+        try:
+            return str(UUID(str(self.id)))
+        except ValueError:
+            return str(uuid5(NAMESPACE_OID, ascii(self.id)))
+
+    def took(self) -> str | None:
+        """Return the run time as nodes take it. Raises BadOption."""
+        if self.time_s is None:
+            return None
+        if not 0 <= self.time_s < math.inf:
+            raise BadOption(f"run_time: {self.time_s!r} is not a number of seconds")
+        return f"{self.time_s:.3f}s"
+
+    def exit(self) -> int | str | None:
+        """Return the signal's name, or else the exit code. Raises BadOption."""
+        given = self.signal or self.exit_code
+        try:
+            return None if given is None else exit_of(str(given))
+        except ValueError as error:
+            raise BadOption(str(error)) from None
+
+
+_UNKNOWN_RUN: Final = RunFacts()
 
 
 class _Pauses(msgspec.Struct):
@@ -76,17 +130,18 @@ class CheckRequests:
         failure: str | None,
         attributes: Mapping[str, str],
         ttl: str | int | None,
+        run: RunFacts = _UNKNOWN_RUN,
     ) -> Plan:
         """Define a check, and report to it.
 
         A failure goes in the same request, because one that is sent as a value would end the check of its
         name.
         """
-        with self.saving(name, failure):
+        with self.saving(name, failure, run):
             query = when.query() | {"back": f"{name} reports again", "failure": failure}
+            query |= {"rid": run.rid(), "took": run.took(), "exit": run.exit() if failure else None}
             if raw is None:
-                missed = f"for {query['in']}" if when.cron is None else f"on its schedule ({when.cron})"
-                raw = f"{name} has not reported {missed}"
+                raw = _alarm_text(name, query)
             try:
                 plan = self._series.schedule(name, raw, query, attributes, ttl)
             except NodeRefused as refused:
@@ -98,27 +153,49 @@ class CheckRequests:
         if plan.check is None and ignored:
             reason = f"{_OLD.format(' and '.join(ignored))}. It has taken the report, and set a plain alarm"
             raise NodeRefused(400, OLD_NODE, reason, subcode=FAILURE_POSTED if failure else "")
-        if when.cron is not None and when.tz is None:
-            return _with_zone_warning(plan, str(query["tz"]), self._now_ms())
-        return plan
+        warnings = [self._zone_warning(when, query), plan.warning, _ignored_warning(when, plan)]
+        return msgspec.structs.replace(plan, warning="; ".join(filter(None, warnings)))
+
+    def define(
+        self, name: str, when: When, raw: str | None, attributes: Mapping[str, str], ttl: str | int | None
+    ) -> Definition:
+        """Define a check without a report. It has a route of its own, which earlier releases refuse."""
+        query = when.query()
+        path = with_query(f"/v1/checks/{name_path(name)}", query)
+        text = _alarm_text(name, query) if raw is None else raw
+        headers = attribute_headers(own_fields(attributes, ttl))
+        with self._ask("PUT", path, "--define", text.encode(errors="replace"), headers) as response:
+            made = response.decode(Definition)
+        warnings = [self._zone_warning(when, query), made.warning]
+        return msgspec.structs.replace(made, warning="; ".join(filter(None, warnings)))
+
+    def _zone_warning(self, when: When, query: Mapping[str, object]) -> str:
+        if when.cron is None or when.tz is not None:
+            return ""
+        from node.client.zone import zone_warning  # slow import
+
+        return zone_warning(str(query["tz"]), self._now_ms())
 
     @contextmanager
-    def saving(self, name: str, failure: str | None) -> Generator[None]:
+    def saving(self, name: str, failure: str | None, run: RunFacts = _UNKNOWN_RUN) -> Generator[None]:
         """If the block's alarm is refused, post `failure` without it, and add that to the error."""
         try:
             yield
         except (BadOption, NodeRefused) as error:
             if failure and _has_left_out_failure(error):
                 with suppress(BadOption, NodeRefused, NodeUnreachable):  # the first error says more
-                    self._post_failure(name, failure)
+                    self._post_failure(name, failure, run)
                     error.args = (f"{error}; {_POSTED}",)
                     if isinstance(error, NodeRefused):
                         error.subcode = FAILURE_POSTED
             raise
 
-    def _post_failure(self, name: str, failure: str) -> None:
+    def _post_failure(self, name: str, failure: str, run: RunFacts) -> None:
         try:
-            self.report(name, failure.removeprefix(f"{name} failed: "))  # the node begins with these words
+            try:
+                self.report(name, failure, run)
+            except BadOption:
+                self.report(name, failure, RunFacts(run.id))
             return
         except NodeRefused as refused:
             if refused.code not in ("not-found", OLD_NODE):
@@ -135,14 +212,40 @@ class CheckRequests:
         with asked as response:
             response.read()
 
-    def report(self, name: str, failure: str | None) -> None:
-        """Report a success or a failure to a check that exists.
+    def report(self, name: str, failure: str | None, run: RunFacts = _UNKNOWN_RUN) -> str:
+        """Report a success or a failure to a check that exists. Return the node's warning, if any.
 
-        With `rid`, a failover posts the failure once. One slash would reach a check named `NAME/0`.
+        The facts of the run are headers, because earlier releases refuse a ping with an unknown parameter.
         """
-        path = f"/v1/ping/{name_path(name)}//{'0' if failure is None else 'fail'}?rid={uuid4()}"
-        with self._ask("PUT", path, "pings", (failure or "").encode(errors="replace")) as response:
+        exit = None if failure is None else run.exit()
+        facts = {"dayfly-took": run.took(), "dayfly-exit": exit}
+        headers = {header: str(value) for header, value in facts.items() if value is not None}
+        # The node begins the failure with the name and the exit code.
+        if failure is None:
+            suffix, text = "0", ""
+        elif isinstance(exit, int) and 1 <= exit <= 255:
+            suffix, text = str(exit), without_heading(name, failure)
+        else:
+            suffix, text = "fail", failure.removeprefix(f"{name} failed: ")
+        # One slash would reach a check named `NAME/0`.
+        path = f"/v1/ping/{name_path(name)}//{suffix}?rid={run.rid()}"
+        with self._ask("PUT", path, "pings", text.encode(errors="replace"), headers) as response:
             response.read()
+            return response.headers.get("warning", "").removeprefix("299 - ").strip('"')
+
+    def check(self, name: str) -> CheckDetail:
+        with self._ask("GET", f"/v1/checks/{name_path(name)}", "the runs of a check") as response:
+            return response.decode(CheckDetail)
+
+    def checks(self, prefix: str) -> Iterator[CheckDetail]:
+        query: dict[str, object] = {"prefix": prefix or None, "limit": LISTING_LIMIT}
+        while True:
+            with self._ask("GET", with_query("/v1/checks", query), "the runs of a check") as response:
+                page = response.decode(CheckPage)
+            yield from page.checks
+            if not page.more:
+                return
+            query["after"] = page.checks[-1].name
 
     def pause(self, name: str, duration: str | float) -> PauseReceipt:
         path = with_query(f"/v1/pauses/{name_path(name)}", {"for": span_text(duration)})
@@ -166,10 +269,10 @@ class CheckRequests:
 
     @contextmanager
     def _ask(
-        self, method: str, path: str, feature: str, body: bytes | None = None
+        self, method: str, path: str, feature: str, body: bytes | None = None, headers: Mapping[str, str] = {}
     ) -> Generator[NodeResponse]:
         try:
-            with self._send(method, path, body, content_type=TEXT) as response:
+            with self._send(method, path, body, content_type=TEXT, headers=headers) as response:
                 yield response
         except NodeRefused as refused:
             if is_from_old_node(refused):
@@ -177,11 +280,27 @@ class CheckRequests:
             raise
 
 
-def _with_zone_warning(plan: Plan, zone: str, now_ms: int) -> Plan:
-    from node.client.zone import zone_warning  # slow import
+def _alarm_text(name: str, query: Mapping[str, object]) -> str:
+    if "cron" in query:
+        return f"{name} has not reported on its schedule ({query['cron']})"
+    return f"{name} has not reported for {query['in']}"
 
-    warnings = [warning for warning in (zone_warning(zone, now_ms), plan.warning) if warning]
-    return msgspec.structs.replace(plan, warning="; ".join(warnings))
+
+def _ignored_warning(when: When, plan: Plan) -> str:
+    """Return the warning for a node that has taken the report without the options that it does not know."""
+    ignored: list[str] = []
+    if when.failures is not None and not (plan.check and plan.check.failures):
+        ignored.append("--failures")
+    if when.keep_output and not (plan.check and plan.check.keep_output):
+        ignored.append("--keep-output")
+    return f"{_OLD.format(' and '.join(ignored))}. It has taken the report" if ignored else ""
+
+
+def _failures(count: int | str) -> int:
+    try:
+        return failures_of(str(count).strip())
+    except ValueError as error:
+        raise BadOption(f"--failures: {error}") from None
 
 
 def _has_left_out_failure(error: BadOption | NodeRefused) -> bool:

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 import msgspec
 from msgspec.structs import replace
 
-from node.client.checks import CheckRequests, When
+from node.client.checks import CheckRequests, RunFacts, When
 from node.client.download import destination, save_file, write_file
 from node.client.encoding import decoded_text, record_path, wait_query, with_query, without_none
 from node.client.failover import ask_any
@@ -29,9 +29,9 @@ from node.inputs.text import sniff
 from node.media.views import VideoView, video_path
 from node.new_id import new_id
 from node.schema.records import ReceivedRecord, RecordPage
-from node.schema.results import Pause, PauseReceipt, Plan, Series
+from node.schema.results import Definition, Pause, PauseReceipt, Plan, Series
 from node.schema.results import Receipt as Receipt
-from node.schema.status import Status
+from node.schema.status import CheckDetail, Status
 
 
 class Client:
@@ -265,6 +265,12 @@ class Client:
         failure: str | None = None,
         attributes: Mapping[str, str] | None = None,
         ttl: str | int | None = None,
+        failures: int | str | None = None,
+        keep_output: bool = False,
+        run_id: str | None = None,
+        run_time: float | None = None,
+        exit_code: int | None = None,
+        signal: str | None = None,
     ) -> Plan:
         """Define the check `name`, and report. The nodes post an alarm unless it reports again in time.
 
@@ -276,16 +282,63 @@ class Client:
             raw: the text of the alarm; None for one that has `name` and the schedule.
             failure: post this text, of a few KiB at most, at once, even if the alarm is refused.
             attributes, ttl: of the alarm and the failure, as for `post`.
+            failures: post only the failure that makes this many in a row, from 1 to 30, and then remind.
+            keep_output: keep the last 1,000 bytes of a failure with the check, until the next failure.
+            run_id: any text that names this run. A report that is sent again with it counts once.
+            run_time: how long the job took, in seconds.
+            exit_code, signal: with `failure`, how the job ended. A signal is a name such as `TERM`.
         """
-        when = When(within, cron, grace, tz, remind, values)
-        return self._checks.expect(name, when, raw, failure, attributes or {}, ttl)
+        when = When(within, cron, grace, tz, remind, values, failures, keep_output)
+        run = RunFacts(run_id, run_time, exit_code, signal)
+        return self._checks.expect(name, when, raw, failure, attributes or {}, ttl, run)
 
-    def report(self, name: str, *, failure: str | None = None) -> None:
-        """Report under the definition that `expect` has stored. Without one, the code is `not-found`."""
-        self._checks.report(name, failure)
+    def define(
+        self,
+        name: str,
+        within: str | float | None = None,
+        raw: str | None = None,
+        *,
+        cron: str | None = None,
+        grace: str | float | None = None,
+        tz: str | None = None,
+        remind: str | float | None = None,
+        values: bool = False,
+        failures: int | str | None = None,
+        keep_output: bool = False,
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+    ) -> Definition:
+        """State the check `name` as `expect` does, but report nothing.
+
+        A new check is watched from now. An existing one keeps its runs, and a changed schedule counts from
+        its last report.
+        """
+        when = When(within, cron, grace, tz, remind, values, failures, keep_output)
+        return self._checks.define(name, when, raw, attributes or {}, ttl)
+
+    def report(
+        self,
+        name: str,
+        *,
+        failure: str | None = None,
+        run_id: str | None = None,
+        run_time: float | None = None,
+        exit_code: int | None = None,
+        signal: str | None = None,
+    ) -> None:
+        """Report under the stored definition, as `expect` does. Without one, the code is `not-found`."""
+        self._checks.report(name, failure, RunFacts(run_id, run_time, exit_code, signal))
+
+    def check(self, name: str) -> CheckDetail:
+        """Return a check with its runs. If there is none of that name, the code is `not-found`."""
+        return self._checks.check(name)
+
+    def checks(self, *, prefix: str = "") -> Iterator[CheckDetail]:
+        """Yield the checks whose names begin with `prefix`, with their runs, in order."""
+        return self._checks.checks(prefix)
 
     def pause(self, name: str, duration: str | float) -> PauseReceipt:
-        """Hold back the alarms of a check, of `PREFIX/` or of `nodes/NAME`, for a time span or seconds."""
+        """Hold back the alarms of a check, `PREFIX/`, `nodes/NAME` or `*`, for a time span or seconds."""
         return self._checks.pause(name, duration)
 
     def resume(self, name: str) -> PauseReceipt:

@@ -117,11 +117,9 @@ class SeriesRequests:
         ttl: str | int | None,
     ) -> Plan:
         """The id is made here, so that a failover posts the message, `back` or `failure` once."""
-        from node.client.signing import stored_attributes  # slow import
-
         path = with_query(series_path(name), query)
         id, _ = new_member(name, self._posting_ms(query))
-        fields = {**stored_attributes(_own(attributes), ttl), "id": id}
+        fields = {**own_fields(attributes, ttl), "id": id}
         with self._ask("PUT", path, _text(raw), fields) as response:
             return response.decode(Plan)
 
@@ -184,6 +182,13 @@ def name_path(name: str) -> str:
         return quote(name, safe="")
     except UnicodeEncodeError:
         raise BadOption("the name is not UTF-8") from None
+
+
+def own_fields(attributes: Mapping[str, str] | None, ttl: str | int | None) -> Mapping[str, str]:
+    """Return the attributes of a message for later or an alarm, with its TTL. Raises BadOption."""
+    from node.client.signing import stored_attributes  # slow import
+
+    return stored_attributes(_own(attributes), ttl)
 
 
 def _own(attributes: Mapping[str, str] | None) -> Mapping[str, str]:

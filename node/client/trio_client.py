@@ -20,8 +20,8 @@ from node.client.watch import Watch
 from node.files.views import FileView
 from node.media.views import VideoView
 from node.schema.records import ReceivedRecord
-from node.schema.results import Pause, PauseReceipt, Plan, Receipt, Series
-from node.schema.status import Status
+from node.schema.results import Definition, Pause, PauseReceipt, Plan, Receipt, Series
+from node.schema.status import CheckDetail, Status
 
 _T = TypeVar("_T")
 
@@ -147,16 +147,67 @@ class TrioClient:
         failure: str | None = None,
         attributes: Mapping[str, str] | None = None,
         ttl: str | int | None = None,
+        failures: int | str | None = None,
+        keep_output: bool = False,
+        run_id: str | None = None,
+        run_time: float | None = None,
+        exit_code: int | None = None,
+        signal: str | None = None,
     ) -> Plan:
         """Define the check `name`, and report. See `Client.expect`."""
         given = partial(
             self._client.expect, name, within, raw, failure=failure, attributes=attributes, ttl=ttl
         )
-        return await _in_thread(partial(given, cron=cron, grace=grace, tz=tz, remind=remind, values=values))
+        given = partial(given, cron=cron, grace=grace, tz=tz, remind=remind, values=values)
+        given = partial(given, failures=failures, keep_output=keep_output)
+        given = partial(given, run_id=run_id, run_time=run_time, exit_code=exit_code, signal=signal)
+        return await _in_thread(given)
 
-    async def report(self, name: str, *, failure: str | None = None) -> None:
+    async def define(
+        self,
+        name: str,
+        within: str | float | None = None,
+        raw: str | None = None,
+        *,
+        cron: str | None = None,
+        grace: str | float | None = None,
+        tz: str | None = None,
+        remind: str | float | None = None,
+        values: bool = False,
+        failures: int | str | None = None,
+        keep_output: bool = False,
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+    ) -> Definition:
+        """State the check `name`, and report nothing. See `Client.define`."""
+        given = partial(self._client.define, name, within, raw, attributes=attributes, ttl=ttl)
+        given = partial(given, cron=cron, grace=grace, tz=tz, remind=remind, values=values)
+        return await _in_thread(partial(given, failures=failures, keep_output=keep_output))
+
+    async def report(
+        self,
+        name: str,
+        *,
+        failure: str | None = None,
+        run_id: str | None = None,
+        run_time: float | None = None,
+        exit_code: int | None = None,
+        signal: str | None = None,
+    ) -> None:
         """Report under the stored definition. See `Client.report`."""
-        return await _in_thread(partial(self._client.report, name, failure=failure))
+        given = partial(self._client.report, name, failure=failure, run_id=run_id, run_time=run_time)
+        return await _in_thread(partial(given, exit_code=exit_code, signal=signal))
+
+    async def check(self, name: str) -> CheckDetail:
+        """Return a check with its runs. See `Client.check`."""
+        return await _in_thread(partial(self._client.check, name))
+
+    async def checks(self, *, prefix: str = "") -> AsyncGenerator[CheckDetail]:
+        """Yield the checks that begin with `prefix`. See `Client.checks`, and `list` for leaving early."""
+        rows = self._client.checks(prefix=prefix)
+        while page := await _in_thread(partial(_page, rows)):
+            for row in page:
+                yield row
 
     async def pause(self, name: str, duration: str | float) -> PauseReceipt:
         """Hold back the alarms of `name` for a time. See `Client.pause`."""

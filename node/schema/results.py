@@ -40,6 +40,19 @@ class CheckResult(msgspec.Struct, frozen=True):
     result: Literal["ok", "failed"]
 
 
+class Run(CheckResult, frozen=True):
+    """One run of a check's job, which ended at `time_stamp`.
+
+    Attributes:
+        exit_code, signal: how a failed run ended, if its report says so. A signal is a name such as `TERM`.
+        run_time_ms: None if it was not measured.
+    """
+
+    exit_code: int | None = None
+    signal: str = ""
+    run_time_ms: int | None = None
+
+
 class Check(msgspec.Struct, frozen=True):
     """A name that must report in time. Times are in Unix milliseconds.
 
@@ -49,8 +62,11 @@ class Check(msgspec.Struct, frozen=True):
         within_ms, cron, grace_ms, tz: the schedule: a period, or the other three.
         remind_ms: the time between reminders while it is late; 0 for none.
         values: whether each value of the name counts as a report.
-        results: the last ten reports, oldest first.
+        results: the last ten reports, oldest first. Without any, `last_report` is when it was defined.
         fault: why it counts as failed, if no report says so; usually empty.
+        failures: after how many failures in a row it counts as failed; 0 if each failure is posted.
+        keep_output: whether the end of the last failure's output is kept.
+        failures_in_a_row: how many of the last 30 runs have failed since the last success.
     """
 
     name: str
@@ -66,14 +82,35 @@ class Check(msgspec.Struct, frozen=True):
     results: list[CheckResult] = []
     paused_until: int | None = None
     fault: str = ""
+    failures: int = 0
+    keep_output: bool = False
+    failures_in_a_row: int = 0
+
+
+class Definition(msgspec.Struct, frozen=True):
+    """A node's response to `define`.
+
+    Attributes:
+        warning: what the sender should know, for example that no phone can get the alarm; usually empty.
+        check: None for a client that may not read the name.
+    """
+
+    name: str
+    result: Literal["created", "changed", "unchanged"]
+    warning: str = ""
+    check: Check | None = None
 
 
 class Pause(msgspec.Struct, frozen=True):
-    """The pause of a check, of a prefix that ends with a slash, or of `nodes/NAME`, in Unix milliseconds."""
+    """The pause of a check, of a prefix that ends with a slash, or of `nodes/NAME`, in Unix milliseconds.
+
+    With `everything`, the name is `*`, and it covers all checks and machines.
+    """
 
     name: str
     since: int
     until: int
+    everything: bool = False
 
 
 class PauseReceipt(msgspec.Struct, frozen=True):
@@ -84,6 +121,7 @@ class PauseReceipt(msgspec.Struct, frozen=True):
         until: after `pause`, its end in Unix milliseconds.
         checks, machines: after `pause`, how many it covers now.
         resumed: after `resume`, how many pauses have ended.
+        everything: whether the name `*` stood for all checks and machines.
         away: those of `unconfirmed` that are away and not watched, such as a sleeping laptop.
     """
 
@@ -93,6 +131,7 @@ class PauseReceipt(msgspec.Struct, frozen=True):
     checks: int = 0
     machines: int = 0
     resumed: int = 0
+    everything: bool = False
     away: list[str] = []
 
 

@@ -3,15 +3,47 @@
 import msgspec
 
 from node.schema.notify import WarningView
-from node.schema.results import Check
+from node.schema.results import Check, Run
 
 
 class CheckStatus(Check, frozen=True):
     """A check, whose `state` is `up`, `late`, `failed` or `paused`. `schedule` is in words, such as
-    `every 26 h`. `text` is the first line of its alarm or its failure, or empty."""
+    `every 26 h`. `text` is the first line of its alarm or its failure, a note such as `failed 2 of 3 times`,
+    or empty."""
 
     schedule: str = ""
     text: str = ""
+
+
+class CheckDetail(CheckStatus, frozen=True):
+    """A check with its history and its whole definition. Times are in Unix milliseconds.
+
+    Attributes:
+        runs: the last 30, oldest first.
+        last_success, last_failure: however old they are.
+        failed_since: when the failure came from which it counts as failed; None after a success.
+        output: the kept end of the last failure's output, or else that of a posted failure that still lives.
+        output_at, output_id: the time of that run, and the id by which to retract its output.
+        raw, attributes, back: the alarm, and the text of the recovery.
+    """
+
+    runs: list[Run] = msgspec.field(default_factory=list[Run])
+    last_success: Run | None = None
+    last_failure: Run | None = None
+    failed_since: int | None = None
+    output: str = ""
+    output_at: int | None = None
+    output_id: str = ""
+    raw: str = ""
+    attributes: dict[str, str] = msgspec.field(default_factory=dict[str, str])
+    back: str = ""
+
+
+class CheckPage(msgspec.Struct, frozen=True):
+    """Checks in the order of their names. If there are `more`, send the last name as `after`."""
+
+    checks: list[CheckDetail]
+    more: bool
 
 
 class MachineStatus(msgspec.Struct, frozen=True):
