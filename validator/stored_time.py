@@ -15,3 +15,8 @@ from validator.size_and_time import FUTURE_MS_MAX
 def is_from_the_future(time_ms: int, wall_ms: int) -> bool:
     """Return whether a stored time lies so far ahead that no clock which nodes tolerate can have given it."""
     return time_ms > wall_ms + 2 * FUTURE_MS_MAX
+
+
+def is_set_back(stored_ms: int, new_ms: int, wall_ms: int) -> bool:
+    """Return whether only the stored time is from the future, so that the new one counts as the later."""
+    return is_from_the_future(stored_ms, wall_ms) and not is_from_the_future(new_ms, wall_ms)

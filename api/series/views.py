@@ -33,7 +33,7 @@ class CheckView(msgspec.Struct, frozen=True):
     """A name that must report in time. The next report is due at `due_at`: `within_ms` after `last_report`,
     or `grace_ms` after the next match of `cron` in the zone `tz` (UTC if empty). `remind_ms` is 0 without
     reminders. With `values`, each value of the name is a report. `results` has the last ten reports, oldest
-    first. `fault` says why the check counts as failed, if no report says so."""
+    first. `fault` says what is wrong with the time of its last report, if anything."""
 
     name: str
     state: State

@@ -15,6 +15,11 @@ class SeriesOrder:
     def newest_ms(self, name: str) -> int:
         return max((source(name) for source in self.sources), default=0)
 
+    def next_ms(self, name: str, wall_ms: int) -> int:
+        """Return now, or the time just after the newest if that is later, and nodes would accept it."""
+        times_ms = (source(name) + 1 for source in self.sources)
+        return max([wall_ms, *(time_ms for time_ms in times_ms if time_ms <= wall_ms + FUTURE_MS_MAX)])
+
     def can_follow(self, name: str, wall_ms: int) -> bool:
         """False if the newest is so far ahead that nodes would refuse a record after it."""
         return self.newest_ms(name) < wall_ms + FUTURE_MS_MAX

@@ -25,6 +25,7 @@ Each question has one module:
     state           Is a check paused, late, failed or up?
     alarms          When does an alarm or a reminder fire?
     held_failures   What becomes of a failure during a pause?
+    future_reports  What if the last report is stamped in the future?
     recovery        When is a recovery posted?
     schedule        When is the next report due?
     alert_schedule  Which time stamp does an alert get?

@@ -24,6 +24,7 @@ from node.checks.entries import (
     Report,
     report_of,
 )
+from node.checks.future_reports import FAULT, FutureReports
 from node.checks.held_failures import HeldFailures
 from node.checks.legacy import LegacyPlans
 from node.checks.notice_queue import NoticeQueue
@@ -74,6 +75,7 @@ class Checks:
         self.pauses = Pauses(table)
         self.held_failures = HeldFailures(table, write, store, admission)
         self.legacy = LegacyPlans(table, index, self.pauses, partial(self.define, is_guess=True))
+        self.future_reports = FutureReports()
         self.notices = NoticeQueue(admission, ttl_ms)
         self.warnings: dict[bytes, str] = {}
         self._table = table
@@ -119,13 +121,20 @@ class Checks:
         check = self.definition(name)
         if check is None:
             return self.legacy.status(name, wall_ms)
-        report = self._report(name, check)
-        last_alert = self._last_alert(name, report, wall_ms)
+        stored = self._report(name, check)
+        last_alert = read_value(self._table.of_kind(LAST_ALERT).get(name), LastAlert)
+        report = stored
+        if self.future_reports.includes(name, stored, wall_ms):
+            report, last_alert = self.future_reports.read(name, check, stored, last_alert, wall_ms)
+        elif last_alert is not None and not self._follows_report(name, last_alert, report, wall_ms):
+            last_alert = None
         status = status_of(name, check, report, last_alert, self.pauses.until(name, wall_ms), wall_ms)
+        if report is not stored:
+            status = status._replace(fault=FAULT)
         held = read_value(self._table.of_kind(HELD).get(name), HeldFailure)
-        if held is None or held.is_posted or held.planned != report.planned:
+        if held is None or held.is_posted or held.planned != stored.planned:
             return status
-        return status._replace(held=held)
+        return status._replace(held=replace(held, planned=report.planned))
 
     def under(self, prefix: str, after: str, wall_ms: int) -> Iterator[Status]:
         """Yield the status of each name that begins with `prefix` and sorts after `after`, in order."""
@@ -149,9 +158,16 @@ class Checks:
         if check is None:
             return None
         report = self._report(name, check)
-        if is_from_the_future(report.planned, wall_ms):
+        if self.future_reports.includes(name, report, wall_ms):
             return None
         return messages.plan_of(name, check, report)
+
+    def has_replaced(self, plan: Plan) -> bool:
+        """Return whether a report with an earlier time has taken the place of the one in this plan."""
+        report = read_value(self._table.of_kind(REPORT).get(plan.name), Report)
+        if report is None or plan.planned <= report.planned:
+            return False
+        return any(time_ms == plan.planned for time_ms, _ in report.results)
 
     def _report(self, name: str, check: Check) -> Report:
         """Return the newest report. Until one has arrived, the time of the definition stands for it."""
@@ -162,14 +178,14 @@ class Checks:
         id, series = member(name, messages.token_of(defined_ms, name))
         return Report(defined_ms, defined_ms, 0, check.schedule.due_ms(defined_ms), id, series, [])
 
-    def _last_alert(self, name: str, report: Report, wall_ms: int) -> LastAlert | None:
-        """Return the last alert since this report. It may belong to a later report that has not arrived."""
-        alert = read_value(self._table.of_kind(LAST_ALERT).get(name), LastAlert)
-        if alert is None or is_from_the_future(alert.until, wall_ms):
-            return None
-        if alert.planned < report.planned or alert.until < report.due_at:
-            return None
-        return alert
+    def _follows_report(self, name: str, alert: LastAlert, report: Report, wall_ms: int) -> bool:
+        """Return whether the alert came after this report. It may be for a later one that has not arrived."""
+        if is_from_the_future(alert.until, wall_ms) or alert.until < report.due_at:
+            return False
+        # A clock that was behind gives a report an early time, but its version still follows all before it.
+        entry = self._table.of_kind(REPORT).get(name)
+        latest_ms = report.planned if entry is None else entry.version
+        return alert.planned == report.planned or alert.planned > latest_ms
 
     # --- what clients do --------------------------------------------------------------------------------
 
@@ -309,6 +325,7 @@ class Checks:
         for name in has_reported:
             if self.definition(name) is None:
                 self._names.discard(name)
+                self.future_reports.discard(name)
             else:
                 self._names.add(name)
         return Changed(list(has_reported), [name for name in has_reported if has_reported[name]])
@@ -329,15 +346,16 @@ class Checks:
     def write_last_alerts(self, alerts: Mapping[str, LastAlert]) -> None:
         """Tell all nodes that these alerts, by the name of their check, were stored."""
         edit = self._table.edit
-        self._write([edit(f"{LAST_ALERT}/{name}", alert, alert.until) for name, alert in alerts.items()])
+        stored = {name: self.future_reports.to_store(name, alert) for name, alert in alerts.items()}
+        self._write([edit(f"{LAST_ALERT}/{name}", alert, alert.until) for name, alert in stored.items()])
 
     def _report_entry(self, plan: Plan, wall_ms: int) -> RegistryEntry | None:
         """Return the entry for the report in this plan, or None if the table has that or a later one."""
         if is_from_the_future(plan.planned, wall_ms):
             return None
         previous = read_value(self._table.of_kind(REPORT).get(plan.name), Report)
-        if previous is not None and is_from_the_future(previous.planned, wall_ms):
-            previous = None
-        if previous is not None and plan.planned <= previous.planned:
+        if previous is not None and not self.future_reports.is_newer(
+            plan.name, plan.planned, previous, wall_ms
+        ):
             return None
         return self._table.edit(f"{REPORT}/{plan.name}", report_of(plan, previous), plan.planned)

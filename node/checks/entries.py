@@ -70,8 +70,11 @@ class HeldFailure(Struct, frozen=True):
 
 
 class Pause(Struct, frozen=True):
+    """`renewed` is when `until` was written, if that was after `since`."""
+
     since: TimeMs
     until: TimeMs
+    renewed: TimeMs = 0
 
 
 def report_of(plan: Plan, previous: Report | None) -> Report:

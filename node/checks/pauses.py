@@ -3,6 +3,10 @@
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import RegistryTable, read_value
 from node.checks.entries import PAUSE, Pause
+from validator.stored_time import is_from_the_future
+
+# Pauses that are over are deleted only beyond this number. To a clock that is ahead, every pause is over.
+ENDED_KEPT_MAX = 100
 
 
 class Pauses:
@@ -16,7 +20,7 @@ class Pauses:
             return {}
         prefixes = [name[: at + 1] for at, char in enumerate(name) if char == "/"]
         pauses = {each: read_value(entries.get(each), Pause) for each in (*prefixes, name)}
-        return {each: pause for each, pause in pauses.items() if pause and pause.until > wall_ms}
+        return {each: pause for each, pause in pauses.items() if pause and _holds(pause, wall_ms)}
 
     def since(self, name: str, wall_ms: int) -> int | None:
         """Return when the name's first pause began, or None if it is not paused."""
@@ -28,28 +32,31 @@ class Pauses:
 
     def active(self, wall_ms: int) -> dict[str, Pause]:
         """Return all pauses that hold now, by name."""
-        return {name: pause for name, pause in self._all().items() if pause.until > wall_ms}
+        return {name: pause for name, pause in self._all().items() if _holds(pause, wall_ms)}
 
     def to_pause(self, name: str, until_ms: int, wall_ms: int) -> list[RegistryEntry]:
         """Return the entries to write for a pause: its own, and tombstones for the pauses that are over."""
+        ended = [each for each, pause in self._all().items() if pause.until <= wall_ms and each != name]
+        if len(ended) <= ENDED_KEPT_MAX:
+            ended = []
         # The least version that deletes a pause loses against a renewal that this node has not heard of.
-        over = [
-            self._table.tombstone(f"{PAUSE}/{each}", 0)
-            for each, pause in self._all().items()
-            if pause.until <= wall_ms and each != name
-        ]
+        over = [self._table.tombstone(f"{PAUSE}/{each}", 0) for each in ended]
         held = self.over(name, wall_ms).get(name)
-        pause = Pause(held.since if held else wall_ms, until_ms)
+        pause = Pause(held.since, until_ms, wall_ms) if held else Pause(wall_ms, until_ms)
         return [*over, self._table.edit(f"{PAUSE}/{name}", pause, wall_ms)]
 
     def to_resume(self, name: str, wall_ms: int) -> list[RegistryEntry]:
         """Return the tombstones for the pause of this name, and for all pauses under a prefix."""
-        names = [each for each in self.active(wall_ms) if covers(name, each)]
+        names = [each for each, pause in self._all().items() if pause.until > wall_ms and covers(name, each)]
         return [self._table.tombstone(f"{PAUSE}/{each}", wall_ms) for each in names]
 
     def _all(self) -> dict[str, Pause]:
         pauses = {name: read_value(entry, Pause) for name, entry in self._table.of_kind(PAUSE).items()}
         return {name: pause for name, pause in pauses.items() if pause is not None}
+
+
+def _holds(pause: Pause, wall_ms: int) -> bool:
+    return pause.until > wall_ms and not is_from_the_future(max(pause.since, pause.renewed), wall_ms)
 
 
 def is_prefix(name: str) -> bool:

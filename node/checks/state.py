@@ -7,9 +7,7 @@ from validator.stored_time import is_from_the_future
 
 State = Literal["up", "late", "failed", "paused"]
 
-_FROM_THE_FUTURE: Final = (
-    "its last report is stamped in the future; set the clocks, retract it, and report again"
-)
+_FROM_THE_FUTURE: Final = "its last report is stamped in the future, so it cannot ring"
 
 
 class Status(NamedTuple):
@@ -18,7 +16,7 @@ class Status(NamedTuple):
     Attributes:
         last_alert: None until the alarm of this report is stored.
         paused_until: 0 if it is not paused.
-        fault: why it counts as failed, if no report says so.
+        fault: what is wrong with the time of its last report, if anything.
         trouble: "late" or "failed" if that is its state, or would be without a pause.
         held: its newest report is a failure that a pause has held back, and that is not posted yet.
     """
@@ -46,7 +44,7 @@ def state_of(report: Report, last_alert: LastAlert | None, paused_until: int, wa
     if report.has_failed:
         return "failed"
     if is_from_the_future(report.planned, wall_ms):
-        # Such a report would keep the check silent until its time, so it must not look healthy.
+        # A legacy plan stays silent until its time, so it must not look healthy.
         return "failed"
     return "up"
 

@@ -34,7 +34,7 @@ def continuity(previous: Plan | None, planned: int) -> tuple[int, int]:
     `gap` grows to the longest pause so far. If the post is late, or no plan is waiting, a new run starts with
     it.
     """
-    if previous is None or not previous.raw or planned >= previous.due_at:
+    if previous is None or not previous.raw or not previous.planned <= planned < previous.due_at:
         return planned, 0
     return previous.since, max(previous.gap, planned - previous.planned)
 

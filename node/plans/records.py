@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from node.plans.plan import Plan
 from validator import Record
 from validator.series import PLAN_PREFIX
+from validator.stored_time import is_set_back
 
 # After a start, the journal keeps an expired row for ten minutes, in case the clock is wrong.
 LINGER_MS: Final = 11 * 60_000
@@ -74,6 +75,8 @@ class PlanRecords:
         self._forget_expired(entry, wall_ms)
         if record.id in entry.kept:
             return
+        if plan.expects and is_set_back(entry.cancelled_ms, plan.planned, wall_ms):
+            entry.cancelled_ms = -1  # The check was defined again after the clock was set back.
         forget_ms = max(record.ends_at(self._ttl_ms), wall_ms) + LINGER_MS
         held = PlanRecord(record.id, record.time_stamp, plan.planned, plan.id, forget_ms)
         if is_leftover or plan.planned <= entry.cancelled_ms:

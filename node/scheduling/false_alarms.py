@@ -12,6 +12,7 @@ from node.scheduling.next_tick import NextTick
 from node.series.values import Values
 from validator import Record
 from validator.series import ending_of, is_notice, is_planned, name_of, rank_of
+from validator.stored_time import is_from_the_future
 
 
 class FalseAlarms:
@@ -53,9 +54,11 @@ class FalseAlarms:
     def _evidence(self, message: Record, wall_ms: int) -> tuple[list[Plan], Record | None]:
         """Return the plans, and the newest value or delete, that can disprove this message."""
         name = name_of(message)
-        plans = self._index.evidence(name)
-        post = self._values.last_member(name)
         report = self._checks.last_plan(name, wall_ms)
+        if report is None and self._checks.definition(name) is not None:
+            return [], None  # The last report is from the future, and nothing has come since.
+        plans = [plan for plan in self._index.evidence(name) if not is_from_the_future(plan.planned, wall_ms)]
+        post = self._values.last_member(name)
         if report is not None and is_notice(message):
             # Only a report disproves the alarm of a check.
             return [*(plan for plan in plans if plan.expects), report], None

@@ -132,7 +132,7 @@ class Planner:
             plan_errors.of_name(name)
             or plan_errors.of_message(posted, back)
             or self._time_error(name, status, due_ms, check_schedule, wall_ms)
-            or self._order_error(name, wall_ms)
+            or self._order_error(name, wall_ms, of_check=check_schedule is not None)
         )
         if verdict is not None:
             return self._admission.refuse(verdict)
@@ -227,7 +227,7 @@ class Planner:
         verdict = (
             plan_errors.of_name(name)
             or plan_errors.of_schedule(check.schedule, wall_ms)
-            or self._order_error(name, wall_ms)
+            or self._order_error(name, wall_ms, of_check=True)
             or plan_errors.of_room(self._checks.limit_met(name))
         )
         if verdict is not None:
@@ -249,7 +249,7 @@ class Planner:
         plan = self._index.get(name)
         if status is None or status.fault or plan is None or not plan.id:
             return None
-        verdict = self._order_error(name, wall_ms)
+        verdict = self._order_error(name, wall_ms, of_check=True)
         return None if verdict is None else self._admission.refuse(verdict)
 
     def end_check(self, name: str) -> list[str]:
@@ -280,7 +280,8 @@ class Planner:
         if refusal is not None:
             return refusal
         previous = self._index.get(name)
-        verdict = self._order_error(name, wall_ms)
+        of_check = previous is not None and previous.expects and self._checks.was_ended(name)
+        verdict = self._order_error(name, wall_ms, of_check=of_check)
         if verdict is None:
             empty = order.replaced(name, previous, self._rank(name, wall_ms))
             submission = self.scheduler.store(empty, wall_ms)
@@ -360,11 +361,13 @@ class Planner:
 
     def _rank(self, name: str, wall_ms: int) -> int:
         """Return `planned` for a new plan: now, or just after the name's last post if that is later."""
-        return max(wall_ms, self._admission.series_order.newest_ms(name) + 1)
+        return self._admission.series_order.next_ms(name, wall_ms)
 
     def _is_recovery_due(self, name: str, status: Status | None, planned: int) -> bool:
         previous = self._index.get(name)
         newest = self._values.newest(name)
+        if newest is not None and rank_of(newest)[0] >= planned:
+            newest = None  # It is from a clock that was ahead, and no recovery could outrank it.
         return recovery.is_due_for_request(status, previous, newest, planned)
 
     def _time_error(
@@ -381,9 +384,17 @@ class Planner:
             return None
         return plan_errors.of_schedule(check_schedule, wall_ms)
 
-    def _order_error(self, name: str, wall_ms: int) -> Verdict | None:
+    def _order_error(self, name: str, wall_ms: int, *, of_check: bool) -> Verdict | None:
+        """Return why no new plan can outrank the name's last post.
+
+        The entries decide about a check, so its plan need only outrank a report whose time counts.
+        """
         if self._admission.series_order.can_follow(name, wall_ms):
             return None
+        if of_check and self._checks.has_room(name):
+            report = self._checks.last_plan(name, wall_ms)
+            if report is None or report.planned < self._rank(name, wall_ms):
+                return None
         reason = f"the last post to {name} is stamped over a minute ahead of this node's clock"
         return Verdict(Outcome.IGNORE, "wrong-clock", f"{reason}; set the clocks, or use another name")
 

@@ -7,7 +7,7 @@ the result to the engine.
 from collections.abc import Callable, Iterable
 from math import inf
 
-from cluster.engine.contacts import Contacts
+from cluster.engine.contacts import Contacts, wall_clock_jumped
 from cluster.protocol.engine_io import Now, Probe
 from eventbus import EventBus
 from node.admission import Admission, PostResult, Submission
@@ -82,12 +82,14 @@ class Scheduler:
         # The monotonic time since which something has been due while the node waits for its peers, or
         # infinity. Any firing resets it, and a pause of the node moves it to the pause's end.
         self._waiting_since_s = inf
+        self._last: Now | None = None  # the time of the last call of `wait_s` or `tick`
         self.tracker.load(expired)
         bus.listen(self.tracker.on_events)
         admission.series_order.sources.append(self.tracker.newest_ms)
 
     def wait_s(self, now: Now) -> float:
         """Return when to call `tick` again; infinity without plans and checks."""
+        self._follow_clock(now)
         wait_s = min(self._waits_s(now.wall_ms), default=inf)
         if wait_s < inf:
             wait_s = min(wait_s, WAIT_S_MAX)
@@ -101,7 +103,7 @@ class Scheduler:
         waits_s: list[float] = []
         if self._false_alarms or self.tracker.records.to_erase or self.checks.notices.is_ready(wall_ms):
             waits_s.append(0.0)
-        if self.checks.notices:
+        if self.checks.notices or self.checks:  # a check without a timer needs one if the clock is set back
             waits_s.append(WAIT_S_MAX)
         copy_ms = self.index.copies.first_ms()
         if copy_ms is not None:
@@ -115,6 +117,7 @@ class Scheduler:
 
     def tick(self, contacts: Contacts, now: Now) -> Probe | None:
         """Retract, copy, erase and fire what is due. Return what to ask the peers, if anything."""
+        self._follow_clock(now)
         if self._admission.clock_error(now.wall_ms):
             return None
         self._false_alarms.retract_queued(now.wall_ms)
@@ -133,6 +136,12 @@ class Scheduler:
         if not self.index.due and not self.alarms.due:
             return None
         return firing.probe(contacts, now, due_ms, min(self._waiting_since_s, now.s))
+
+    def _follow_clock(self, now: Now) -> None:
+        has_jumped = self._last is not None and wall_clock_jumped(self._last, now)
+        self._last = now
+        if has_jumped:
+            self.tracker.on_clock_jump()
 
     def store(self, plan: Plan, wall_ms: int) -> Submission:
         """Store the plan's first record, or the copy that is due at this time."""

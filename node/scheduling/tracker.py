@@ -20,6 +20,7 @@ from node.series.values import Values
 from storage import Store, candidates_of
 from validator import ExtendedRecord, Record
 from validator.series import PLAN_PREFIX, ending_of, follows_from_plan, is_planned, name_of, rank_of
+from validator.stored_time import is_set_back
 
 _LOAD_RECORDS = 10_000
 
@@ -80,6 +81,11 @@ class PlanTracker:
     def on_entries(self, entries: Sequence[RegistryEntry]) -> None:
         """Note the entries of the registry that have changed."""
         self._note_entries(self._checks.follow(entry.key for entry in entries))
+
+    def on_clock_jump(self) -> None:
+        """Set the timers of all checks anew, because other stored times count now."""
+        self._checks.future_reports.clear()
+        self._alarms.reset(list(self._checks.names("", "")), self._wall_ms())
 
     def filter_incoming(self, records: list[Record], wall_ms: int) -> list[Record]:
         """Note a peer's records, even if the store is full. Return them without the false alarms."""
@@ -147,7 +153,7 @@ class PlanTracker:
         if not plan.raw:
             return
         for other in (self._store.get(plan.id, wall_ms), self._values.last_member(plan.name)):
-            if other is not None:
+            if other is not None and not is_set_back(rank_of(other)[0], plan.planned, wall_ms):
                 self._note_other(other, wall_ms)
 
     def _is_leftover(self, record: Record, plan: Plan, wall_ms: int) -> bool:
@@ -258,7 +264,7 @@ class PlanTracker:
             self._false_alarms.queue_disproved(plan.name, wall_ms)
             self._wake_for_checks()
         old = self._index.get(plan.name)
-        if old is not None and not order.outranks(plan, old):
+        if not self._takes_place(plan, old, wall_ms):
             return False
         copy_ms = wall_ms if stored_ms is None else self._lifetimes.next_copy_ms(plan, stored_ms)
         self._index.put(plan, copy_ms)
@@ -273,6 +279,14 @@ class PlanTracker:
         else:
             self._next_tick.wake_by(work_ms)
         return True
+
+    def _takes_place(self, plan: Plan, old: Plan | None, wall_ms: int) -> bool:
+        """Return whether `plan` replaces `old`. The newest report of a check also does with a lower rank."""
+        if old is None or order.outranks(plan, old):
+            return not self._checks.has_replaced(plan)
+        if not plan.expects or plan.planned != self._newest_report_ms(plan.name):
+            return False
+        return is_set_back(old.planned, plan.planned, wall_ms) or self._checks.has_replaced(old)
 
     def mark_sent(self, plan: Plan, wall_ms: int) -> None:
         """Replace a plan whose message is sent with an empty one."""

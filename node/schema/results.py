@@ -63,7 +63,7 @@ class Check(msgspec.Struct, frozen=True):
         remind_ms: the time between reminders while it is late; 0 for none.
         values: whether each value of the name counts as a report.
         results: the last ten reports, oldest first. Without any, `last_report` is when it was defined.
-        fault: why it counts as failed, if no report says so; usually empty.
+        fault: what is wrong with the time of its last report; usually empty.
         failures: after how many failures in a row it counts as failed; 0 if each failure is posted.
         keep_output: whether the end of the last failure's output is kept.
         failures_in_a_row: how many of the last 30 runs have failed since the last success.

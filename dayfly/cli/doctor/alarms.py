@@ -33,4 +33,4 @@ def _checks(client: Client) -> Iterator[Finding]:
             yield Finding("checks", "warning", f"{state}: {listed(names)}", "see dayfly list --waiting")
     for fault in sorted({check.fault for check in checks if check.fault}):
         names = [check.name for check in checks if check.fault == fault]
-        yield Finding("checks", "warning", f"{listed(names)}: {fault}", "report again, or use dayfly retract")
+        yield Finding("checks", "warning", f"{listed(names)}: {fault}", "check the clock, or report again")
