@@ -37,6 +37,7 @@ from validator.series import (
     rank_of,
     tags_in,
 )
+from validator.stored_time import is_from_the_future
 
 # A record that arrives later than `LATE_MS` waits a while, because its receipt may be behind it.
 LATE_MS: Final = 2_000
@@ -135,7 +136,7 @@ class Backlog:
         """Add a visible record if the rule takes it. The tombstone of a sent alarm adds a correction."""
         if record.is_tombstone:
             self._add_correction(record, now)
-        elif item := self._item_of(record):
+        elif item := self._item_of(record, now):
             self._add(item, now, is_late=now.wall_ms - record.time_stamp > LATE_MS)
 
     def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
@@ -144,7 +145,7 @@ class Backlog:
             key = receipt.keys[start : start + KEY_BYTES]
             self._receipts_ms[key] = time_stamp
             if item := self._items.pop(key, None):
-                self._note_sent(item)
+                self._note_sent(item, now)
         for id, name, planned in receipt.alarms:
             self._sent_alarms[id] = _SentAlarm(time_stamp, name, planned)
             held = self._store.get(id, now.wall_ms)
@@ -240,7 +241,7 @@ class Backlog:
 
     # --- how an item begins to wait ---------------------------------------------------------------------
 
-    def _item_of(self, record: Record) -> Item | None:
+    def _item_of(self, record: Record, now: Now) -> Item | None:
         """Return the item for a record, or None if the rule does not take it."""
         name = name_of(record)
         # The alarms that earlier releases plan have no tag.
@@ -253,7 +254,8 @@ class Backlog:
             return None
         category = OTHERS
         if notice:
-            self._categories.count(name, record.time_stamp)
+            if not is_from_the_future(record.time_stamp, now.wall_ms):
+                self._categories.count(name, record.time_stamp)
             category = self._categories.category_of(name)
         series = None
         # A webhook gets every value, and can order them by their time stamps.
@@ -300,7 +302,7 @@ class Backlog:
 
     def _add(self, item: Item, now: Now, *, is_late: bool) -> None:
         if item.key in self._receipts_ms:
-            self._note_sent(item)
+            self._note_sent(item, now)
         elif item.key not in self._items:
             self._items[item.key] = item
             if is_late:
@@ -314,7 +316,9 @@ class Backlog:
 
     # --- how it stops waiting ---------------------------------------------------------------------------
 
-    def _note_sent(self, item: Item) -> None:
+    def _note_sent(self, item: Item, now: Now) -> None:
+        if is_from_the_future(item.time_stamp, now.wall_ms):
+            return  # It would outdate all that is posted until then.
         if item.series is not None and not self._is_outdated(item):
             self._newest_sent[item.series] = _NewestSent(item.time_stamp, item.rank)
 

@@ -16,7 +16,7 @@ from node.notify.reasons import Reason
 from node.notify.rule import DEFAULT_PREFIX, RULE, Rule
 from node.notify.sender import RuleSender
 from node.plans import firing
-from validator import Record
+from validator import FUTURE_MS_MAX, Record
 from validator.series import NOTIFY_PREFIX
 
 # The time between ticks while something waits, and at most while there are rules.
@@ -48,6 +48,8 @@ class Forwarder:
         self._table = table
         self._url_error = url_error
         self._prefixes: tuple[str, ...] = ()
+        self._last_ms = 0  # the wall time of the last tick
+        self._outdated: set[str] = set()  # the keys of the senders from before the clock was set back
 
     @property
     def is_busy(self) -> bool:
@@ -77,6 +79,7 @@ class Forwarder:
 
     def tick(self, cluster: ClusterState, now: Now) -> tuple[list[tuple[RuleSender, Job]], Probe | None]:
         """Return the requests to make, and what to ask the peers."""
+        self._follow_clock(now)
         for sender in self.senders.values():
             sender.read(now)
             if self.is_stopping:
@@ -96,6 +99,20 @@ class Forwarder:
             return 0.0
         waits = [min(max(sender.wait_s(now), POLL_S), WAIT_S_MAX) for sender in self.senders.values()]
         return min(waits, default=inf)
+
+    def _follow_clock(self, now: Now) -> None:
+        """Replace the senders after the clock was set back, so that they judge all stored times anew."""
+        if self._last_ms > now.wall_ms + FUTURE_MS_MAX:
+            self._outdated = set(self.senders)
+        self._last_ms = now.wall_ms
+        for key in sorted(self._outdated):
+            sender = self.senders.get(key)
+            if sender is not None and sender.is_busy:
+                continue
+            self._outdated.remove(key)
+            if sender is not None:
+                self.senders[key] = RuleSender(key, sender.rule, self.context, sender.cannot_send)
+                self.senders[key].backlog.expired = sender.backlog.expired
 
     def _may_beat(self, now: Now) -> bool:
         """Return False if some rule has held up alerts for `FAILING_MS`."""

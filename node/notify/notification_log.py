@@ -16,13 +16,17 @@ from cluster.protocol.engine_io import Now
 from cluster.registry.machines import TimeMs
 from node.admission import Admission, PostResult
 from node.plans.plan import Draft
-from validator import Record
+from storage import Store, candidates_of
+from validator import FUTURE_MS_MAX, Record
 from validator.series import NOTIFY_PREFIX
+from validator.stored_time import is_from_the_future
 
 # A receipt has so many bytes of each digest, at most so many digests, and at most so many alarms.
 KEY_BYTES: Final = 12
 RECEIPT_KEYS_MAX: Final = 2_000
 RECEIPT_ALARMS_MAX: Final = 1_000
+
+_PAGE_RECORDS: Final = 1_000
 
 
 class Ticket(Struct, frozen=True, omit_defaults=True, tag="ticket"):
@@ -114,13 +118,24 @@ class NotificationLog:
             return
         self._apply(entry, record.time_stamp, now)
 
+    def first_ms(self, store: Store, wall_ms: int) -> int:
+        """Return the time stamp of the first entry that is not from the future, or else the present time."""
+        seq = 0
+        while arrived := candidates_of(store)(seq, wall_ms, _PAGE_RECORDS, prefixes=(self._prefix,)):
+            for _, record in arrived:
+                if record.id.startswith(self._prefix) and not is_from_the_future(record.time_stamp, wall_ms):
+                    return min(record.time_stamp, wall_ms)
+            seq = arrived[-1][0]
+        return wall_ms
+
     def append(self, entry: Entry, now: Now, outlives_ms: int = 0) -> None:
         """Store an entry. It counts on this node at once, even if the store has no room for it yet.
 
         The entry is stamped no earlier than `outlives_ms`. A record from a node whose clock is ahead would
         otherwise outlive its receipt, and be sent again.
         """
-        time_stamp = max(now.wall_ms, self._created_ms, outlives_ms)
+        wanted_ms = (now.wall_ms, self._created_ms, outlives_ms)
+        time_stamp = max(ms for ms in wanted_ms if ms <= now.wall_ms + FUTURE_MS_MAX)  # or it is refused
         if not isinstance(entry, TestRequest):  # applying it twice would send two tests
             self._apply(entry, time_stamp, now)
         text = msgspec.json.encode(entry)

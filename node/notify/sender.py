@@ -25,12 +25,17 @@ from node.notify.rule import Rule
 from node.notify.settling import Settling
 from node.plans import firing
 from storage import candidates_of
+from validator import FUTURE_MS_MAX, Record
+from validator.stored_time import is_from_the_future
 
 # The time between passes that forget what has expired.
 PRUNE_S: Final = 600.0
 
 # One call of `read` takes in at most so many records, so that a large store does not block the node.
 READ_RECORDS: Final = 1_000
+
+# Records may be posted for this long between a jump of the clock and the first entry of the log after it.
+_JUMP_NOTICED_MS: Final = 30_000
 
 
 class SenderStatus(NamedTuple):
@@ -71,6 +76,7 @@ class RuleSender:
         self._log = NotificationLog(key, rule.created, context.admission, self._apply)
         self._context = context
         self._seq = 0  # of the last record that was read
+        self._floor_ms: int | None = None  # no record that is stamped earlier is read
         self._pruned_s = -inf
 
     # --- deciding ---------------------------------------------------------------------------------------
@@ -230,6 +236,9 @@ class RuleSender:
                 self._take_ticket(now)
             elif election.needs_renewal(own, now):
                 self._renew_ticket(own, now)
+            elif own.issued + FUTURE_MS_MAX < self.rule.created <= now.wall_ms:
+                # The clock has reached the rule's time, so nodes that start now read nothing earlier.
+                self._renew_ticket(own, now)
         if election.has_lost_sender(cluster):
             self._settling.note_line_change(now)
         election.update_line(cluster, now, is_caught_up=is_caught_up)
@@ -246,20 +255,47 @@ class RuleSender:
     def read(self, now: Now) -> None:
         """Pass the store's next arrivals to the backlog and the log."""
         store = self._context.store
-        arrived = candidates_of(store)(self._seq, now.wall_ms, READ_RECORDS, floor_ms=self.rule.created)
+        if self._floor_ms is None:
+            self._floor_ms = self._start_ms(now)
+        arrived = candidates_of(store)(self._seq, now.wall_ms, READ_RECORDS, floor_ms=self._floor_ms)
         for seq, record in arrived:
             self._seq = seq
             if is_reserved(record):
                 self._log.read(record, now)
-            elif record.time_stamp >= self.rule.created:
+            elif self._follows_rule(record, self._floor_ms, now):
                 self.backlog.apply_record(record, now)
         self.is_behind = len(arrived) == READ_RECORDS
         if not self.is_behind:
             self._seq = store.statistics().seq
 
+    def _start_ms(self, now: Now) -> int:
+        """Return from when the rule takes records.
+
+        If its own time lies ahead, that is since the nodes have served it by the present clock.
+        """
+        if self.rule.created <= now.wall_ms:
+            return self.rule.created
+        return self._log.first_ms(self._context.store, now.wall_ms) - _JUMP_NOTICED_MS
+
+    def _follows_rule(self, record: Record, floor_ms: int, now: Now) -> bool:
+        """Return whether the record was posted after the rule was made."""
+        if record.time_stamp >= self.rule.created:
+            return True
+        return record.time_stamp >= floor_ms and not is_from_the_future(record.time_stamp, now.wall_ms)
+
     def _apply(self, entry: Entry, time_stamp: int, now: Now) -> None:
-        """Pass an entry of the log to the stages that depend on it."""
+        """Pass an entry of the log to the stages that depend on it.
+
+        This is where forwarding applies the rule for stored times: no stage sees a time from the future. So
+        none holds up a heartbeat, the rate limit or a retry. What was sent stays sent.
+        """
         match entry:
+            case Ticket() if is_from_the_future(max(entry.issued, entry.failed_at), now.wall_ms):
+                pass
+            case Delivered() if is_from_the_future(entry.at, now.wall_ms):
+                self.backlog.apply_receipt(entry, time_stamp, now)
+            case TestRequest() if is_from_the_future(time_stamp, now.wall_ms):
+                pass
             case Ticket():
                 self._election.apply_ticket(entry)
                 self._retry.apply_ticket(entry, now)

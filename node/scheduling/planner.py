@@ -391,7 +391,7 @@ class Planner:
         """
         if self._admission.series_order.can_follow(name, wall_ms):
             return None
-        if of_check and self._checks.has_room(name):
+        if of_check and not self._checks.limit_met(name):
             report = self._checks.last_plan(name, wall_ms)
             if report is None or report.planned < self._rank(name, wall_ms):
                 return None

@@ -73,7 +73,7 @@ def test_a_restart_remembers_that_a_repeated_report_is_late(is_defined):
 
 
 @pytest.mark.parametrize("rings_there", [False, True])
-def test_a_report_from_the_future_is_a_fault_that_does_not_silence_the_next_definition(rings_there):
+def test_a_report_from_the_future_does_not_silence_the_next_definition(rings_there):
     cluster = CheckCluster((0,))
     (host,) = cluster.blackout(300 * DAY_S)
     cluster.define(host, NAME, every(10))
@@ -81,7 +81,7 @@ def test_a_report_from_the_future_is_a_fault_that_does_not_silence_the_next_defi
     cluster.stop(host, "leave")
     cluster.restore(host.machine, ((), cluster.backup(host)[1]))  # a node drops records from the future
     (host,) = cluster.blackout(-300 * DAY_S)
-    assert host.state(NAME) == "failed"
+    assert host.state(NAME) == ("late" if rings_there else "up")
     assert "future" in host.status(NAME).fault
     plan = cluster.ping(host, NAME)
     assert (host.state(NAME), host.status(NAME).fault) == ("up", "")

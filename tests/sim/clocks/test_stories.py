@@ -1,0 +1,183 @@
+"""What a clock that was wrong for a while leaves behind."""
+
+import pytest
+
+from node.delivery.failure import Failure
+from tests.sim.clocks.cluster import BEAT_S, DAY_S, HOUR_S, MONTH_S, YEAR_S, ClockCluster
+from tests.sim.lasting.cluster import every
+
+NAME = "jobs/a"
+AHEAD = pytest.mark.parametrize(("ahead_s", "restarts"), [(HOUR_S, False), (YEAR_S, False), (HOUR_S, True)])
+
+
+def correct(cluster, restarts=False):
+    """Set all clocks right. Return a running node, and the time."""
+    cluster.set_clocks(0)
+    if restarts:
+        cluster.restart()
+    return cluster.world.living()[0], cluster.world.now_s
+
+
+@AHEAD
+def test_heartbeats_go_on_after_one_was_sent_with_a_clock_that_was_ahead(ahead_s, restarts):
+    cluster = ClockCluster()
+    cluster.set_clocks(ahead_s)
+    started_s = cluster.world.now_s
+    cluster.run(25)
+    assert cluster.heard(started_s, "beat")
+    _, corrected_s = correct(cluster, restarts)
+    cluster.run(4 * BEAT_S)
+    assert len(cluster.heard(corrected_s, "beat")) in (3, 4, 5)
+
+
+@AHEAD
+@pytest.mark.parametrize("failure", ["", "broken"])
+def test_the_next_report_replaces_one_from_the_future(ahead_s, restarts, failure):
+    cluster = ClockCluster()
+    cluster.set_clocks(ahead_s)
+    cluster.run(10)
+    cluster.define(cluster.first[0], NAME, every(60))
+    cluster.ping(cluster.first[0], NAME, failure)
+    cluster.run(10)
+    host, corrected_s = correct(cluster, restarts)
+    for _ in range(3):
+        cluster.run(20)
+        cluster.ping(host, NAME)
+    cluster.run(50)
+    assert {each.state(NAME) for each in cluster.world.living()} == {"up"}
+    assert not host.status(NAME).fault
+    assert cluster.heard(corrected_s) == (["back"] if failure else [])
+    cluster.run(20)
+    assert cluster.heard(corrected_s)[-1:] == ["missing"]
+
+
+@AHEAD
+def test_a_silent_check_rings_once_a_period_after_the_correction(ahead_s, restarts):
+    cluster = ClockCluster()
+    cluster.set_clocks(ahead_s)
+    cluster.run(10)
+    cluster.define(cluster.first[0], NAME, every(60))
+    cluster.run(10)
+    host, corrected_s = correct(cluster, restarts)
+    cluster.run(59)
+    assert host.state(NAME) == "up"
+    cluster.run(20)
+    assert cluster.heard(corrected_s) == ["missing"]
+    host = cluster.restart()[0]
+    cluster.run(90)
+    assert host.state(NAME) == "late"
+    cluster.ping(host, NAME)
+    cluster.run(10)
+    assert cluster.heard(corrected_s) == ["missing", "back"]
+
+
+@pytest.mark.parametrize("reports", [False, True])
+def test_nothing_changes_when_the_clock_reaches_a_report_from_the_future(reports):
+    cluster = ClockCluster(1)
+    cluster.set_clocks(200)
+    cluster.define(cluster.first[0], NAME, every(300))
+    cluster.run(5)
+    host, corrected_s = correct(cluster)
+    if reports:
+        cluster.ping(host, NAME)
+    cluster.run(330)
+    assert cluster.heard(corrected_s) == ["missing"]
+    cluster.run(200)
+    assert host.state(NAME) == "late"
+    assert cluster.heard(corrected_s) == ["missing"]
+
+
+@AHEAD
+def test_a_destination_that_was_added_in_the_future_gets_what_is_new(ahead_s, restarts):
+    cluster = ClockCluster()
+    cluster.post(cluster.first[0], "old")
+    cluster.run(40)
+    cluster.set_clocks(ahead_s)
+    cluster.run(10)
+    cluster.add_rule("second")
+    host, _ = correct(cluster)
+    cluster.receiver.is_away = True
+    cluster.post(host, "new")
+    cluster.run(60)
+    if restarts:
+        cluster.restart()
+    cluster.receiver.is_away = False
+    cluster.run(70)
+    assert [text.split()[0] for text in cluster.receiver.texts("second")] == ["new"]
+
+
+def test_neither_a_rate_limit_nor_a_retry_after_outlasts_the_correction():
+    cluster = ClockCluster()
+    cluster.set_clocks(DAY_S)
+    for _ in range(14):
+        cluster.run(3)
+        cluster.post(cluster.first[0])
+    cluster.receiver.refusals["phone"] = Failure("429", pause_s=600)
+    cluster.run(30)
+    del cluster.receiver.refusals["phone"]
+    host, _ = correct(cluster)
+    cluster.wait_for(cluster.post(host), 30)
+
+
+@pytest.mark.parametrize("behind_s", [40 * 60, MONTH_S])
+def test_nodes_that_all_start_behind_take_reports_and_forward_posts(behind_s):
+    cluster = ClockCluster()
+    cluster.define(cluster.first[0], NAME, every(HOUR_S))
+    cluster.wait_for(cluster.post(cluster.first[0], "sent before"), 10)
+    cluster.run(5)
+    started_s = cluster.world.now_s
+    cluster.set_clocks(-behind_s)
+    host = cluster.restart()[0]
+    before = host.engine.registry_table.get(f"report/{NAME}")
+    cluster.run(20)
+    assert host.state(NAME) == "up"
+    assert host.engine.registry_table.get(f"report/{NAME}") == before
+    cluster.post(host, "posted")
+    cluster.run(10)
+    cluster.ping(host, NAME, "broken")
+    cluster.run(10)
+    assert cluster.heard(started_s) == ["posted", "broken"]
+    assert cluster.heard(started_s, "beat")
+    correct(cluster)
+    cluster.run(10)
+    assert host.status(NAME).report.has_failed
+
+
+def test_a_late_check_stays_late_for_a_clock_that_is_behind():
+    cluster = ClockCluster(1)
+    cluster.define(cluster.first[0], NAME, every(10))
+    cluster.run(20)
+    cluster.set_clocks(-MONTH_S)
+    (host,) = cluster.restart()
+    assert host.state(NAME) == "late"
+
+
+def test_a_pause_from_the_future_does_not_hold_and_ends_no_other():
+    cluster = ClockCluster(1)
+    (host,) = cluster.first
+    for name in (NAME, "jobs/b"):
+        cluster.define(host, name, every(60))
+    cluster.hold(host, "jobs/b", HOUR_S)
+    cluster.set_clocks(YEAR_S)
+    cluster.hold(host, NAME, HOUR_S)
+    correct(cluster)
+    cluster.run(70)
+    assert host.state(NAME) == "late"
+    assert host.state("jobs/b") == "paused"
+
+
+def test_a_check_that_was_retracted_in_the_future_can_be_defined_again():
+    cluster = ClockCluster()
+    cluster.set_clocks(HOUR_S)
+    cluster.run(10)
+    cluster.define(cluster.first[0], NAME, every(60))
+    cluster.end(cluster.first[0], NAME)
+    cluster.run(5)
+    host, corrected_s = correct(cluster)
+    cluster.define(host, NAME, every(60))
+    for _ in range(3):
+        cluster.run(40)
+        cluster.ping(host, NAME)
+    assert cluster.heard(corrected_s) == []
+    cluster.run(70)
+    assert cluster.heard(corrected_s) == ["missing"]
