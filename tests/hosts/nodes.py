@@ -98,8 +98,9 @@ class HostCluster(Cluster):
         arguments = ["--lan", "--http", f"0.0.0.0:{ports[0]}", "--peer", f"0.0.0.0:{ports[1]}"]
         arguments += ["--cluster", self.name, "--name", f"host{host.number}", "--log-format", "json"]
         arguments += ["--multicast", self.group if multicast else "off", *self.options, *options]
-        node = HostNode(host, arguments, ports[0], names).start()
-        self.nodes.append(node)
+        node = HostNode(host, arguments, ports[0], names)
+        node.constants = dict(self.constants)
+        self.nodes.append(node.start())
         self.hosted.append(node)
         return node
 

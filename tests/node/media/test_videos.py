@@ -100,7 +100,9 @@ async def test_qualities_and_running_encoders_end_with_their_original(
         await site.until(lambda: not any(tmp_path.glob("dayfly-files-*/*-*")))
 
 
-async def test_a_result_that_does_not_fit_names_the_limit_and_leaves_nothing(tmp_path: Path) -> None:
+async def test_a_result_that_does_not_fit_names_the_limit_and_leaves_nothing(tmp_path, monkeypatch):
+    # A node that is short of space leaves a job to others for this long.
+    monkeypatch.setattr("node.media.jobs.LAST_RESORT_S", 1.0)
     async with running(tmp_path, files_max=str(len(clip("plain.mp4")) + 150_000)) as site:
         job = await site.upload(clip("plain.mp4"))
         await site.until_failed(job, 1)
