@@ -136,10 +136,7 @@ class Node(StoreReplica):
         index = PlanIndex()
         self.checks: Checks = Checks(registry.table, registry.write, index, store, admission, config.ttl_ms)
         self.plans = self._make_planner(index)
-        context = NodeContext(
-            self.id.hex(), self.name, config.cluster, store, admission, self.checks, config.ttl_ms
-        )
-        self.forwarder = Forwarder(self.cluster.registry.table, context, url_error)
+        self.forwarder = self._make_forwarder()
         self.cluster.on_link_up = self._saved_peers.linked.notify
         self.cluster.on_forget = self._saved_peers.forget
         self.waiters = Waiters(self.cluster, clock)
@@ -171,6 +168,23 @@ class Node(StoreReplica):
         self.admission.filter_incoming = scheduler.tracker.filter_incoming
         self.cluster.registry.listeners.append(scheduler.tracker.on_entries)
         return Planner(scheduler, self._store, self.admission, self.series, self.wall_ms)
+
+    def _make_forwarder(self) -> Forwarder:
+        registry = self.cluster.registry
+        context = NodeContext(
+            self.id.hex(),
+            self.name,
+            self.config.cluster,
+            self._store,
+            self.admission,
+            self.checks,
+            self.config.ttl_ms,
+            registry.table,
+            registry.write,
+            registry.machines,
+        )
+        expired = () if self._durability is None else self._durability.report.take_last_expired()
+        return Forwarder(context, url_error, expired)
 
     def now(self) -> Now:
         return self._clock()

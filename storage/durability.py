@@ -18,6 +18,7 @@ class JournalReport:
         damage: what was found damaged, or "".
         damaged_path: where the damaged file was moved.
         expired_plans: plans that were not loaded. They may be due all the same.
+        last_expired: the newest of the expired records, oldest first. Some may never have been forwarded.
     """
 
     path: Path
@@ -27,6 +28,11 @@ class JournalReport:
     damage: str = ""
     damaged_path: Path | None = None
     expired_plans: list[Record] = field(default_factory=list[Record], repr=False, compare=False)
+    last_expired: list[Record] = field(default_factory=list[Record], repr=False, compare=False)
+
+    def take_last_expired(self) -> list[Record]:
+        records, self.last_expired = self.last_expired, []
+        return records
 
     def take_expired_plans(self) -> list[Record]:
         plans, self.expired_plans = self.expired_plans, []

@@ -83,7 +83,10 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
         found.append("no disk has saved the destination, so it ends with the last node; use --data-dir")
     view = rule_view(node, key, rule)
     away = away_among(node, done.unconfirmed)
-    return AddedRuleView(view, is_new, new.test, list(done.unconfirmed), list(done.unable), found, away)
+    in_trouble = node.forwarder.troubles.count_for(rule, node.wall_ms()) if is_new else 0
+    return AddedRuleView(
+        view, is_new, new.test, list(done.unconfirmed), list(done.unable), found, away, in_trouble
+    )
 
 
 def _parse(name: str, new: NewRule) -> Rule:

@@ -33,6 +33,7 @@ def rule_view(node: Node, key: str, rule: Rule) -> RuleView:
         last_error_at=status.last_error_at,
         reason=status.reason.code,
         reason_text=status.reason.text,
+        expired=status.expired,
     )
 
 

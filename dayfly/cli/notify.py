@@ -118,6 +118,9 @@ def add(
     if added.tested:
         state += ", and the test was sent"
     _print(response, as_json, [f"{name}  {state}: {_takes(rule)} to {rule.url}"])
+    if added.in_trouble:
+        found = f"checks and machines in trouble now: {added.in_trouble}"
+        _warn([f"{found}; {name} hears only what happens next, so see: dayfly status"])
     _warn(added.warnings)
     if added.unable:
         _warn([f"unable to send, because the release is too old: {', '.join(added.unable)}; upgrade"])
@@ -142,6 +145,8 @@ def list_rules(wanted: str, as_json: bool) -> None:
             click.echo(wrapped(f"{rule.name} sends {_takes(rule)} to {rule.url}"))
             if rule.reason not in ("", "idle"):  # an earlier release gives none
                 click.echo(wrapped(f"{rule.name} waits ({rule.reason}): {rule.reason_text}"))
+            if rule.expired:
+                click.echo(wrapped(f"{rule.name} has lost messages that expired unsent: {rule.expired}"))
             if rule.last_error and rule.state == "up":  # a warning has the error of a failing rule
                 click.echo(wrapped(f"{rule.name} last failed {_ago(rule.last_error_at)}: {rule.last_error}"))
     _warn(found.warnings)

@@ -132,7 +132,7 @@ class Checks:
         if report is not stored:
             status = status._replace(fault=FAULT)
         held = read_value(self._table.of_kind(HELD).get(name), HeldFailure)
-        if held is None or held.is_posted or held.planned != stored.planned:
+        if held is None or held.planned != stored.planned:
             return status
         return status._replace(held=replace(held, planned=report.planned))
 

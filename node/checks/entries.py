@@ -66,7 +66,6 @@ class HeldFailure(Struct, frozen=True):
 
     planned: TimeMs
     follows_alert: bool
-    is_posted: bool
 
 
 class Pause(Struct, frozen=True):

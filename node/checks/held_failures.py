@@ -7,8 +7,6 @@ a text must expire. Nothing is held for a check whose failure was posted before 
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from msgspec.structs import replace
-
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
@@ -40,13 +38,18 @@ class HeldFailures:
     def hold(self, plan: Plan, text: str, before: Status | None, wall_ms: int) -> bool:
         """Keep the failure that `plan` reports, and return True, unless subscribers know that the job fails.
 
-        `before` is the status before this report.
+        The result is also False if the registry has no room. `before` is the status before this report.
         """
         if before is not None and before.trouble == "failed" and before.held is None:
             return False
-        self.erase_text(plan.name, wall_ms)
         follows_alert = before is not None and recovery.has_open_alert(before)
-        self._write_entry(plan.name, HeldFailure(plan.planned, follows_alert, is_posted=False))
+        entry = self._table.edit(
+            f"{HELD}/{plan.name}", HeldFailure(plan.planned, follows_alert), plan.planned
+        )
+        if not self._table.fits(entry.key, len(entry.value)):
+            return False
+        self._erase_text(plan.name, wall_ms)
+        self._write([entry])
         label = join_label({"ttl": plan.attributes["ttl"]} if "ttl" in plan.attributes else {})
         self._admission.store_own(_text_id(plan.name, plan.planned), text, label, plan.planned, wall_ms)
         return True
@@ -61,19 +64,21 @@ class HeldFailures:
             draft = messages.held_failure(status.name, status.check, status.report, text, time_stamp)
             result = self._admission.store_own(*draft, wall_ms).result
         if result not in (PostResult.FULL, PostResult.REFUSED):
-            self._write_entry(status.name, replace(held, is_posted=True))
-            self.erase_text(status.name, wall_ms)
+            self.release(status.name, wall_ms)
         return result
 
-    def erase_text(self, name: str, wall_ms: int) -> None:
+    def release(self, name: str, wall_ms: int) -> None:
+        """Forget the held failure of this check, if it has one. The least version spares a later one."""
+        if name in self._table.of_kind(HELD):
+            self._erase_text(name, wall_ms)
+            self._write([self._table.tombstone(f"{HELD}/{name}", 0)])
+
+    def _erase_text(self, name: str, wall_ms: int) -> None:
         """Retract the hidden record, if there is one. No client could."""
         held = read_value(self._table.of_kind(HELD).get(name), HeldFailure)
         kept = None if held is None else self._store.get(_text_id(name, held.planned), wall_ms)
         if kept is not None and not kept.is_tombstone:
             self._admission.store_tombstone(kept, wall_ms)
-
-    def _write_entry(self, name: str, held: HeldFailure) -> None:
-        self._write([self._table.edit(f"{HELD}/{name}", held, held.planned)])
 
 
 def _text_id(name: str, planned: int) -> str:

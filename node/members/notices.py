@@ -13,6 +13,7 @@ from validator import write_label
 from validator.series import DOWN_TAG, RECOVERED_TAG, member
 
 PREFIX: Final = "nodes/"
+DOWN_ATTRIBUTES: Final = {"priority": "high", "tags": DOWN_TAG}
 
 
 class Absence(Struct, frozen=True):
@@ -37,9 +38,13 @@ def series_name(machine: str) -> str:
     return PREFIX + machine.replace("/", "-")
 
 
+def series_names(member_id: str, machine: str) -> tuple[str, str]:
+    """Return the names that a member's notices can have: alone with its name, and beside a namesake."""
+    return series_name(machine), series_name(f"{machine[:64]}-{member_id[:4]}")
+
+
 def down_notice(member_id: str, absence: Absence) -> Draft:
-    attributes = {"priority": "high", "tags": DOWN_TAG}
-    return _draft(member_id, absence, absence.due_at, absence.text, attributes, absence.due_at)
+    return _draft(member_id, absence, absence.due_at, absence.text, DOWN_ATTRIBUTES, absence.due_at)
 
 
 def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:

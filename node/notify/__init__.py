@@ -12,6 +12,7 @@ Invariants:
 2. A node that fails, starts or wakes takes a new ticket, behind all others. It never displaces a sender.
 3. A sender has one request open for each rule.
 4. While a receipt may be on its way, the sender waits. That wait is bounded.
+5. A destination's last message about a check or a machine comes to agree with its state (`open_alerts`).
 
 Every node runs these stages for each rule:
 
@@ -19,9 +20,12 @@ Every node runs these stages for each rule:
     when            rate_limit         how many requests may go
                     retry              how long to wait after a failure
                     settling           how long to wait for receipts that are on their way
+                    relinking          how long to wait for links, after a time without a way out
     what            backlog            the records that wait
+                    open_alerts        the corrections that wait, where `troubles` and `told` differ
                     jobs               which of them go into the next request; `message` has the words
     what was sent   notification_log   tickets and receipts
+                    told               the last message about each check and machine
 
 `RuleSender._decide` in `sender` puts them in order. It returns a job, or one of the `reasons` not to send.
 `forwarder` runs the senders of all rules. Only `driver` and `destinations` do I/O.

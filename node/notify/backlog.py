@@ -12,17 +12,17 @@ An item that stops waiting leaves `_items` at once, and its place only when it i
 
 from collections import deque
 from collections.abc import Iterator
-from hashlib import sha256
 from heapq import heapify, heappop, heappush
 from typing import Final, NamedTuple
 
 from cluster.protocol.engine_io import Now
 from node.checks.checks import Checks
 from node.members import notices
-from node.notify.message import DEFAULT_PRIORITY, Message, message_of, priority_in
+from node.notify.message import priority_in
 from node.notify.notification_log import KEY_BYTES, Delivered
 from node.notify.rate_limit import CATEGORIES, OTHERS, NoticeCategories
 from node.notify.rule import HIGHEST_PRIORITY, MACHINE_DOWN_PRIORITY, Rule
+from node.notify.troubles import News, news_in
 from storage import Store
 from validator import Record
 from validator.series import (
@@ -70,11 +70,12 @@ class Place(NamedTuple):
 
 
 class Item(NamedTuple):
-    """A record to send, or with `is_correction` the tombstone of an alarm that was sent.
+    """A record to send, or with `is_correction` a message of `open_alerts` in the form of one.
 
     Attributes:
         key: stands for it in a receipt.
         series: None if no other record can outdate it.
+        news: None if it is no notice.
     """
 
     time_stamp: int
@@ -85,6 +86,7 @@ class Item(NamedTuple):
     rank: Rank
     priority: int
     is_alarm: bool = False
+    news: News | None = None
     is_correction: bool = False
 
     @property
@@ -97,22 +99,22 @@ class _LateItem(NamedTuple):
     item: Item
 
 
-class _SentAlarm(NamedTuple):
-    receipt_ms: int
-    name: str
-    planned: int
-
-
 class _NewestSent(NamedTuple):
     time_stamp: int
     rank: Rank
 
 
 class Backlog:
-    """The items that wait for one rule. `expired` counts those that ended while they waited."""
+    """The items that wait for one rule.
+
+    Attributes:
+        expired: how many records have ended while they waited.
+        corrections: the items that are corrections, by name.
+    """
 
     def __init__(self, rule: Rule, store: Store, checks: Checks, ttl_ms: int) -> None:
         self.expired = 0
+        self.corrections: dict[str, Item] = {}
         self._rule = rule
         self._store = store
         self._checks = checks
@@ -124,33 +126,58 @@ class Backlog:
         self._queues: dict[str, list[Place]] = {category: [] for category in CATEGORIES}
         self._withheld: list[Item] = []
         self._receipts_ms: dict[bytes, int] = {}  # the time stamp of the receipt, by the item's key
-        self._sent_alarms: dict[str, _SentAlarm] = {}  # by the record's id
         self._newest_sent: dict[Series, _NewestSent] = {}
 
     def __len__(self) -> int:
         return len(self._items)
 
+    def __iter__(self) -> Iterator[Item]:
+        return iter(self._items.values())
+
+    def items_in(self, receipt: Delivered) -> list[Item]:
+        return [self._items[key] for key in _keys_in(receipt) if key in self._items]
+
     # --- what happens -----------------------------------------------------------------------------------
 
     def apply_record(self, record: Record, now: Now) -> None:
-        """Add a visible record if the rule takes it. The tombstone of a sent alarm adds a correction."""
-        if record.is_tombstone:
-            self._add_correction(record, now)
-        elif item := self._item_of(record, now):
-            self._add(item, now, is_late=now.wall_ms - record.time_stamp > LATE_MS)
+        """Add a visible record if the rule takes it."""
+        item = None if record.is_tombstone else self._item_of(record, now)
+        if item is None:
+            return
+        if item.news is not None and item.news.name in self.corrections:
+            self.discard(self.corrections[item.news.name])
+        self._add(item, now, is_late=now.wall_ms - record.time_stamp > LATE_MS)
 
     def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
         """Remove the items that were sent, and remember them, since a receipt may precede its records."""
-        for start in range(0, len(receipt.keys), KEY_BYTES):
-            key = receipt.keys[start : start + KEY_BYTES]
+        for key in _keys_in(receipt):
             self._receipts_ms[key] = time_stamp
-            if item := self._items.pop(key, None):
+            if item := self._items.get(key):
+                self.discard(item)
                 self._note_sent(item, now)
-        for id, name, planned in receipt.alarms:
-            self._sent_alarms[id] = _SentAlarm(time_stamp, name, planned)
-            held = self._store.get(id, now.wall_ms)
-            if held is not None and held.is_tombstone:
-                self._add_correction(held, now)
+
+    def add_correction(self, record: Record, now: Now) -> None:
+        """Add a message of `open_alerts`. It waits until it is sent or discarded, or a notice replaces it."""
+        news = news_in(record, is_alarm=False)
+        name = name_of(record)
+        item = Item(
+            record.time_stamp,
+            record.digest[:KEY_BYTES],
+            record,
+            self._categories.category_of(name),
+            Series(name, is_notice=True),
+            Rank(record.time_stamp, record.time_stamp),
+            priority_in(record.attributes),
+            news=news,
+            is_correction=True,
+        )
+        self.corrections[name] = item
+        self._add(item, now, is_late=False)
+
+    def discard(self, item: Item) -> None:
+        del self._items[item.key]
+        if item.is_correction:
+            del self.corrections[item.name]
 
     def apply_refusals(self, key: bytes, count: int) -> None:
         """Note how many failures an item may have caused, and move it back once it is deprioritized."""
@@ -176,7 +203,6 @@ class Backlog:
         self._refusals = {key: count for key, count in self._refusals.items() if key in self._items}
         floor_ms = wall_ms - self._ttl_ms
         self._receipts_ms = {key: at for key, at in self._receipts_ms.items() if at > floor_ms}
-        self._sent_alarms = {id: sent for id, sent in self._sent_alarms.items() if sent.receipt_ms > floor_ms}
         self._newest_sent = {
             series: sent for series, sent in self._newest_sent.items() if sent.time_stamp > floor_ms
         }
@@ -222,12 +248,6 @@ class Backlog:
     def is_deprioritized(self, item: Item) -> bool:
         return self.refusals_of(item) >= REFUSALS_MAX
 
-    def message_of(self, item: Item) -> Message:
-        if not item.is_correction:
-            return message_of(item.record)
-        text = f"{item.name} reports again"
-        return Message(f"{item.name}~{item.key.hex()}", "", text, tags=(RECOVERED_TAG,), sequence=item.name)
-
     def _head(self, category: str, now: Now, *, is_away: bool) -> Item | None:
         queue = self._queues[category]
         while queue:
@@ -265,7 +285,8 @@ class Backlog:
         rank = Rank(planned, record.time_stamp)
         key = record.digest[:KEY_BYTES]
         priority = priority_in(record.attributes)
-        return Item(record.time_stamp, key, record, category, series, rank, priority, is_alarm)
+        news = news_in(record, is_alarm=is_alarm) if notice else None
+        return Item(record.time_stamp, key, record, category, series, rank, priority, is_alarm, news)
 
     def _priority_for_filter(self, record: Record, name: str) -> int:
         """Return the priority that `min_priority` is compared with.
@@ -282,23 +303,6 @@ class Backlog:
         if name.startswith(notices.PREFIX):
             return max(priority, MACHINE_DOWN_PRIORITY)
         return HIGHEST_PRIORITY  # the alarm's priority is unknown
-
-    def _add_correction(self, tombstone: Record, now: Now) -> None:
-        """Add "NAME reports again" if the tombstone withdraws an alarm that was sent."""
-        sent = self._sent_alarms.get(tombstone.id)
-        if sent is None:
-            return
-        item = Item(
-            tombstone.time_stamp,
-            sha256(f"correction {sent.planned} {sent.name}".encode()).digest()[:KEY_BYTES],
-            tombstone,
-            self._categories.category_of(sent.name),
-            Series(sent.name, is_notice=True),
-            Rank(sent.planned + 1, 0),
-            DEFAULT_PRIORITY,
-            is_correction=True,
-        )
-        self._add(item, now, is_late=True)  # a recovery may follow, and make it needless
 
     def _add(self, item: Item, now: Now, *, is_late: bool) -> None:
         if item.key in self._receipts_ms:
@@ -319,26 +323,25 @@ class Backlog:
     def _note_sent(self, item: Item, now: Now) -> None:
         if is_from_the_future(item.time_stamp, now.wall_ms):
             return  # It would outdate all that is posted until then.
-        if item.series is not None and not self._is_outdated(item):
+        if item.series is not None and not item.is_correction and not self._is_outdated(item):
             self._newest_sent[item.series] = _NewestSent(item.time_stamp, item.rank)
 
     def _keep_or_drop(self, item: Item, wall_ms: int) -> bool:
         """Return True if the item still waits. Drop it if it is expired, retracted or outdated."""
-        if item.record.ends_at(self._ttl_ms) <= wall_ms:
-            self.expired += 1
-        elif self._is_still_true(item, wall_ms) and not self._is_outdated(item):
+        if item.is_correction:
             return True
+        if not self._is_outdated(item):
+            if item.record.ends_at(self._ttl_ms) <= wall_ms:
+                self.expired += 1
+            elif self._store.has(item.record.digest):
+                return True
         del self._items[item.key]
         return False
-
-    def _is_still_true(self, item: Item, wall_ms: int) -> bool:
-        """Return whether a record is not retracted, or whether the check of a correction has reported."""
-        if not item.is_correction:
-            return self._store.has(item.record.digest)
-        # A client may have retracted a true alarm, or the whole check.
-        status = self._checks.status(item.name, wall_ms)
-        return status is not None and status.last_alert is None and status.report.planned >= item.rank.planned
 
     def _is_outdated(self, item: Item) -> bool:
         newest = self._newest_sent.get(item.series) if item.series else None
         return newest is not None and item.rank < newest.rank
+
+
+def _keys_in(receipt: Delivered) -> Iterator[bytes]:
+    return (receipt.keys[start : start + KEY_BYTES] for start in range(0, len(receipt.keys), KEY_BYTES))

@@ -1,17 +1,19 @@
 """What the stages of forwarding know of their node and of the cluster."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from cluster.engine.contacts import Contacts
+from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.machines import Machines
+from cluster.registry.table import RegistryTable
 from node.admission import Admission
 from node.checks.checks import Checks
 from storage import Store
 
 
 class NodeContext(NamedTuple):
-    """The parts of this node that forwarding uses. `node_id` is in hex."""
+    """The parts of this node that forwarding uses. `node_id` is in hex, and `write` writes to `table`."""
 
     node_id: str
     name: str
@@ -20,6 +22,9 @@ class NodeContext(NamedTuple):
     admission: Admission
     checks: Checks
     ttl_ms: int
+    table: RegistryTable
+    write: Callable[[Sequence[RegistryEntry]], None]
+    machines: Machines
 
 
 class ClusterState(NamedTuple):
@@ -44,5 +49,10 @@ def is_away(machines: Machines) -> bool:
     """
     if machines.own is not None and machines.own.down_after_ms:
         return False
+    return reaches_no_watched(machines)
+
+
+def reaches_no_watched(machines: Machines) -> bool:
+    """Return whether this node knows other watched members, and reaches none of them."""
     watched = [machine for machine in machines.others() if machine.value.down_after_ms]
     return bool(watched) and not any(machine.is_present for machine in watched)

@@ -3,18 +3,21 @@
 A driver calls `tick` when `wait_s` has passed or something has changed, and carries out the jobs.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final
 
 from cluster.engine.contacts import Contacts
 from cluster.protocol.engine_io import Now, Probe
-from cluster.registry.table import RegistryTable, read_value
+from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.table import read_value
 from node.notify.context import ClusterState, NodeContext
 from node.notify.jobs import Job
 from node.notify.reasons import Reason
 from node.notify.rule import DEFAULT_PREFIX, RULE, Rule
 from node.notify.sender import RuleSender
+from node.notify.told import TOLD, forget_removed_rules
+from node.notify.troubles import Troubles
 from node.plans import firing
 from validator import FUTURE_MS_MAX, Record
 from validator.series import NOTIFY_PREFIX
@@ -35,17 +38,21 @@ class Forwarder:
 
     Args:
         url_error: says why this node cannot send to a URL, or returns "".
+        expired: the last records that expired while this node was off.
 
     Attributes:
         senders: by the key of the rule.
         is_stopping: set it to have no further jobs.
     """
 
-    def __init__(self, table: RegistryTable, context: NodeContext, url_error: Callable[[str], str]) -> None:
+    def __init__(
+        self, context: NodeContext, url_error: Callable[[str], str], expired: Sequence[Record] = ()
+    ) -> None:
         self.senders: dict[str, RuleSender] = {}
         self.is_stopping = False
         self.context = context
-        self._table = table
+        self.troubles = Troubles(context)
+        self._expired = expired
         self._url_error = url_error
         self._prefixes: tuple[str, ...] = ()
         self._last_ms = 0  # the wall time of the last tick
@@ -60,7 +67,7 @@ class Forwarder:
 
         A node without a cluster key follows no rule, because anybody could have written it.
         """
-        entries = self._table.of_kind(RULE) if has_key else {}
+        entries = self.context.table.of_kind(RULE) if has_key else {}
         senders: dict[str, RuleSender] = {}
         for key, entry in entries.items():
             if key in self.senders:
@@ -68,10 +75,22 @@ class Forwarder:
             elif key.isalnum() and len(key) <= _KEY_CHARS_MAX:
                 rule = read_value(entry, Rule)
                 if rule is not None:
-                    senders[key] = RuleSender(key, rule, self.context, self._url_error(rule.url))
+                    senders[key] = RuleSender(
+                        key, rule, self.context, self.troubles, self._url_error(rule.url)
+                    )
         self.senders = senders
+        if not senders:
+            self._expired = ()
         prefixes = {prefix for sender in senders.values() for prefix in sender.rule.prefixes}
         self._prefixes = (NOTIFY_PREFIX, DEFAULT_PREFIX, *prefixes)
+
+    def note_entries(self, entries: Sequence[RegistryEntry]) -> None:
+        """Pass on the changes of what each rule has told."""
+        for entry in entries:
+            kind, _, rest = entry.key.partition("/")
+            key, _, name = rest.partition("/")
+            if kind == TOLD and key in self.senders:
+                self.senders[key].open_alerts.note_entry(name)
 
     def is_news(self, record: Record) -> bool:
         """Return whether a record is worth a tick. The others are read at the next one."""
@@ -80,12 +99,16 @@ class Forwarder:
     def tick(self, cluster: ClusterState, now: Now) -> tuple[list[tuple[RuleSender, Job]], Probe | None]:
         """Return the requests to make, and what to ask the peers."""
         self._follow_clock(now)
+        expired, self._expired = self._expired, ()
         for sender in self.senders.values():
+            sender.read_expired(expired, now)
             sender.read(now)
             if self.is_stopping:
                 sender.reason = Reason.STOPPING
         if self.is_stopping or not self.senders:
             return [], None
+        if cluster.is_ready and self.troubles.scan(now):
+            forget_removed_rules(self.context)
         may_beat = self._may_beat(now)
         jobs = []
         for sender in self.senders.values():
@@ -97,6 +120,8 @@ class Forwarder:
         """Return the time until the next `tick`, unless something changes first."""
         if any(sender.is_behind for sender in self.senders.values()):
             return 0.0
+        if self.senders and self.troubles.is_scanning:
+            return POLL_S
         waits = [min(max(sender.wait_s(now), POLL_S), WAIT_S_MAX) for sender in self.senders.values()]
         return min(waits, default=inf)
 
@@ -111,7 +136,9 @@ class Forwarder:
                 continue
             self._outdated.remove(key)
             if sender is not None:
-                self.senders[key] = RuleSender(key, sender.rule, self.context, sender.cannot_send)
+                self.senders[key] = RuleSender(
+                    key, sender.rule, self.context, self.troubles, sender.cannot_send
+                )
                 self.senders[key].backlog.expired = sender.backlog.expired
 
     def _may_beat(self, now: Now) -> bool:

@@ -1,6 +1,6 @@
 """What goes into one request: a record, a summary of many, a heartbeat or a test."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from heapq import nsmallest
 from typing import Final, NamedTuple
 
@@ -18,6 +18,8 @@ CONNECT_S: Final = 2.5
 PATIENT_CONNECT_S: Final = 15.0
 
 _SUMMARY_LINES_MAX: Final = 100
+
+MessageOf = Callable[[Item, Now], Message]
 
 
 class Job(NamedTuple):
@@ -37,30 +39,44 @@ class Job(NamedTuple):
 
 
 def for_person(
-    backlog: Backlog, head: Item, allowed: int, connect_s: float, now: Now, *, is_away: bool
+    backlog: Backlog,
+    head: Item,
+    message_of: MessageOf,
+    allowed: int,
+    connect_s: float,
+    now: Now,
+    *,
+    is_away: bool,
 ) -> Job:
     """Return the job for `head`, or a summary of its category if more wait than the `allowed` requests."""
     items = list(backlog.all_of(head.category, now, is_away=is_away))
     if not backlog.is_deprioritized(head):
         items = [item for item in items if not backlog.is_deprioritized(item)]
     if len(items) <= allowed:
-        return Job(backlog.message_of(head), connect_s, (head,), head.category)
+        return Job(message_of(head, now), connect_s, (head,), head.category)
     named = nsmallest(_SUMMARY_LINES_MAX, items, key=lambda item: (-item.priority, item.time_stamp))
-    message = summary(f"summary-{head.key.hex()}", [backlog.message_of(item) for item in named], len(items))
+    message = summary(f"summary-{head.key.hex()}", [message_of(item, now) for item in named], len(items))
     return Job(message, connect_s, items, head.category)
 
 
-def for_webhook(backlog: Backlog, heads: Sequence[Item], connect_s: float) -> Job:
+def for_webhook(
+    backlog: Backlog, heads: Sequence[Item], message_of: MessageOf, connect_s: float, now: Now
+) -> Job:
     """Return the job for the next record. A webhook gets each one, but notices overtake a flood of others."""
     item = heads[0]
     if backlog.queue_length(OTHERS) > BURST:
         item = min(heads, key=lambda head: (backlog.is_deprioritized(head), head.category == OTHERS))
-    return Job(backlog.message_of(item), connect_s, (item,))
+    return Job(message_of(item, now), connect_s, (item,))
 
 
 def for_heartbeat(context: NodeContext, last_success_ms: int, connect_s: float) -> Job:
     """Return the job for the next heartbeat. Every node gives it the same id."""
     return Job(_heartbeat(context, str(last_success_ms)), connect_s)
+
+
+def for_probe() -> Job:
+    """Return the job that only connects, to learn whether there is a way out."""
+    return Job(Message("probe", "", "probe", is_probe=True), PATIENT_CONNECT_S)
 
 
 def for_test(context: NodeContext, rule: Rule, id: str) -> Job:
@@ -83,6 +99,21 @@ def receipts_for(job: Job, node_id: str, bucket: LeakyBucket) -> Iterator[tuple[
         keys = b"".join(item.key for item in items)
         alarms = tuple((item.record.id, item.name, item.rank.planned) for item in items if item.is_alarm)
         receipt = Delivered(
-            node_id, bucket.at, keys, alarms[:RECEIPT_ALARMS_MAX], bucket.category, bucket.level, job.test
+            node_id,
+            bucket.at,
+            keys,
+            alarms[:RECEIPT_ALARMS_MAX],
+            bucket.category,
+            bucket.level,
+            job.test,
+            is_remembered=True,
         )
         yield receipt, max((item.time_stamp for item in items), default=0)
+
+
+def receipts_without_request(items: Sequence[Item], node_id: str) -> Iterator[tuple[Delivered, int]]:
+    """Like `receipts_for`, for items that no node is to send. With the time 0, they are no success."""
+    for start in range(0, len(items), RECEIPT_KEYS_MAX):
+        some = items[start : start + RECEIPT_KEYS_MAX]
+        receipt = Delivered(node_id, 0, b"".join(item.key for item in some), is_remembered=True)
+        yield receipt, max(item.time_stamp for item in some)

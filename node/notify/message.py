@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.inputs.output import CUT, shorten_failure
 from node.inputs.priority import priority_level
@@ -68,6 +69,18 @@ def message_of(record: Record) -> Message:
         name_of(record),
         record,
     )
+
+
+def with_note(message: Message, note: str) -> Message:
+    """Return the message with a note, if any, in its first line, where no later cut removes it."""
+    if not note:
+        return message
+    first_line, line_break, rest = message.text.partition("\n")
+    if len(first_line) > _LINE_CHARS_MAX:
+        text = f"({note}) {message.text}"
+    else:
+        text = f"{first_line} ({note}){line_break}{rest}"
+    return replace(message, text=_shorten(text, TEXT_CHARS_MAX, message.tags))
 
 
 def name_only(message: Message) -> Message:

@@ -64,9 +64,11 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
 
     Attributes:
         keys: the beginnings of the digests that were sent, joined.
-        alarms: the id, the name and `planned` of each alarm among them, in case it proves false.
+        alarms: the id, the name and `planned` of each alarm among them, in case it proves false. Only
+            a sender of 37ad6a8f needs that.
         category, level: the `LeakyBucket` after this request; empty if no rate limit counts it.
         test: the id of the `TestRequest` that this success answers.
+        is_remembered: its node has written the entries of `told`. Earlier releases do not.
     """
 
     node: str
@@ -76,6 +78,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
     category: str = field(default="", name="lane")
     level: float = field(default=0.0, name="heat")
     test: str = ""
+    is_remembered: bool = field(default=False, name="told")
 
 
 class TestRequest(Struct, frozen=True, tag="ask"):
@@ -110,13 +113,18 @@ class NotificationLog:
 
     def read(self, record: Record, now: Now) -> None:
         """Apply a hidden record if it is a valid entry of this log."""
+        entry = self.entry_in(record)
+        if entry is not None:
+            self._apply(entry, record.time_stamp, now)
+
+    def entry_in(self, record: Record) -> Entry | None:
         if not record.id.startswith(self._prefix):
-            return
+            return None
         try:
             entry: Entry = _DECODER.decode(record.raw)
         except (ValueError, RecursionError):
-            return
-        self._apply(entry, record.time_stamp, now)
+            return None
+        return entry
 
     def first_ms(self, store: Store, wall_ms: int) -> int:
         """Return the time stamp of the first entry that is not from the future, or else the present time."""

@@ -3,6 +3,7 @@
 To learn why a message is not being sent, read `RuleSender._decide`.
 """
 
+from collections.abc import Iterable
 from math import inf
 from typing import Final, Literal, NamedTuple
 
@@ -18,11 +19,14 @@ from node.notify.delivery_tests import DeliveryTests
 from node.notify.election import Election
 from node.notify.jobs import Job
 from node.notify.notification_log import Delivered, Entry, NotificationLog, TestRequest, Ticket
+from node.notify.open_alerts import OpenAlerts
 from node.notify.rate_limit import LeakyBucket, RateLimit
 from node.notify.reasons import Reason
+from node.notify.relinking import Relinking
 from node.notify.retry import RetryState
 from node.notify.rule import Rule
 from node.notify.settling import Settling
+from node.notify.troubles import Troubles
 from node.plans import firing
 from storage import candidates_of
 from validator import FUTURE_MS_MAX, Record
@@ -49,6 +53,7 @@ class SenderStatus(NamedTuple):
     last_error: str
     last_error_at: int | None
     reason: Reason
+    expired: int
 
 
 class RuleSender:
@@ -61,16 +66,20 @@ class RuleSender:
         is_behind: `read` has not reached the end of the store.
     """
 
-    def __init__(self, key: str, rule: Rule, context: NodeContext, cannot_send: str) -> None:
+    def __init__(
+        self, key: str, rule: Rule, context: NodeContext, troubles: Troubles, cannot_send: str
+    ) -> None:
         self.rule = rule
         self.cannot_send = cannot_send
         self.reason = Reason.CATCHING_UP
         self.is_busy = False
         self.is_behind = True
         self.backlog = Backlog(rule, context.store, context.checks, context.ttl_ms)
+        self.open_alerts = OpenAlerts(key, rule, context, troubles, self.backlog)
         self._election = Election(context)
         self._rate_limit = RateLimit()
         self._retry = RetryState()
+        self._relinking = Relinking(context.machines)
         self._settling = Settling()
         self._tests = DeliveryTests(context.node_id)
         self._log = NotificationLog(key, rule.created, context.admission, self._apply)
@@ -87,11 +96,13 @@ class RuleSender:
         `may_beat` is False while heartbeats are to stop, because another rule has long failed.
         """
         self._log.flush(now)
-        if now.s >= self._pruned_s + PRUNE_S:
+        is_caught_up = cluster.is_ready and firing.is_awake(cluster.contacts, now) and not self.is_behind
+        if is_caught_up and now.s >= self._pruned_s + PRUNE_S:
             self._pruned_s = now.s
             self.backlog.prune(now.wall_ms)
             self._election.prune(now.wall_ms)
-        is_caught_up = cluster.is_ready and firing.is_awake(cluster.contacts, now) and not self.is_behind
+        if is_caught_up and not self.rule.every_ms:
+            self.open_alerts.compare(now, is_away=cluster.is_away)
         self._stand_in_line(cluster, now, is_caught_up=is_caught_up)
         decision = self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
         if isinstance(decision, Reason):
@@ -99,6 +110,7 @@ class RuleSender:
             return None
         self.reason = Reason.SENDING
         self.is_busy = True
+        self.open_alerts.begin(decision.items, now)
         return decision
 
     def _decide(self, cluster: ClusterState, now: Now, *, is_caught_up: bool, may_beat: bool) -> Job | Reason:
@@ -137,8 +149,14 @@ class RuleSender:
             return Reason.BACKING_OFF
         if self._settling.waits_for_comparison(cluster.contacts, now):
             return Reason.COMPARING
+        if self._relinking.needs_probe(self.backlog, now):
+            return jobs.for_probe()
+        if self._relinking.waits_for_links(self.backlog, now):
+            return Reason.RELINKING
 
         # What?
+        if self._drop_untrue(now):
+            return self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
         return self._job_for(due, cluster, now)
 
     def _why_nothing_is_due(
@@ -162,6 +180,13 @@ class RuleSender:
             return Reason.RETRY_AFTER
         return None
 
+    def _drop_untrue(self, now: Now) -> bool:
+        """Remove from the backlog what the state has overtaken. Return whether there was any."""
+        disproved = self.open_alerts.disproved(now)
+        for receipt, newest_ms in jobs.receipts_without_request(disproved, self._context.node_id):
+            self._log.append(receipt, now, outlives_ms=newest_ms)
+        return self.open_alerts.drop_needless_corrections(now) or bool(disproved)
+
     def _is_within_rate_limit(self, item: Item, now: Now) -> bool:
         return self.rule.is_webhook or self._rate_limit.allowed(item.category, now.wall_ms) > 0
 
@@ -173,10 +198,13 @@ class RuleSender:
         connect_s = jobs.CONNECT_S if may_give_way else jobs.PATIENT_CONNECT_S
         if self.rule.every_ms:
             return jobs.for_heartbeat(self._context, self._retry.last_success_ms, connect_s)
+        message_of = self.open_alerts.message_of
         if self.rule.is_webhook:
-            return jobs.for_webhook(self.backlog, due, connect_s)
+            return jobs.for_webhook(self.backlog, due, message_of, connect_s, now)
         allowed = self._rate_limit.allowed(due[0].category, now.wall_ms)
-        return jobs.for_person(self.backlog, due[0], allowed, connect_s, now, is_away=cluster.is_away)
+        return jobs.for_person(
+            self.backlog, due[0], message_of, allowed, connect_s, now, is_away=cluster.is_away
+        )
 
     def wait_s(self, now: Now) -> float:
         """Return how long no `tick` is needed unless a record arrives. 0 asks the caller to poll."""
@@ -192,12 +220,14 @@ class RuleSender:
     def done(self, job: Job, failure: Failure | None, now: Now) -> None:
         """Record the result of a job: receipts after a success, and a new ticket after a failure."""
         self.is_busy = False
-        if failure is None:
-            self._record_success(job, now)
-        else:
+        self._relinking.note_result(failure, now, is_probe=job.message.is_probe)
+        if failure is not None:
             self._record_failure(job, failure, now)
+        elif not job.message.is_probe:
+            self._record_success(job, now)
 
     def _record_success(self, job: Job, now: Now) -> None:
+        self.open_alerts.succeed(job.items, now)
         self._retry.reset_backoff()
         at = self._retry.success_time_ms(now)
         bucket = self._rate_limit.after_request(job.category, at) if job.category else LeakyBucket("", at)
@@ -208,6 +238,7 @@ class RuleSender:
             self._renew_ticket(own, now)
 
     def _record_failure(self, job: Job, failure: Failure, now: Now) -> None:
+        self.open_alerts.fail(failure, now)
         election, retry = self._election, self._retry
         ticket = replace(election.new_ticket(now), test=job.test)
         ticket = retry.with_failure(ticket, failure, self.failing_since(), now)
@@ -268,6 +299,16 @@ class RuleSender:
         if not self.is_behind:
             self._seq = store.statistics().seq
 
+    def read_expired(self, records: Iterable[Record], now: Now) -> None:
+        """Take in the records that expired while this node was off, to count those that were never sent."""
+        for record in records:
+            if is_reserved(record):
+                receipt = self._log.entry_in(record)
+                if isinstance(receipt, Delivered):
+                    self.backlog.apply_receipt(receipt, record.time_stamp, now)
+            elif record.time_stamp >= self.rule.created:
+                self.backlog.apply_record(record, now)
+
     def _start_ms(self, now: Now) -> int:
         """Return from when the rule takes records.
 
@@ -302,7 +343,10 @@ class RuleSender:
                 self.backlog.apply_refusals(entry.item, entry.item_refusals)
                 self._tests.apply_result(entry.test, entry.node, entry.error)
             case Delivered():
+                self.open_alerts.apply_receipt(entry, time_stamp)
                 self.backlog.apply_receipt(entry, time_stamp, now)
+                if entry.node != self._context.node_id:
+                    self._relinking.reset()
                 self._election.apply_receipt(entry)
                 self._rate_limit.apply_receipt(entry)
                 self._retry.apply_receipt(entry)
@@ -346,6 +390,7 @@ class RuleSender:
             last_error=error,
             last_error_at=failure.failed_at if failure else None,
             reason=self.reason,
+            expired=self.backlog.expired,
         )
 
     def request_test(self, now: Now) -> str:

@@ -195,6 +195,8 @@ class Planner:
                 plan, failure, before, wall_ms
             )
             warning = warning or (_HELD if is_held else _PAUSED)
+        else:
+            self._checks.held_failures.release(plan.name, wall_ms)
         self._checks.warn(stored.record, warning)
         if notice is None:
             return Scheduled(plan, (stored.record,))
@@ -263,7 +265,7 @@ class Planner:
             return []
         if status.fault and self._index.get(name) is not None:
             self.scheduler.tracker.forget(name)  # No cancel could outrank a plan from the future.
-        self._checks.held_failures.erase_text(name, wall_ms)
+        self._checks.held_failures.release(name, wall_ms)
         return self._checks.end(name, wall_ms)
 
     def cancel(self, name: str) -> Submission | None:

@@ -43,7 +43,8 @@ class RuleView(msgspec.Struct, frozen=True):
     """A destination. `url` has at most the scheme and the host. `state` is `up` or `failing`. `sender` is the
     first of the `nodes` in line, and `waiting` counts the records that are not sent yet. `reason` says why
     the node that answers starts no request now, such as `idle`, `not-sender` or `rate-limited`, and
-    `reason_text` says it in words."""
+    `reason_text` says it in words. `expired` counts the records that have expired unsent, as far as that
+    node has seen since its start."""
 
     name: str
     url: str
@@ -59,6 +60,7 @@ class RuleView(msgspec.Struct, frozen=True):
     last_error_at: int | None
     reason: str = ""
     reason_text: str = ""
+    expired: int = 0
 
 
 class RulesView(msgspec.Struct, frozen=True):
@@ -71,7 +73,8 @@ class RulesView(msgspec.Struct, frozen=True):
 class AddedRuleView(msgspec.Struct, frozen=True):
     """The destination that was added. `new` is false if it existed already. `unconfirmed` names the nodes
     that have not confirmed it, and `unable` those whose release knows no destinations. `away` names those
-    of `unconfirmed` that are away and not watched."""
+    of `unconfirmed` that are away and not watched. `in_trouble` counts the checks and machines that it
+    takes, and that are late, failed or down already. It is not told of those."""
 
     rule: RuleView
     new: bool
@@ -80,6 +83,7 @@ class AddedRuleView(msgspec.Struct, frozen=True):
     unable: list[str]
     warnings: list[str]
     away: list[str] = []
+    in_trouble: int = 0
 
 
 class RemovedRuleView(msgspec.Struct, frozen=True):

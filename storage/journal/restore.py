@@ -5,7 +5,7 @@ a new journal, the old one is set aside, and peers supply the rest. They are the
 """
 
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from itertools import islice, pairwise
 from operator import lt
@@ -19,6 +19,10 @@ from storage.journal.places import ArrivalOrder
 from storage.memory.store import MemoryStore
 from validator import Record, key_bound
 from validator.series import PLAN_PREFIX
+
+# So much of the expired records is read at the start, each with an allowance for its other fields.
+LAST_EXPIRED_BYTES = 4 * 1024 * 1024
+_ROW_BYTES = 400
 
 # Rows between progress reports, about 0.1 s.
 READ_ROWS = 10_000
@@ -110,6 +114,8 @@ class Restorer:
         self._progress(0, total)
         with closing(file.records_under(PLAN_PREFIX, living_from)) as plans:
             self.report.expired_plans += plans
+        with closing(file.records(b"", living_from, newest_first=True)) as rows:
+            self.report.last_expired = _first_within(rows, LAST_EXPIRED_BYTES)[::-1]
         done = 0
         last = living_from
         order = ArrivalOrder()
@@ -197,6 +203,17 @@ class Restorer:
         self.replaced.clear()
         self.over.clear()
         self.left_out.clear()
+
+
+def _first_within(rows: Iterable[Record | None], room: int) -> list[Record]:
+    """Return the first undamaged records that fit into so many bytes."""
+    records: list[Record] = []
+    for record in filter(None, rows):
+        room -= len(record.raw) + _ROW_BYTES
+        if room < 0:
+            break
+        records.append(record)
+    return records
 
 
 def _is_plan(record: Record) -> bool:

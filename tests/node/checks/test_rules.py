@@ -69,8 +69,8 @@ def test_the_stamp_of_an_alert_and_the_time_of_the_next(remind_ms, last_alert, n
         (["ok"], None, DUE + DAY, None, DUE, False, False),
         (["failed"], None, 0, None, DUE - 1, True, True),
         (["failed", "ok"], None, 0, None, DUE - 1, False, False),
-        (["ok", "failed"], None, DUE + DAY, HeldFailure(REPORTED, False, False), DUE - 1, False, False),
-        (["ok", "failed"], None, DUE + DAY, HeldFailure(REPORTED, True, False), DUE - 1, True, True),
+        (["ok", "failed"], None, DUE + DAY, HeldFailure(REPORTED, False), DUE - 1, False, False),
+        (["ok", "failed"], None, DUE + DAY, HeldFailure(REPORTED, True), DUE - 1, True, True),
         (["failed", "failed"], None, DUE + DAY, None, DUE - 1, True, True),
     ],
 )

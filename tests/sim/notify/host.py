@@ -19,9 +19,18 @@ class NotifyHost(CheckHost):
         self._receiver, self._laptops = receiver, laptops
         super().__init__(*arguments)
         context = NodeContext(
-            self.node_id.hex(), self.address, "home", self.store, self.admission, self.checks, self.ttl_ms
+            self.node_id.hex(),
+            self.address,
+            "home",
+            self.store,
+            self.admission,
+            self.checks,
+            self.ttl_ms,
+            self.engine.registry_table,
+            self.write,
+            self.engine.machines,
         )
-        self.forwarder = Forwarder(self.engine.registry_table, context, lambda url: "")
+        self.forwarder = Forwarder(context, lambda url: "")
         self.bus.listen(self._on_news)
         self._follow()
 
@@ -39,6 +48,7 @@ class NotifyHost(CheckHost):
     def _changed(self, entries):
         super()._changed(entries)
         if self.forwarder is not None:
+            self.forwarder.note_entries(entries)
             self._follow()
 
     def _follow(self):

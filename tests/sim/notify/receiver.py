@@ -53,6 +53,9 @@ class Receiver:
             world.at(world.now_s + after_s, partial(host.do, partial(done, refusal)))
 
         def arrive():
+            if job.message.is_probe:
+                answer(way_s, None)
+                return
             self.tries[rule].append(world.now_s)
             refusal = self.refusals_of.get(host.machine, self.refusals.get(rule))
             if job.message.text in self.banned:

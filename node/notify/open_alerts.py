@@ -1,0 +1,256 @@
+"""Make a destination's last message about each check and machine agree with its state (docs/decisions/0025).
+
+Notices are records, and go out as they come. But a record can expire unsent, be withdrawn after it was sent,
+cross another in a split, or never be posted. So every node compares the truth (`troubles`) with what the
+destination last heard (`told`). Where they differ, it adds a *correction* to the backlog: a message that is
+no record, and goes to this destination alone.
+
+Invariants:
+
+1. No correction waits while a notice of its name does, or before the difference has lasted `GRACE_S`. So a
+   run without faults sends only records, and the end of trouble that is no longer watched.
+2. A correction is checked again just before its request.
+3. Only filters, a pause, a rule's age and a lack of room hold back trouble. Nothing holds back its end.
+"""
+
+from collections.abc import Iterable
+from hashlib import sha256
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.protocol.engine_io import Now
+from node.checks.messages import token_of
+from node.delivery.failure import Failure
+from node.inputs.duration import rough_duration_text
+from node.notify.backlog import LATE_MS, Backlog, Item
+from node.notify.context import NodeContext, reaches_no_watched
+from node.notify.message import Message, message_of, with_note
+from node.notify.notification_log import KEY_BYTES, Delivered
+from node.notify.rule import Rule
+from node.notify.told import ToldEntries
+from node.notify.troubles import News, State, Troubles, Truth, takes
+from validator import Record, write_label
+from validator.series import REMINDER_TAG, is_planned, member, tags_in
+from validator.stored_time import is_from_the_future
+
+# Entries overtake records, so a notice may be on its way for a while after the state has changed.
+GRACE_S: Final = 10.0
+
+# A message that is older says so. Clocks may differ by less.
+DELAYED_MS: Final = 120_000
+
+# Besides the statuses below 500, this one says that the service took nothing. A gateway's error does not.
+_UNAVAILABLE: Final = 503
+
+
+class OpenAlerts:
+    """Keeps the corrections in the backlog of one rule, and the entries of what was sent."""
+
+    def __init__(
+        self, key: str, rule: Rule, context: NodeContext, troubles: Troubles, backlog: Backlog
+    ) -> None:
+        self._rule = rule
+        self._context = context
+        self._troubles = troubles
+        self._backlog = backlog
+        self._told = ToldEntries(key, context)
+        self._scans = 0  # `Troubles.scans` at the last comparison
+        self._differs_since_s: dict[str, float] = {}
+        self._disproved = set[str]()  # the machines whose last "down" was left out
+        # What nodes of 37ad6a8f have sent, with its time, and the keys of the corrections that they may send.
+        self._inferred: list[tuple[News, int]] = []
+        self._earlier_corrections: dict[str, bytes] = {}
+
+    # --- comparing --------------------------------------------------------------------------------------
+
+    def compare(self, now: Now, *, is_away: bool) -> None:
+        """Add and remove corrections, once after each scan. Call this only when the node has caught up."""
+        if self._scans == self._troubles.scans:
+            return
+        self._scans = self._troubles.scans
+        self._note_earlier_releases(now)
+        self._told.doubt_overwritten(now.wall_ms)
+        differing: dict[str, Truth] = {}
+        if not is_away and not self._context.admission.clock_error(now.wall_ms):
+            differing = self._differences(now)
+        self._differs_since_s = {name: self._differs_since_s.get(name, now.s) for name in differing}
+        for name, item in list(self._backlog.corrections.items()):
+            if name not in differing or item.news != (name, differing[name].state):
+                self._backlog.discard(item)
+        for name, truth in differing.items():
+            if name not in self._backlog.corrections and now.s >= self._differs_since_s[name] + GRACE_S:
+                self._backlog.add_correction(self._correction(name, truth, now), now)
+
+    def note_entry(self, name: str) -> None:
+        self._told.note_change(name)
+
+    def _differences(self, now: Now) -> dict[str, Truth]:
+        """Return the truth for each name that needs a message, and for which none waits."""
+        truths = dict(self._troubles.found)
+        for name in self._told.names():
+            if name not in truths:
+                truths[name] = self._troubles.truth_of(name, now.wall_ms)
+        waiting = self._names_that_wait()
+        return {
+            name: truth
+            for name, truth in truths.items()
+            if name not in waiting and self._needs_message(name, truth, now)
+        }
+
+    def _needs_message(self, name: str, truth: Truth, now: Now) -> bool:
+        heard = self._told.heard(name)
+        if truth.is_pending or heard == truth.state:
+            return False
+        if truth.state == "up":
+            return True
+        if truth.is_paused or not takes(self._rule, name, truth):
+            return False
+        if heard != "up":
+            return True
+        # Without an entry, the same correction would be sent again and again.
+        return self._told.has_room(name) and not self._is_older_than_rule(truth, now)
+
+    def _is_older_than_rule(self, truth: Truth, now: Now) -> bool:
+        created = self._rule.created
+        return truth.posted_ms < created and not is_from_the_future(created, now.wall_ms)
+
+    def _names_that_wait(self) -> set[str]:
+        return {item.news.name for item in self._backlog if item.news and not item.is_correction}
+
+    def _correction(self, name: str, truth: Truth, now: Now) -> Record:
+        """Return the correction in the form of a record, which is never stored. All nodes give it one id."""
+        id, series = member(name, token_of(name, truth.state, truth.since_ms, self._told.version(name)))
+        attributes = {key: text for key, text in truth.attributes.items() if key != "ttl"}
+        return Record.of(id, truth.text, "", now.wall_ms, write_label(attributes | {"series": series}))
+
+    # --- sending ----------------------------------------------------------------------------------------
+
+    def drop_needless_corrections(self, now: Now) -> bool:
+        """Remove the corrections that are no longer right, and return whether there were any."""
+        count = len(self._backlog)
+        for name, item in list(self._backlog.corrections.items()):
+            truth = self._troubles.truth_of(name, now.wall_ms)
+            if item.news != (name, truth.state) or not self._needs_message(name, truth, now):
+                self._backlog.discard(item)
+        return len(self._backlog) < count
+
+    def disproved(self, now: Now) -> list[Item]:
+        """Return the notices not to send: that a machine is down which has run all along, and their ends.
+
+        Such a notice has waited on one side of a cut, and the links have returned before it could go.
+        """
+        if self._rule.is_webhook:
+            return []
+        notices = [(item, item.news) for item in self._backlog if item.news and not item.is_correction]
+        found: list[Item] = []
+        for item, (name, state) in notices:
+            is_old = now.wall_ms - item.time_stamp > LATE_MS
+            if state == "down" and is_old and self._troubles.has_run_since(name, item.time_stamp):
+                self._disproved.add(name)
+                found.append(item)
+        for item, (name, state) in notices:
+            if state == "up" and name in self._disproved and self._told.heard(name) == "up":
+                found.append(item)
+        self._disproved -= {item.name for item in found if item.news == (item.name, "up")}
+        return found
+
+    def message_of(self, item: Item, now: Now) -> Message:
+        """Return the message for an item. If it is late, it says so, and how long the trouble has lasted."""
+        message = message_of(item.record)
+        if item.is_correction:
+            return with_note(replace(message, record=None), self._correction_note(item, now))
+        if self._rule.is_webhook:
+            return message
+        return with_note(message, self._delay_note(item, now))
+
+    def _correction_note(self, item: Item, now: Now) -> str:
+        truth = self._troubles.truth_of(item.name, now.wall_ms)
+        if truth.state == "up":
+            return ""
+        note = f"delayed; {_lasted(truth, now)}"
+        own_name = self._context.name
+        is_in_doubt = truth.state != "failed" and reaches_no_watched(self._context.machines)
+        if is_in_doubt and own_name not in truth.text.split():  # The text may have that doubt already.
+            return f"{note}, or {own_name} is cut off"
+        return note
+
+    def _delay_note(self, item: Item, now: Now) -> str:
+        due_ms = item.time_stamp
+        truth = None
+        if item.news is not None and item.news.state != "up":
+            truth = self._troubles.truth_of(item.news.name, now.wall_ms)
+        is_reminder = REMINDER_TAG in tags_in(item.record.attributes)
+        is_current = truth is not None and item.news is not None and truth.state == item.news.state
+        if truth is not None and is_current and is_planned(item.record) and not is_reminder:
+            due_ms = min(due_ms, truth.since_ms)  # The time stamp of an old alarm was moved forward.
+        if now.wall_ms - due_ms <= DELAYED_MS:
+            return ""
+        note = f"delayed by {rough_duration_text(now.wall_ms - due_ms)}"
+        if truth is None or truth.is_gone or is_reminder:
+            return note
+        return f"{note}; {'now over' if truth.state == 'up' else _lasted(truth, now)}"
+
+    def begin(self, items: Iterable[Item], now: Now) -> None:
+        """Note that a request for these items is about to be made."""
+        states = self._states_in(items, now)
+        self._disproved -= states.keys()
+        self._told.begin(states)
+
+    def succeed(self, items: Iterable[Item], now: Now) -> None:
+        self._told.confirm(self._states_in(items, now), now.wall_ms)
+
+    def fail(self, failure: Failure, now: Now) -> None:
+        if failure.unconnected or 0 < failure.status < 500 or failure.status == _UNAVAILABLE:
+            self._told.undo()
+        else:
+            self._told.doubt(now.wall_ms)
+
+    def _states_in(self, items: Iterable[Item], now: Now) -> dict[str, State]:
+        """Return the last state that these items give each check and machine."""
+        states = dict(item.news for item in sorted(items, key=lambda item: item.rank) if item.news)
+        return {name: state for name, state in states.items() if self._is_tracked(name, now)}
+
+    def _is_tracked(self, name: str, now: Now) -> bool:
+        return self._told.heard(name) != "up" or self._troubles.was_watched(name, now.wall_ms)
+
+    # --- earlier releases -------------------------------------------------------------------------------
+
+    def apply_receipt(self, receipt: Delivered, time_stamp: int) -> None:
+        """Note what a sender that writes no entries has sent. The backlog must get the receipt later."""
+        if receipt.is_remembered:
+            return
+        sent = [News(name, "up") for name, key in self._earlier_corrections.items() if key in receipt.keys]
+        for _, name, planned in receipt.alarms:  # This node may have refused the record as a false alarm.
+            sent.append(News(name, "late"))
+            self._earlier_corrections[name] = _correction_key(name, planned)
+        items = sorted(self._backlog.items_in(receipt), key=lambda item: item.rank)
+        sent += [item.news for item in items if item.news]
+        self._inferred += [(News(name, state), time_stamp) for name, state in dict(sent).items()]
+
+    def _note_earlier_releases(self, now: Now) -> None:
+        inferred, self._inferred = self._inferred, []
+        for (name, state), time_ms in inferred:
+            if state == "up":
+                self._earlier_corrections.pop(name, None)
+            if self._is_tracked(name, now):
+                self._told.infer(name, state, time_ms)
+        if not self._told.has_begun:
+            waiting = self._names_that_wait()
+            self._told.assume(
+                {
+                    name: truth.state
+                    for name, truth in self._troubles.found.items()
+                    if name not in waiting and self._needs_message(name, truth, now)
+                }
+            )
+
+
+def _lasted(truth: Truth, now: Now) -> str:
+    word = "failing" if truth.state == "failed" else truth.state
+    return f"{word} for {rough_duration_text(now.wall_ms - truth.since_ms)}"
+
+
+def _correction_key(name: str, planned: int) -> bytes:
+    """Return the key by which a receipt of 37ad6a8f says that it has taken back this alarm."""
+    return sha256(f"correction {planned} {name}".encode()).digest()[:KEY_BYTES]

@@ -1,0 +1,51 @@
+"""After a time without a way out, wait for the links before sending an alarm.
+
+When the line of a house is cut, its nodes miss the machines outside, and their jobs. They cannot send that.
+When the line returns, a retry usually comes before the links do, which disprove it all. So a sender that
+could not connect first only probes. When that succeeds, it waits until no watched machine is missing, or
+until each has been dialled again.
+"""
+
+from math import inf
+from typing import Final
+
+from cluster.membership.candidates import BACKOFF_S_MAX
+from cluster.protocol.engine_io import Now
+from cluster.registry.machines import Machines
+from node.delivery.failure import Failure
+from node.notify.backlog import Backlog
+
+RELINK_S_MAX: Final = BACKOFF_S_MAX + 5.0
+
+# A failure to connect says nothing about the way out once it is older than any pause between retries.
+_UNCONNECTED_S_MAX: Final = 180.0
+
+
+class Relinking:
+    """Whether this node has lately lacked a way to the service of one rule."""
+
+    def __init__(self, machines: Machines) -> None:
+        self._machines = machines
+        self._unconnected_s = -inf  # when a request last got no connection, unless one has since
+        self._probed_s = -inf  # when a probe last got one
+
+    def note_result(self, failure: Failure | None, now: Now, *, is_probe: bool) -> None:
+        self._unconnected_s = now.s if failure is not None and failure.unconnected else -inf
+        if is_probe and failure is None:
+            self._probed_s = now.s
+
+    def reset(self) -> None:
+        """Forget the failure, because another node has sent."""
+        self._unconnected_s = -inf
+        self._probed_s = -inf
+
+    def needs_probe(self, backlog: Backlog, now: Now) -> bool:
+        return now.s < self._unconnected_s + _UNCONNECTED_S_MAX and self._links_may_disprove(backlog)
+
+    def waits_for_links(self, backlog: Backlog, now: Now) -> bool:
+        return now.s < self._probed_s + RELINK_S_MAX and self._links_may_disprove(backlog)
+
+    def _links_may_disprove(self, backlog: Backlog) -> bool:
+        if not any(item.news and item.news.state in ("late", "down") for item in backlog):
+            return False
+        return any(each.value.down_after_ms and not each.is_present for each in self._machines.others())

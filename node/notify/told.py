@@ -1,0 +1,170 @@
+"""What a destination last heard of each check and machine: the entries `told/RULEKEY/NAME`.
+
+    no entry              it has heard of no trouble, or of its end
+    late, failed, down    the service has accepted a message that says so
+    maybe                 a request is open, or its answer was lost, or two senders wrote at once
+
+`maybe` differs from every state, so the state is sent once more. An entry holds no text.
+
+In a split, both sides write, and the later clock wins. So only a request that may have arrived gets the
+clock's version. The `maybe` before a request, and its undoing, get the least version that replaces the entry.
+Otherwise a side that cannot reach the service would erase what the other side has told.
+"""
+
+from collections.abc import Mapping
+from typing import Final, Literal, NamedTuple
+
+from msgspec import Struct
+
+from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.shares import SHARES
+from cluster.registry.table import read_value
+from node.notify.context import NodeContext
+from node.notify.rule import RULE
+from node.notify.troubles import State
+from validator import FUTURE_MS_MAX
+from validator.stored_time import is_from_the_future
+
+TOLD: Final = "told"
+
+Heard = State | Literal["maybe"]
+
+# Two clocks that nodes tolerate can differ by this much.
+_SKEW_MS_MAX: Final = 2 * FUTURE_MS_MAX
+_LEAST: Final = 0
+_VALUE_BYTES_MAX: Final = len('{"state":"failed"}')
+# The room is checked again after so many entries.
+_BATCH: Final = 32
+
+
+class Told(Struct, frozen=True):
+    """The value of an entry. That with the empty name says only that the rule has such entries."""
+
+    state: Heard
+
+
+class _Written(NamedTuple):
+    state: Heard
+    version: int
+
+
+class ToldEntries:
+    """The entries of one rule."""
+
+    def __init__(self, key: str, context: NodeContext) -> None:
+        self._prefix = f"{key}/"
+        self._table = context.table
+        self._write = context.write
+        self._before: dict[str, Heard] = {}  # what the open request has replaced with `maybe`
+        self._own: dict[str, _Written] = {}  # what this node has sent, until another node's entry replaces it
+
+    def heard(self, name: str) -> Heard:
+        told = read_value(self._entry(name), Told)
+        return "up" if told is None else told.state
+
+    def version(self, name: str) -> int:
+        entry = self._entry(name)
+        return 0 if entry is None else entry.version
+
+    def names(self) -> list[str]:
+        """Return the names whose last message was trouble, or may have been."""
+        keys = (key for key in self._table.of_kind(TOLD) if key.startswith(self._prefix))
+        return [key.removeprefix(self._prefix) for key in keys if key != self._prefix]
+
+    def has_room(self, name: str) -> bool:
+        return self.heard(name) != "up" or self._table.fits(f"{TOLD}/{self._prefix}{name}", _VALUE_BYTES_MAX)
+
+    # --- around a request -------------------------------------------------------------------------------
+
+    def begin(self, states: Mapping[str, State]) -> None:
+        """Note that a request is about to say this, in case this node dies before the answer."""
+        heard = {name: self.heard(name) for name in states}
+        self._before = {name: state for name, state in heard.items() if state not in (states[name], "maybe")}
+        self._set(dict.fromkeys(self._before, "maybe"), _LEAST)
+
+    def undo(self) -> None:
+        """Take back `begin`, because nothing has arrived."""
+        self._set(
+            {name: state for name, state in self._before.items() if self.heard(name) == "maybe"}, _LEAST
+        )
+
+    def doubt(self, wall_ms: int) -> None:
+        """Confirm `begin`, because the request may have arrived."""
+        self._set(dict.fromkeys(self._before, "maybe"), wall_ms)
+
+    def confirm(self, states: Mapping[str, State], wall_ms: int) -> None:
+        """Note that the service has accepted the request."""
+        self._set(states, wall_ms)
+        for name, state in states.items():
+            self._own.pop(name, None)
+            self._own[name] = _Written(state, self.version(name))
+        for name in list(self._own)[: -SHARES[TOLD].entries]:
+            del self._own[name]
+
+    def note_change(self, name: str) -> None:
+        """Note a changed entry. A node that writes the version after this one's has heard of this one's."""
+        own = self._own.get(name)
+        if own is not None and self.version(name) == own.version + 1 and self.heard(name) == "maybe":
+            del self._own[name]
+
+    def doubt_overwritten(self, wall_ms: int) -> None:
+        """Write `maybe` where another node has said something else, and no clock can tell who was last."""
+        unsure: dict[str, Heard] = {}
+        for name, own in list(self._own.items()):
+            version = self.version(name)
+            heard = self.heard(name)
+            if heard == "maybe" or heard == own.state:
+                continue
+            del self._own[name]
+            if version <= own.version + _SKEW_MS_MAX or is_from_the_future(version, wall_ms):
+                unsure[name] = "maybe"
+        self._set(unsure, _LEAST)
+
+    # --- what was sent without entries ------------------------------------------------------------------
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether some node has called `assume` for this rule."""
+        return self._prefix in self._table.of_kind(TOLD)
+
+    def assume(self, states: Mapping[str, State]) -> None:
+        """Begin the entries with the trouble that an earlier release has presumably sent."""
+        self._write([self._table.edit(f"{TOLD}/{self._prefix}", Told("up"), _LEAST)])
+        self._set({name: state for name, state in states.items() if self._entry(name) is None}, _LEAST)
+
+    def infer(self, name: str, state: State, time_ms: int) -> None:
+        """Note what a node of an earlier release has sent at that time. All nodes write the same entry."""
+        if self.version(name) < time_ms:
+            self._set({name: state}, time_ms)
+
+    # --- the table --------------------------------------------------------------------------------------
+
+    def _entry(self, name: str) -> RegistryEntry | None:
+        return self._table.get(f"{TOLD}/{self._prefix}{name}")
+
+    def _set(self, states: Mapping[str, Heard], time_ms: int) -> None:
+        """Write these entries, as far as there is room."""
+        entries: list[RegistryEntry] = []
+        for name, state in states.items():
+            key = f"{TOLD}/{self._prefix}{name}"
+            if state == "up":
+                entries.append(self._table.tombstone(key, time_ms))
+            elif self.has_room(name):
+                entries.append(self._table.edit(key, Told(state), time_ms))
+            if len(entries) == _BATCH:
+                self._write(entries)
+                entries = []
+        if entries:
+            self._write(entries)
+
+
+def forget_removed_rules(context: NodeContext) -> None:
+    """Delete the entries of the rules that have a tombstone. All nodes write the same."""
+    table = context.table
+    tombstones: list[RegistryEntry] = []
+    for key in table.of_kind(TOLD):
+        rule = table.get(f"{RULE}/{key.partition('/')[0]}")
+        if rule is not None and not rule.value:
+            tombstones.append(table.tombstone(f"{TOLD}/{key}", _LEAST))
+    if tombstones:
+        context.write(tombstones)
