@@ -131,7 +131,7 @@ class Node(StoreReplica):
         self.tokens = self.cluster.tokens
         if data_dir is not None:
             self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
-            self.cluster.registry.use_disk(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
+            self.cluster.registry.use_log(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
         registry = self.cluster.registry
         index = PlanIndex()
         self.checks: Checks = Checks(registry.table, registry.write, index, store, admission, config.ttl_ms)

@@ -434,6 +434,23 @@ def disk_writes(against: Path | None, round_s: float, warm_up: float, **report: 
 
 
 @bench.command()
+@click.option("--checks", default=5_000, show_default=True, type=click.IntRange(10, 9_000))
+@click.option(
+    "--code",
+    type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
+    help="A checkout of another release, to measure in place of this one.",
+)
+@reported
+def definitions(checks: int, code: Path | None, **report: Any) -> None:
+    """Measure what a node writes to its disk while many checks are defined, and a tenth as many."""
+    from scripts.benches.disk_writes import measure_definitions  # imports the whole node
+
+    counts = (checks // 10, checks)
+    cases = [Case(f"{count:,} checks", partial(measure_definitions, count, code)) for count in counts]
+    run_cases("definitions", cases, compared=["written_mb"], **report)
+
+
+@bench.command()
 @reported
 def values(**report: Any) -> None:
     """Measure `get` of a value with 10 and with 10,000 older ones."""

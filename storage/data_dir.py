@@ -13,7 +13,9 @@ tokens.jsonl                             the table of named tokens
 tokens-unreadable.jsonl                  the last such file that could not be read
 tokens-other-key.jsonl                   the last such file that was saved under another cluster key
 registry.jsonl                           the registry
-registry-unreadable.jsonl                the last such file that could not be read
+registry-log.jsonl                       its changes since that file was written
+registry-unreadable.jsonl                the last damaged registry; likewise registry-log-unreadable.jsonl
+registry-loss.json                       what that damage has cost, until it is made up for or dismissed
 registry-other-key-1f2e3d4c.jsonl        one that was saved under another cluster key, until that key is back
 member.json                              the id under which the cluster remembers this machine
 signature.txt                            the validator that the records have passed
@@ -34,6 +36,8 @@ PEERS_NAME = "peers.json"
 SIGNATURE_NAME = "signature.txt"
 TOKENS_NAME = "tokens.jsonl"
 REGISTRY_NAME = "registry.jsonl"
+REGISTRY_LOG_NAME = "registry-log.jsonl"
+REGISTRY_LOSS_NAME = "registry-loss.json"
 MEMBER_NAME = "member.json"
 NODE_FILE_NAME = "name.txt"
 # Marks a file that is not yet renamed into place. Leftovers are removed at the next start.
@@ -89,8 +93,9 @@ class DataDir:
 
     def _check_writable(self) -> None:
         """Check that the directory can be written, remove partial files, and make the journal private."""
-        small = PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME, TOKENS_NAME, REGISTRY_NAME, MEMBER_NAME
-        for name in (JOURNAL_NAME, RESTORED_NAME, *small):
+        small = PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME, TOKENS_NAME, MEMBER_NAME
+        registry = REGISTRY_NAME, REGISTRY_LOG_NAME, REGISTRY_LOSS_NAME
+        for name in (JOURNAL_NAME, RESTORED_NAME, *small, *registry):
             remove_partial(partial_of(self.path / name))
         if not os.access(self.path, os.W_OK | os.X_OK):
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(self.path))

@@ -30,7 +30,7 @@ from node.schema.notify import (
     WarningsView,
     name_error,
 )
-from node.status.registry import room_warnings
+from node.status.registry import DAMAGE, room_warnings
 
 # A node may first have to finish another request. Each ends within 30 s.
 TEST_S_MAX: Final = 65.0
@@ -72,7 +72,9 @@ def make_blueprint(node: Node) -> Blueprint:
     async def list_warnings() -> Response:
         """List the reasons why an alert might reach nobody, each with its fix."""
         views = shown_to(current_grant(), rule_views(node))
-        found = WarningsView(warnings(node, views), room_warnings(node.cluster.registry.table))
+        registry = node.cluster.registry
+        damage = DAMAGE if registry.has_lost_entries else None
+        found = WarningsView(warnings(node, views), room_warnings(registry.table), damage)
         return json_response(found, _HEADERS)
 
     return routes

@@ -21,7 +21,7 @@ from node.node import Node
 from node.schema.notify import RuleView, WarningView
 from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, Status
 from node.status.links import link_warnings
-from node.status.registry import room_warnings
+from node.status.registry import DAMAGE, room_warnings
 from node.status.rows import bad_first, check_row, machine_row
 from node.status.summary import Condition, summarize
 from validator.series import FAILED_TAG, tags_in
@@ -74,6 +74,8 @@ class Board:
         starting: list[str] = []
         if facts.refusal:  # `/healthz` tells this to anybody
             found.append(WarningView(f"posts are refused: {facts.refusal}", "run dayfly doctor"))
+        if facts.condition.has_lost_entries:
+            found.append(DAMAGE)
         if grant.reads_everything:
             rules = shown_to(grant, facts.rules)
             found += facts.node_warnings
@@ -112,7 +114,9 @@ class Board:
         store = node.store_statistics()
         if is_store_full(store.records, store.records_max, store.bytes, store.bytes_max):
             refusal = refusal or "the store is full"
-        condition = Condition(node.name, node.ready, bool(refusal), is_cut_off)
+        condition = Condition(
+            node.name, node.ready, bool(refusal), is_cut_off, node.cluster.registry.has_lost_entries
+        )
         found = link_warnings(cluster, is_cut_off) + room_warnings(node.cluster.registry.table)
         return _Facts(condition, refusal, found, machines, rule_views(node))
 

@@ -1,10 +1,11 @@
-"""The route `/v1/status`."""
+"""The route `/v1/status`, and the dismissal of the damage that it reports."""
 
 from quart import Blueprint, Response
 
 from api.access.grant import Need, current_grant, needs
 from api.http.reply import not_modified
 from api.openapi.declare import JSON, NOT_MODIFIED, ResponseDoc, operation
+from api.publish import wait_for_registry
 from api.status.board import Board
 from node.node import Node
 from node.schema.status import Status
@@ -29,5 +30,23 @@ def make_blueprint(node: Node) -> Blueprint:
         body, tag = board.answer(current_grant())
         headers = {"content-type": JSON, "cache-control": "no-cache", "etag": f'"{tag}"'}
         return not_modified(headers) or Response(body, 200, headers)
+
+    @routes.delete("/v1/warnings/damage")
+    @needs(Need.READ_EVERYTHING, Need.FLAGS)
+    @operation(
+        ResponseDoc(204, "The node reports no damage."),
+        problems=("not-durable", "local-only"),
+        example="curl -X DELETE {node}/v1/warnings/damage",
+    )
+    async def dismiss_damage() -> Response:
+        """Accept that this node's saved registry has lost entries, so that its status can be fine again.
+
+        It needs the right to retract everything. `dayfly doctor --dismiss-damage` calls this route."""
+        grant = current_grant()
+        if not grant.may_retract(""):
+            raise grant.refusal("dismiss damage; that needs the right to retract everything")
+        node.cluster.registry.dismiss_loss()
+        await wait_for_registry(node)
+        return Response(b"", 204)
 
     return routes

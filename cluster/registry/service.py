@@ -1,17 +1,50 @@
-"""`node.cluster.registry`: write entries, and learn how far they have come."""
+"""`node.cluster.registry`: write entries, and learn how far they have come.
+
+Each change is appended to a log on the disk, unless it is lazy. The whole table is written, and the log
+emptied, at the start and the stop, every `FLUSH_S`, soon after a text is removed, and when the log is long.
+"""
 
 from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Protocol
+
+import trio
 
 from cluster.config import ClusterConfig
 from cluster.engine.engine import Engine
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import PROFILE_FEATURES_MAX, REGISTRY_FEATURE
 from cluster.protocol.table_messages import REGISTRY_ENTRIES_MAX, KeyVersion, RegistryEntry, RegistryPoll
+from cluster.registry.loss import Loss
 from cluster.registry.machines import Machines
 from cluster.registry.table import RegistryTable
 from cluster.status import PeerView
 from cluster.tables.confirmation import Confirmation
-from cluster.tables.service import TableService
+from cluster.tables.service import Disk, TableService
+
+# Lazy changes are saved this often. Until then the journal has the records that they follow from.
+FLUSH_S = 600.0
+# A removed text stays on the disk so long at most.
+ERASE_S = 30.0
+
+
+class RegistryDisk(Disk[RegistryEntry], Protocol):
+    """A disk with a log.
+
+    Attributes:
+        loss: what `read` has found missing. It outlasts restarts, until `write` is called while it is None.
+        has_log: the log has entries.
+    """
+
+    loss: Loss | None
+    has_log: bool
+
+    @property
+    def can_append(self) -> bool:
+        """False if the next change needs `write`."""
+
+    def append(self, entries: Sequence[RegistryEntry]) -> None:
+        """Save these changes. Raises OSError."""
 
 
 class Registry(TableService[RegistryEntry]):
@@ -32,6 +65,8 @@ class Registry(TableService[RegistryEntry]):
         self.table: RegistryTable = engine.registry_table
         self.machines: Machines = engine.machines
         self.listeners: list[Callable[[Sequence[RegistryEntry]], None]] = []
+        self._log: RegistryDisk | None = None
+        self._must_write_all = True
 
     @property
     def is_ready(self) -> bool:
@@ -61,3 +96,64 @@ class Registry(TableService[RegistryEntry]):
     def _changed(self, effect: io.TableChanged) -> None:
         for listener in self.listeners:
             listener(effect.entries)
+
+    # --- the disk ---------------------------------------------------------------------------------------
+
+    def use_log(self, disk: RegistryDisk) -> None:
+        """Like `use_disk`, but changes are appended."""
+        self._log = disk
+        self.use_disk(disk)
+
+    @property
+    def has_lost_entries(self) -> bool:
+        """Whether the saved registry was damaged, and neither a peer nor the user has dealt with that."""
+        if self._log is None or self._log.loss is None:
+            return False
+        exchange = self._exchange
+        if not exchange.has_peers_table:
+            return True
+        return not self._log.loss.is_made_up(self.table, has_news=exchange.has_news)
+
+    def dismiss_loss(self) -> None:
+        """Stop reporting the damage. `wait_until_saved` tells when that outlasts a restart."""
+        if self._log is not None and self._log.loss is not None:
+            self._log.loss = None
+            self.table.version += 1
+            self._write_all_soon()
+
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._write_all_in_time)
+            await super().run(task_status)
+
+    async def _write_all_in_time(self) -> None:
+        while True:
+            flush_s = trio.current_time() + FLUSH_S
+            while trio.current_time() < flush_s and not self.table.has_removed_texts:
+                await trio.sleep(ERASE_S)
+                if not self.has_lost_entries:
+                    self.dismiss_loss()
+            self.table.has_removed_texts = False
+            self._write_all_soon()
+
+    def _write_all_soon(self) -> None:
+        self._must_write_all = True
+        self._saver.changed.notify()
+
+    def _next_write(self) -> Callable[[], None] | None:
+        table = self.table
+        changes = list(table.unsaved.values())
+        table.unsaved.clear()
+        if self._log is None:
+            table.flush()
+            return super()._next_write()
+        if self._log.loss is not None and not self.has_lost_entries:
+            self.dismiss_loss()
+        if self._running and self._log.can_append and not self._must_write_all:
+            is_saved = table.version == self._polls.saved_version
+            return None if is_saved else partial(self._log.append, changes)
+        self._must_write_all = False
+        table.flush()
+        if self._log.has_log:
+            table.version += 1
+        return super()._next_write()

@@ -38,6 +38,9 @@ MERGED_BYTES_MAX = 2 * BYTES_MAX
 # The kind of the lazy entries: the newest report of each check (`node.checks`).
 REPORT = "report"
 
+# The values of these kinds hold what users have written, which must leave the disk when it is removed.
+_KINDS_WITH_TEXTS = ("check", "member", "output", "rule")
+
 _VERSION_MAX = 2**63 - 1
 
 _Value = TypeVar("_Value", bound=msgspec.Struct)
@@ -56,6 +59,8 @@ class RegistryTable(Table[RegistryEntry]):
 
     Attributes:
         is_ignoring: an entry of a peer has found no room, and nothing has been deleted since.
+        unsaved: by key, the changes that are not lazy. Whoever saves them empties it.
+        has_removed_texts: a text has been deleted or replaced. Whoever erases it from the disk resets this.
     """
 
     feature = REGISTRY_FEATURE
@@ -67,6 +72,8 @@ class RegistryTable(Table[RegistryEntry]):
         self._bytes = 0
         self._used = Counter[str]()  # by kind, the bytes that count against its share
         self.is_ignoring = False
+        self.unsaved: dict[str, RegistryEntry] = {}
+        self.has_removed_texts = False
         super().__init__(entries)
 
     def of_kind(self, kind: str) -> Mapping[str, RegistryEntry]:
@@ -176,6 +183,8 @@ class RegistryTable(Table[RegistryEntry]):
     def _insert(self, entry: RegistryEntry) -> None:
         super()._insert(entry)
         self._bytes += _size(entry)
+        if not self.is_lazy(entry):
+            self.unsaved[entry.key] = entry
         if entry.value:
             kind, _, name = entry.key.partition("/")
             self._kinds.setdefault(kind, {})[name] = entry
@@ -186,10 +195,13 @@ class RegistryTable(Table[RegistryEntry]):
     def _remove(self, entry: RegistryEntry) -> None:
         super()._remove(entry)
         self._bytes -= _size(entry)
+        self.unsaved.pop(entry.key, None)
         if entry.value:
             kind, _, name = entry.key.partition("/")
             self._kinds[kind].pop(name, None)  # the keys `a` and `a/` have one kind and name
             self._used[kind] -= _charge(entry)
+            if kind in _KINDS_WITH_TEXTS:
+                self.has_removed_texts = True
         elif self._tombstones.remove(entry):
             self._toggle_hash(entry)
 

@@ -23,6 +23,8 @@ class Exchange(Generic[E]):
 
     Attributes:
         awaited: the peers whose tables have not yet arrived, of those for which `link_up` was told to wait.
+        has_peers_table: the whole table of some peer has arrived since the start.
+        has_news: since the start, a peer has sent an entry that this node lacked, and that is not lazy.
     """
 
     def __init__(self, node_id: bytes, table: Table[E], interval_s: float) -> None:
@@ -31,6 +33,8 @@ class Exchange(Generic[E]):
         self._peers: dict[bytes, float] = {}  # when each may next be answered
         self.polls = Polls(node_id, self.table, self._peers.keys())
         self.awaited: set[bytes] = set()
+        self.has_peers_table = False
+        self.has_news = False
         self.deadline_s: float | None = None  # when the peers next get the hash; None without peers
 
     def restore(self, entries: Iterable[E]) -> None:
@@ -100,6 +104,7 @@ class Exchange(Generic[E]):
             return [io.CloseLink(peer, "protocol", f"the peer sent an invalid entry: {error}")]
         if not message.more:
             self.awaited.discard(peer)
+            self.has_peers_table = True
         return self._merge(entries, peer)
 
     def _merge(self, entries: Sequence[E], sender: bytes | None) -> list[Effect]:
@@ -118,6 +123,8 @@ class Exchange(Generic[E]):
         name = self.table.feature
         if all(map(self.table.is_lazy, changed)):
             return [io.TableChanged(name, changed, replaced)]
+        if sender is not None:
+            self.has_news = True
         pushes = [io.SendEntries(peer, name, wire) for peer in self._peers if peer != sender]
         return [
             io.TableChanged(name, changed, replaced),

@@ -35,8 +35,6 @@ RECHECK_S = 0.05
 SAVE_AGAIN_S = 5.0
 # A node that stops waits so long for its last write.
 LAST_SAVE_S = 2.0
-# Lazy changes are saved this often. Until then the journal has the records that they follow from.
-FLUSH_S = 600.0
 
 
 class Disk(Protocol[E]):
@@ -147,7 +145,7 @@ class TableService(ABC, Generic[E]):
         if self._disk is not None and self._table:
             self.keys_changed()
             with suppress(OSError):  # the saved table stays that of the old key, and is void under the new
-                self._write(self._disk, self._table.version, list(self._table), next_keys)
+                self._write(self._table.version, partial(self._disk.write, list(self._table), next_keys))
 
     def keys_changed(self) -> None:
         """Save the table again, since the disk notes the keys that it belongs to."""
@@ -161,7 +159,7 @@ class TableService(ABC, Generic[E]):
         task_status.started()
         try:
             await self._save()  # what was derived at the start, from rows that the journal now deletes
-            await self._saver.run(self._save, retry_s=SAVE_AGAIN_S, every_s=FLUSH_S)
+            await self._saver.run(self._save, retry_s=SAVE_AGAIN_S)
         finally:
             self._running = False
             with trio.move_on_after(LAST_SAVE_S) as scope:
@@ -178,17 +176,23 @@ class TableService(ABC, Generic[E]):
         return ""
 
     async def _save(self, *, report: bool = True) -> None:
-        self._table.flush()
-        version = self._table.version
-        if self._disk is None or version == self._polls.saved_version:
+        write = self._next_write()
+        if write is None:
             return
-        ok = await self._saver.write(partial(self._write, self._disk, version, list(self._table)))
+        version = self._table.version
+        ok = await self._saver.write(partial(self._write, version, write))
         if report:
             self._feed(io.TableSaved(self._table.feature, version, ok=ok))
             self._news.notify()
 
-    def _write(self, disk: Disk[E], version: int, entries: Sequence[E], keys: Sequence[str] = ()) -> None:
+    def _next_write(self) -> Callable[[], None] | None:
+        """Return what brings the disk up to date, or None if it is. It runs in a thread, on a copy."""
+        if self._disk is None or self._table.version == self._polls.saved_version:
+            return None
+        return partial(self._disk.write, list(self._table))
+
+    def _write(self, version: int, write: Callable[[], None]) -> None:
         with self._writing:  # an abandoned thread may still run, or even start after a later one
             if version > self._written:
-                disk.write(entries, keys)
+                write()
                 self._written = version

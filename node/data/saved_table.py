@@ -1,4 +1,4 @@
-"""A replicated table in the data directory.
+"""A replicated table in one file, which is taken whole or not at all.
 
 JSON lines: a header with the format's version and the SHA-256 of the rest, then one entry a line. Without
 the checksum, a flipped bit could widen a prefix, and a lost line revive a token. The header also has the
@@ -48,9 +48,6 @@ class SavedTable(ABC, Generic[E]):
     def _valid_under_any_key(self, entries: list[E]) -> list[E]:
         """Return what stays of a file that was saved under another cluster key."""
 
-    def _other_key_path(self, saved_keys: list[str]) -> Path:
-        return self.path.with_stem(f"{self.path.stem}-other-key")
-
     def read(self) -> list[E]:
         """A file that cannot be read counts as empty, and is set aside."""
         try:
@@ -69,7 +66,7 @@ class SavedTable(ABC, Generic[E]):
     def _under_new_keys(self, data: bytes, saved_keys: list[str], entries: list[E]) -> list[E]:
         """Return the entries that still hold, and save them for the node's keys."""
         if saved_keys and set(saved_keys).isdisjoint(self._keys()):
-            aside = self._other_key_path(saved_keys)
+            aside = self.path.with_stem(f"{self.path.stem}-other-key")
             _log.warning(self.of_other_key, path=str(self.path), set_aside=aside.name)
             entries = self._valid_under_any_key(entries)
             with suppress(OSError):

@@ -115,7 +115,9 @@ class WarningView(msgspec.Struct, frozen=True):
 
 
 class WarningsView(msgspec.Struct, frozen=True):
-    """The body of `/v1/warnings`. `notify` is about destinations, and `registry` about a full registry."""
+    """The body of `/v1/warnings`. `notify` is about destinations, and `registry` about a full registry.
+    `damage` is set while the node lacks entries that its saved registry has lost."""
 
     notify: list[WarningView]
     registry: list[WarningView] = []
+    damage: WarningView | None = None

@@ -1,8 +1,15 @@
 """The warnings about this node's registry."""
 
+from typing import Final
+
 from cluster.registry.shares import SHARES
 from cluster.registry.table import RegistryTable
 from node.schema.notify import WarningView
+
+DAMAGE: Final = WarningView(
+    "this node's saved registry was damaged, so checks, pauses or destinations may be missing",
+    "start another node of the cluster; or add what is missing, and run: dayfly doctor --dismiss-damage",
+)
 
 
 def room_warnings(table: RegistryTable) -> list[WarningView]:

@@ -15,12 +15,14 @@ class Condition(NamedTuple):
 
     Attributes:
         is_cut_off: it has lost all watched machines, or has never reached its cluster.
+        has_lost_entries: its saved registry was damaged, so rows may be missing.
     """
 
     name: str
     is_ready: bool = True
     refuses_posts: bool = False
     is_cut_off: bool = False
+    has_lost_entries: bool = False
 
 
 def summarize(
@@ -43,6 +45,8 @@ def summarize(
         wrong.append(f"{_named(starting, 'destination')} not sending yet")
     if node.refuses_posts:
         wrong.append(f"{node.name} refuses posts")
+    if node.has_lost_entries:
+        wrong.append(f"{node.name} has a damaged registry")
     if node.is_cut_off and len(down) != 1:  # of two machines, the other is the likelier cause
         wrong.append(f"{node.name} may be cut off")
     if wrong:

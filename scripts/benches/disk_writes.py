@@ -93,6 +93,19 @@ def started_rig(against: Path | None) -> Generator[Rig]:
         yield Rig(clusters, SavedRegistry(Path(folder, "report-0")).path)
 
 
+def measure_definitions(checks: int, code: Path | None, step: Step) -> Figures:
+    """Define checks one by one on a lone node, and count all that it writes, with its journal."""
+    with tempfile.TemporaryDirectory() as folder, cluster() as nodes:
+        nodes.code = code or ROOT
+        node = nodes.add("--data-dir", folder).wait_ready()
+        before = _written_bytes(node)
+        with contextlib.closing(Client(node.port)) as client:
+            for n in range(checks):
+                _put(client, f"/v1/series/jobs/{n}?in={EVERY_S}s&back=back", b"no report")
+                step("defining", n / checks)
+        return {"written_mb": (_written_bytes(node) - before) / 1e6}
+
+
 def _put(client: Client, path: str, text: bytes) -> None:
     client.send("PUT", path, text, "text/plain")
     status, body = client.receive()

@@ -19,6 +19,8 @@ def alarm_findings(client: Client) -> Iterator[Finding]:
         return
     yield from (Finding("notify", "warning", warning.found, warning.fix) for warning in warnings.notify)
     yield from (Finding("registry", "warning", warning.found, warning.fix) for warning in warnings.registry)
+    if warnings.damage is not None:
+        yield Finding("registry", "bad", warnings.damage.found, warnings.damage.fix)
 
 
 def _checks(client: Client) -> Iterator[Finding]:

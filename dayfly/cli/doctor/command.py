@@ -21,9 +21,15 @@ from node.settings.sources import SettingText, gather, read_setting
 @setting_options("http", "peer", "join", "cluster", "lan", "key-file")
 @node_options
 @click.option("--quiet", is_flag=True, help="Print nothing. Only the exit code tells the result.")
+@click.option("--dismiss-damage", is_flag=True, help="First accept that a damaged registry has lost entries.")
 @json_option
 def doctor(
-    flags: dict[str, Sequence[str]], file: Path | None, client: Client, quiet: bool, as_json: bool
+    flags: dict[str, Sequence[str]],
+    file: Path | None,
+    client: Client,
+    quiet: bool,
+    dismiss_damage: bool,
+    as_json: bool,
 ) -> None:
     """Find out what is wrong with a node, and how to fix it.
 
@@ -49,7 +55,7 @@ def doctor(
     given = {key for key, texts in gathered.items() if texts and texts[-1].source != "default"}
     from dayfly.cli.doctor.doctor import run_checks
 
-    sys.exit(run_checks(config, given, client, url, quiet=quiet, as_json=as_json))
+    sys.exit(run_checks(config, given, client, url, quiet=quiet, as_json=as_json, dismiss=dismiss_damage))
 
 
 @click.command()

@@ -41,11 +41,19 @@ PROBE_TIMEOUT_S = 2.0
 
 
 def run_checks(
-    config: Config, given: Collection[str], client: Client, url: str, *, quiet: bool, as_json: bool
+    config: Config,
+    given: Collection[str],
+    client: Client,
+    url: str,
+    *,
+    quiet: bool,
+    as_json: bool,
+    dismiss: bool = False,
 ) -> int:
     """Print the findings unless `quiet`, and return the exit code.
 
-    `given` names the settings that are not defaults. An empty `url` is derived from `config`.
+    `given` names the settings that are not defaults. An empty `url` is derived from `config`. With `dismiss`,
+    the node is first told to stop reporting a damaged registry.
     """
     address = client.addresses[0]
     guessed = isinstance(address, KnownAddress) and not address.named
@@ -53,6 +61,9 @@ def run_checks(
     node = (url or _url(config)) if by_settings else address.node
     client = Client(node, timeout_s=HTTP_TIMEOUT_S)
     client.addresses = [replace(address, node=node)]
+    if dismiss:
+        with client.ask("DELETE", "/v1/warnings/damage") as response:
+            response.read()
     with logging_to_stderr("text", "error"):  # no warnings: the findings report them
         facts = trio.run(_gather_facts, config, given, client, node)
     found = [*findings(facts), *(alarm_findings(client) if facts.responses.node else ())]

@@ -75,6 +75,7 @@ ROWS = (
     Row("any", "POST /v1/account/token"),
     *(Row("everything", f"GET {path}") for path in ("/metrics", "/v1/peers", "/v1/stats")),
     Row("retract everything", "DELETE /v1/peers/nobody", 404),
+    Row("retract everything", "DELETE /v1/warnings/damage", 204),
     # Reading one thing
     *(Row("read", f"GET {path}") for path in ("/v1/records/in/text", "/v1/series/in/value", "/in/value")),
     *(Row("read", f"GET {path}") for path in ("/v1/series/in/value?history=1", "/v1/plots/in/value")),

@@ -4,6 +4,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.loss import Loss
 from cluster.registry.machines import MemberValue
 from cluster.registry.table import read_value
 from node.data.saved_registry import SavedRegistry, read_member_id
@@ -61,11 +62,43 @@ def test_rules_are_private_and_outlast_a_rotation_but_not_the_first_key(tmp_path
         assert start(tmp_path, keys) == REGISTRY + [rule] * stays
 
 
-def test_damaged_files_count_as_missing_and_are_reported(folder):
-    damaged = (folder / "registry.jsonl").read_bytes()[:-9]
-    (folder / "registry.jsonl").write_bytes(damaged)
+def test_a_damaged_member_id_counts_as_missing_and_is_reported(folder):
     (folder / "member.json").write_bytes(b"\xff{")
     with capture_logs() as logs:
-        assert (start(folder, "one"), read_member_id(folder)) == ([], "")
-    assert [line["log_level"] for line in logs] == ["error", "error"]
+        assert read_member_id(folder) == ""
+    assert [line["log_level"] for line in logs] == ["error"]
+
+
+def test_a_cut_file_of_the_first_format_keeps_its_other_lines_at_the_lowest_version(folder):
+    """Its lines have no checksum, so they must not replace a peer's."""
+    damaged = (folder / "registry.jsonl").read_bytes()[:-9]
+    (folder / "registry.jsonl").write_bytes(damaged)
+    saved = SavedRegistry(folder, "one".split)
+    with capture_logs() as logs:
+        assert saved.read() == [RegistryEntry(entry.key, 0, entry.value) for entry in REGISTRY[:-1]]
+    assert saved.loss.has_unknown
+    assert [line["log_level"] for line in logs] == ["error"]
     assert (folder / "registry-unreadable.jsonl").read_bytes() == damaged
+
+
+def test_the_first_formats_with_a_log_open_whole(tmp_path):
+    for name in ("registry", "registry-log"):
+        (tmp_path / f"{name}.jsonl").write_bytes((DATA / f"{name}-with-crc-v1.jsonl").read_bytes())
+    saved = SavedRegistry(tmp_path, "one".split)
+    assert saved.read() == REGISTRY
+    assert saved.loss is None
+
+
+def test_the_first_format_of_a_loss_opens(folder):
+    (folder / "registry-loss.json").write_bytes((DATA / "registry-loss-v1.txt").read_bytes())
+    saved = SavedRegistry(folder, "one".split)
+    assert saved.read() == REGISTRY
+    assert saved.loss == Loss(frozenset({7}))
+
+
+def test_a_start_with_a_wrong_key_after_a_crash_loses_nothing_of_the_log(tmp_path):
+    saved = SavedRegistry(tmp_path, "one".split)
+    saved.write(REGISTRY[:2])
+    saved.append(REGISTRY[2:])
+    assert start(tmp_path, "two") == []
+    assert start(tmp_path, "one") == REGISTRY

@@ -1,0 +1,51 @@
+"""The manual's backup brings back a cluster of which all machines were lost.
+
+The test starts the node itself in place of `dayfly service install`.
+"""
+
+import json
+import shutil
+
+import pytest
+
+from tests.dayfly.cli.test_notify import receiver  # noqa: F401 - a fixture
+from tests.docs.pages import Machine, closed_cluster, examples
+from tests.processes import ROOT, wait_until
+
+
+@pytest.mark.heavy
+def test_the_routers_token_works_and_an_alarm_reaches_the_phone(receiver, tmp_path):  # noqa: F811
+    back_up, restore, add_others = (
+        example.code for example in examples((ROOT / "docs/deploy/README.md").read_text())
+    )
+    with closed_cluster(tmp_path, "nas", "pi") as (nas, pi):
+        token = nas.type("dayfly token add router --post router/").strip()
+        nas.type(f"dayfly notify add phone {receiver.origin}/hook")
+        nas.type("dayfly expect router/alive --within 10s")
+        wait_until(lambda: "router/alive" in pi.type("dayfly list --waiting"), "the pi has the check")
+        pi.type("dayfly pause router/other/ --for 1h")
+        pi.type(back_up)
+        archive = (pi.home / "dayfly-backup.tar.gz").read_bytes()
+    for machine in (nas, pi):
+        for folder in (".config", ".local"):
+            shutil.rmtree(machine.home / folder)
+    (pi.home / "dayfly-backup.tar.gz").write_bytes(archive)
+
+    def rings(text):
+        return any(text in body for _, body in receiver.requests)
+
+    new_nas = Machine(tmp_path / "new" / "nas")
+    try:
+        pi.type(restore.replace("dayfly service install", ""))
+        pi.start()
+        join = pi.type(add_others).splitlines()[-1]
+        new_nas.type(f"{join} {new_nas.options} --down-after 30s")
+        new_nas.start()
+        assert new_nas.type(f"curl -fsS -u :{token} {new_nas.url}/v1/ping/router/alive") == "OK"
+        status = json.loads(new_nas.type("dayfly status"))
+        assert status["summary"] == "All fine: 1 check, 2 machines"
+        receiver.requests.clear()
+        wait_until(lambda: rings("report-missing"), "the phone has the alarm")
+    finally:
+        pi.kill()
+        new_nas.kill()

@@ -1,0 +1,133 @@
+"""How real nodes save the registry, and what they do when its files are damaged."""
+
+import json
+
+import pytest
+
+from cluster.keys.cluster_key import ClusterKey
+from dayfly import Client
+from node.data.registry_format import decode_log, decode_snapshot
+from storage.data_dir import replace_file
+from tests.dayfly.commands import dayfly
+from tests.processes import ROOT, cluster, wait_until
+from tests.releases.wheels import unpack
+
+pytestmark = pytest.mark.heavy
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    replace_file(tmp_path / "cluster.key", ClusterKey(b"k" * 32).line.encode())
+    with cluster("--key-file", str(tmp_path / "cluster.key")) as made:
+        made.constants["cluster.registry.service.ERASE_S"] = 0.2
+        yield made
+
+
+def add(nodes, name, folder):
+    return nodes.add("--name", name, "--data-dir", str(folder / name))
+
+
+def stop(node):
+    node.process.terminate()
+    assert node.process.wait(60) == 0
+
+
+def define(node, name, query="in=1h"):
+    assert node.ask("PUT", f"/v1/series/{name}?{query}&back=back", f"secret of {name}").status == 201
+
+
+def schedules(node):
+    return {check.name: check.schedule for check in Client(node.url).status().checks}
+
+
+def saved_values(folder):
+    snapshot = decode_snapshot((folder / "registry.jsonl").read_bytes(), [])
+    log = decode_log((folder / "registry-log.jsonl").read_bytes(), [])
+    return b"".join(entry.value for entry in (*snapshot.entries, *log.entries))
+
+
+def spoil(path, key):
+    """Change one byte in the line of this key."""
+    data = path.read_bytes()
+    assert f'["{key}"'.encode() in data
+    path.write_bytes(data.replace(f'["{key}"'.encode(), f'["{key}!'.encode()))
+
+
+def test_a_change_is_appended_and_a_removed_text_leaves_the_disk(nodes, tmp_path):
+    node = add(nodes, "pi", tmp_path).wait_ready()
+    define(node, "jobs/a")
+    define(node, "jobs/b")
+    assert b"check/jobs/b" in (tmp_path / "pi/registry-log.jsonl").read_bytes()
+    assert b"report/" not in (tmp_path / "pi/registry-log.jsonl").read_bytes()
+    node.kill()
+    node.start().wait_ready()
+    assert b"secret of jobs/b" in saved_values(tmp_path / "pi")
+    assert node.ask("DELETE", "/v1/series/jobs/b").status == 200
+    wait_until(lambda: b"secret of jobs/b" not in saved_values(tmp_path / "pi"), "the text is gone", 10)
+    assert list(schedules(node)) == ["jobs/a"]
+
+
+def test_damage_costs_one_entry_and_is_reported_until_a_peer_has_sent_it(nodes, tmp_path):
+    pi, nas = (add(nodes, name, tmp_path) for name in ("pi", "nas"))
+    nodes.wait_linked()
+    define(pi, "jobs/nightly", "cron=30+2+*+*+1-5&tz=Europe/Berlin")
+    define(pi, "jobs/other")
+    assert pi.ask("PUT", "/v1/pauses/jobs/other?for=1h").json()["unconfirmed"] == []
+    before = schedules(pi)
+    stop(nas)
+    stop(pi)
+    spoil(tmp_path / "pi/registry.jsonl", "check/jobs/nightly")
+    pi.start().wait_ready()
+    assert pi.ask("GET", "/v1/ping/jobs/nightly").status == 200
+    assert [pause.name for pause in Client(pi.url).pauses()] == ["jobs/other"]
+    empty = nodes.add("--name", "empty").wait_ready()
+    wait_until(lambda: len(schedules(empty)) == 2, "a node that knew nothing has linked")
+    assert Client(pi.url).status().summary == "pi has a damaged registry"
+    nas.start().wait_ready()
+    wait_until(lambda: Client(pi.url).status().ok, "the peer has filled the gap")
+    assert schedules(pi) == before
+    assert schedules(nas) == before
+    wait_until(lambda: not (tmp_path / "pi/registry-loss.json").exists(), "a restart would be fine too")
+
+
+def test_a_lone_node_reports_damage_until_the_user_dismisses_it(nodes, tmp_path):
+    node = add(nodes, "pi", tmp_path).wait_ready()
+    define(node, "jobs/a")
+    define(node, "jobs/b")
+    node.kill()
+    spoil(tmp_path / "pi/registry-log.jsonl", "check/jobs/b")
+    node.start().wait_ready()
+    status = dayfly("status", "--node", node.url)
+    assert status.code == 1
+    assert "dayfly doctor --dismiss-damage" in json.loads(status.out)["warnings"][0]["fix"]
+
+    def doctor(*options):
+        found = dayfly("doctor", "--node", node.url, "--no-multicast", *options).lines
+        return [each["level"] for each in found if each["check"] == "registry"]
+
+    assert doctor() == ["bad"]
+    assert doctor("--dismiss-damage") == []
+    node.kill()
+    node.start().wait_ready()
+    assert dayfly("status", "--node", node.url).code == 0
+
+
+def test_a_data_directory_goes_forward_back_and_forward_again(nodes, tmp_path):
+    nodes.code = old = unpack(tmp_path / "code", "37ad6a8f")
+    node = add(nodes, "pi", tmp_path).wait_ready()
+    define(node, "jobs/0")
+    define(node, "gone/0")
+    for step, code in enumerate((ROOT, old, ROOT), 1):
+        stop(node)
+        node.code = code
+        node.start().wait_ready()
+        assert list(schedules(node)) == [f"gone/{step - 1}", *(f"jobs/{n}" for n in range(step))]
+        assert len(Client(node.url).pauses()) == step - 1
+        assert Client(node.url).status().ok
+        define(node, f"jobs/{step}", "cron=@daily")
+        define(node, f"gone/{step}")
+        assert node.ask("DELETE", f"/v1/series/gone/{step - 1}").status == 200
+        assert node.ask("PUT", f"/v1/pauses/paused/{step}/?for=1h").status == 200
+    assert schedules(node)["jobs/1"] == schedules(node)["jobs/3"]
+    assert schedules(node)["jobs/2"] == schedules(node)["jobs/3"]
+    assert not list((tmp_path / "pi").glob("*unreadable*"))
