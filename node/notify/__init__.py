@@ -18,6 +18,7 @@ Every node runs these stages for each rule:
 
     who sends       election           the line, and what happens when the sender dies
     when            rate_limit         how many requests may go
+                    daily_limit        which of them ntfy.sh still takes today
                     retry              how long to wait after a failure
                     settling           how long to wait for receipts that are on their way
                     relinking          how long to wait for links, after a time without a way out

@@ -18,9 +18,9 @@ from typing import Final, NamedTuple
 from cluster.protocol.engine_io import Now
 from node.checks.checks import Checks
 from node.members import notices
-from node.notify.message import priority_in
+from node.notify.message import DEFAULT_PRIORITY, priority_in
 from node.notify.notification_log import KEY_BYTES, Delivered
-from node.notify.rate_limit import CATEGORIES, OTHERS, NoticeCategories
+from node.notify.rate_limit import CATEGORIES, OTHERS, NoticeCategories, category_for
 from node.notify.rule import HIGHEST_PRIORITY, MACHINE_DOWN_PRIORITY, Rule
 from node.notify.troubles import News, news_in
 from storage import Store
@@ -219,7 +219,9 @@ class Backlog:
             self._late.append(_LateItem(now.s + LATE_WAIT_S, self._withheld.pop()))
         while self._late and self._late[0].until_s <= now.s:
             self._enqueue(self._late.popleft().item)
-        heads = [self._head(category, now, is_away=is_away) for category in CATEGORIES]
+        heads = [
+            self._head(category, now, is_away=is_away) for category in CATEGORIES if self._queues[category]
+        ]
         return sorted((item for item in heads if item is not None), key=self.place_of)
 
     def all_of(self, category: str, now: Now, *, is_away: bool) -> Iterator[Item]:
@@ -272,11 +274,13 @@ class Backlog:
         level = self._priority_for_filter(record, name)
         if ending_of(record) or not any(self._rule.takes(each, level, notice) for each in (record.id, name)):
             return None
-        category = OTHERS
+        # No rate limit holds for a webhook, so priority does not change its order.
+        category_priority = DEFAULT_PRIORITY if self._rule.is_webhook else level
+        category = category_for(OTHERS, category_priority)
         if notice:
             if not is_from_the_future(record.time_stamp, now.wall_ms):
                 self._categories.count(name, record.time_stamp)
-            category = self._categories.category_of(name)
+            category = self._categories.category_of(name, category_priority)
         series = None
         # A webhook gets every value, and can order them by their time stamps.
         if is_member(record) and (notice or not self._rule.is_webhook):

@@ -12,6 +12,7 @@ from cluster.protocol.engine_io import Now, Probe
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import read_value
 from node.notify.context import ClusterState, NodeContext
+from node.notify.daily_limit import DailyLimit
 from node.notify.jobs import Job
 from node.notify.reasons import Reason
 from node.notify.rule import DEFAULT_PREFIX, RULE, Rule
@@ -110,8 +111,10 @@ class Forwarder:
         if cluster.is_ready and self.troubles.scan(now):
             forget_removed_rules(self.context)
         may_beat = self._may_beat(now)
+        daily_limit = DailyLimit.of((sender.daily_count for sender in self.senders.values()), now.wall_ms)
         jobs = []
         for sender in self.senders.values():
+            sender.daily_limit = daily_limit
             if job := sender.tick(cluster, now, may_beat=may_beat):
                 jobs.append((sender, job))
         return jobs, self._probe(cluster.contacts, now)

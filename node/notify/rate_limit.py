@@ -1,23 +1,25 @@
-"""How many requests a rule may make, so that a day of flood stays under ntfy.sh's 250 messages.
+"""How many requests a rule may make, so that a flood neither drowns a person nor holds up what matters.
 
-Records fall into four categories, each with a leaky bucket of its own, so that no flood holds up a new alarm.
-Each request adds 1 to its bucket's level, and 1 leaks away in the category's longest gap. Up to `BURST`,
-requests go at once. Beyond it, the gap between them grows with the level. A day has at most
-40 + 73 + 51 + 73 requests. The level travels in the receipts, so a new sender goes on where the last one was.
+Records are of four kinds. A *category* is a kind and a priority, and has a leaky bucket of its own. Each
+request adds 1 to its bucket's level, and 1 leaks away in the kind's `LEAK_MS`. Up to `BURST`, requests go at
+once. Beyond it, the gap between them is `FIRST_GAP_MS` for first alarms and machines. For the other kinds it
+grows with the level, up to `LEAK_MS`. The level travels in the receipts, so a new sender goes on where the
+last one was. `daily_limit` adds the limit of ntfy.sh.
 """
 
 from typing import Final, NamedTuple
 
 from node.members import notices
+from node.notify.message import DEFAULT_PRIORITY
 from node.notify.notification_log import Delivered
+from node.notify.rule import HIGHEST_PRIORITY
 
 MACHINES: Final = "machines"  # notices about machines
 NOTICES: Final = "notices"  # notices about checks
 REPEATS: Final = "repeats"  # notices of a name that flaps or reminds often
 OTHERS: Final = "others"  # all other records
-CATEGORIES: Final = (MACHINES, NOTICES, REPEATS, OTHERS)
 
-GAP_MS_MAX: Final = {MACHINES: 120 * 60_000, NOTICES: 30 * 60_000, REPEATS: 60 * 60_000, OTHERS: 30 * 60_000}
+LEAK_MS: Final = {MACHINES: 120 * 60_000, NOTICES: 30 * 60_000, REPEATS: 60 * 60_000, OTHERS: 30 * 60_000}
 
 BURST: Final = 10
 FIRST_GAP_MS: Final = 6_000
@@ -32,6 +34,26 @@ STREAK_MAX: Final = 4
 _EXPONENT_MAX: Final = 50
 
 
+def category_for(kind: str, priority: int) -> str:
+    """Return the name of a category, such as `others-5`. Receipts hold it.
+
+    Earlier releases know only the plain kinds, and ignore the buckets of other names.
+    """
+    if kind == MACHINES or priority == DEFAULT_PRIORITY:
+        return kind
+    return f"{kind}-{priority}"
+
+
+def kind_and_priority(category: str) -> tuple[str, int]:
+    kind, _, priority = category.partition("-")
+    return kind, int(priority) if priority else DEFAULT_PRIORITY
+
+
+CATEGORIES: Final = sorted(
+    {category_for(kind, priority) for kind in LEAK_MS for priority in range(1, HIGHEST_PRIORITY + 1)}
+)
+
+
 class LeakyBucket(NamedTuple):
     """The state of a category just after its last request, which was made `at` that time."""
 
@@ -40,18 +62,26 @@ class LeakyBucket(NamedTuple):
     level: float = 0.0
 
     def level_at(self, wall_ms: int) -> float:
-        leaked = max(wall_ms - self.at, 0) / GAP_MS_MAX[self.category]
-        return max(self.level - leaked, 0.0)
+        kind, _ = kind_and_priority(self.category)
+        leaked = max(wall_ms - self.at, 0) / LEAK_MS[kind]
+        return max(self._limited_level - leaked, 0.0)
 
     def allowed(self, wall_ms: int) -> int:
         """Return how many requests may go now."""
         free = round(BURST - self.level_at(wall_ms))
         if free > 0:
             return free
-        gap_ms = FIRST_GAP_MS * GAP_FACTOR ** min(max(self.level - BURST, 0), _EXPONENT_MAX)
-        if wall_ms >= self.at + min(gap_ms, GAP_MS_MAX[self.category]):
+        gap_ms = FIRST_GAP_MS * GAP_FACTOR ** min(max(self._limited_level - BURST, 0), _EXPONENT_MAX)
+        kind, _ = kind_and_priority(self.category)
+        if wall_ms >= self.at + min(gap_ms, LEAK_MS[kind]):
             return 1
         return 0
+
+    @property
+    def _limited_level(self) -> float:
+        """The level, which for first alarms and machines ends at `BURST`, so that their gap never grows."""
+        kind, _ = kind_and_priority(self.category)
+        return min(self.level, BURST) if kind in (MACHINES, NOTICES) else self.level
 
 
 class RateLimit:
@@ -66,9 +96,8 @@ class RateLimit:
             bucket = LeakyBucket(receipt.category, receipt.at, receipt.level)
             self._buckets[receipt.category] = max(self._buckets[receipt.category], bucket)
 
-    def allowed(self, category: str, wall_ms: int) -> int:
-        """Return how many requests may go now."""
-        return self._buckets[category].allowed(wall_ms)
+    def bucket(self, category: str) -> LeakyBucket:
+        return self._buckets[category]
 
     def after_request(self, category: str, wall_ms: int) -> LeakyBucket:
         """Return the bucket with one more request. It is the latest, even if the last clock was ahead."""
@@ -93,12 +122,12 @@ class NoticeCategories:
         length = streak.length + 1 if time_stamp - streak.last_ms < STREAK_GAP_MS else 1
         self._streaks[name] = _Streak(max(streak.last_ms, time_stamp), length)
 
-    def category_of(self, name: str) -> str:
+    def category_of(self, name: str, priority: int = DEFAULT_PRIORITY) -> str:
         if self._streaks.get(name, _Streak()).length > STREAK_MAX:
-            return REPEATS
+            return category_for(REPEATS, priority)
         if name.startswith(notices.PREFIX):
             return MACHINES
-        return NOTICES
+        return category_for(NOTICES, priority)
 
     def prune(self, wall_ms: int) -> None:
         floor_ms = wall_ms - STREAK_GAP_MS

@@ -23,6 +23,10 @@ class Reason(Enum):
     OTHER_FAILING = "other-failing", "heartbeats stop while alerts for another destination cannot be sent"
     LATE_RECORD = "late-record", "a record arrived late, and another node may have sent it already"
     RATE_LIMITED = "rate-limited", "many messages were sent lately, so the next one follows after a gap"
+    DAILY_LIMIT = (
+        "daily-limit",
+        "ntfy.sh takes 250 messages a day, and the rest is kept for what matters more",
+    )
     RETRY_AFTER = "retry-after", "the service has asked for a pause"
     NOT_SENDER = "not-sender", "another node is the sender, and knows why it waits"
     SETTLING = "settling", "the sender has just changed, and waits to hear what the last one sent"

@@ -15,6 +15,7 @@ from node.delivery.failure import Failure
 from node.notify import jobs
 from node.notify.backlog import Backlog, Item
 from node.notify.context import ClusterState, NodeContext
+from node.notify.daily_limit import DailyCount, DailyLimit
 from node.notify.delivery_tests import DeliveryTests
 from node.notify.election import Election
 from node.notify.jobs import Job
@@ -64,6 +65,7 @@ class RuleSender:
         reason: why this node starts no request, as of the last `tick`.
         is_busy: a job has been handed out, and is not `done`.
         is_behind: `read` has not reached the end of the store.
+        daily_limit: that of all rules at ntfy.sh together. The forwarder sets it from each `daily_count`.
     """
 
     def __init__(
@@ -76,6 +78,8 @@ class RuleSender:
         self.is_behind = True
         self.backlog = Backlog(rule, context.store, context.checks, context.ttl_ms)
         self.open_alerts = OpenAlerts(key, rule, context, troubles, self.backlog)
+        self.daily_count = DailyCount(rule)
+        self.daily_limit = DailyLimit.of((), 0)
         self._election = Election(context)
         self._rate_limit = RateLimit()
         self._retry = RetryState()
@@ -130,7 +134,7 @@ class RuleSender:
 
         # Is anything due?
         heads = self.backlog.heads(now, is_away=cluster.is_away)
-        due = [item for item in heads if self._is_within_rate_limit(item, now)]
+        due = [item for item in heads if self.rule.is_webhook or self._allowed(item.category, now)]
         if reason := self._why_nothing_is_due(heads, due, cluster, now, may_beat=may_beat):
             self._election.reset_stall()
             self._settling.reset_comparison_wait()
@@ -175,7 +179,9 @@ class RuleSender:
         elif not heads:
             return Reason.AWAY if self.backlog.withholds_alarms() else Reason.LATE_RECORD
         elif not due:
-            return Reason.RATE_LIMITED
+            if all(self._rate_limit.bucket(item.category).allowed(now.wall_ms) == 0 for item in heads):
+                return Reason.RATE_LIMITED
+            return Reason.DAILY_LIMIT
         if self._retry.is_paused_by_service(now):
             return Reason.RETRY_AFTER
         return None
@@ -187,8 +193,13 @@ class RuleSender:
             self._log.append(receipt, now, outlives_ms=newest_ms)
         return self.open_alerts.drop_needless_corrections(now) or bool(disproved)
 
-    def _is_within_rate_limit(self, item: Item, now: Now) -> bool:
-        return self.rule.is_webhook or self._rate_limit.allowed(item.category, now.wall_ms) > 0
+    def _allowed(self, category: str, now: Now) -> int:
+        """Return how many requests of this category may go now."""
+        bucket = self._rate_limit.bucket(category)
+        allowed = bucket.allowed(now.wall_ms)
+        if self.daily_count.is_limited:
+            return int(min(allowed, self.daily_limit.allowed(bucket, now.wall_ms)))
+        return allowed
 
     def _next_heartbeat_ms(self) -> int:
         return self._retry.last_success_ms + self.rule.every_ms
@@ -201,7 +212,7 @@ class RuleSender:
         message_of = self.open_alerts.message_of
         if self.rule.is_webhook:
             return jobs.for_webhook(self.backlog, due, message_of, connect_s, now)
-        allowed = self._rate_limit.allowed(due[0].category, now.wall_ms)
+        allowed = self._allowed(due[0].category, now)
         return jobs.for_person(
             self.backlog, due[0], message_of, allowed, connect_s, now, is_away=cluster.is_away
         )
@@ -349,6 +360,7 @@ class RuleSender:
                     self._relinking.reset()
                 self._election.apply_receipt(entry)
                 self._rate_limit.apply_receipt(entry)
+                self.daily_count.apply_receipt(entry, now.wall_ms)
                 self._retry.apply_receipt(entry)
                 self._tests.apply_result(entry.test, entry.node, "")
             case TestRequest():

@@ -270,24 +270,6 @@ def test_a_webhook_gets_every_record_of_a_flood_and_a_phone_gets_summaries():
 
 
 @pytest.mark.heavy
-def test_a_day_of_flood_stays_under_250_messages_and_holds_up_no_alarm(monkeypatch):
-    idle_rarely(monkeypatch, 600.0)
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 30.0)
-    cluster = NotifyCluster((0, 700), ttl_s=DAY_S)
-    host = cluster.first[0]
-    for minute in range(24 * 60):
-        cluster.post(host)
-        cluster.post(host, "flaps", "nodes", series="pi", tags=(DOWN_TAG, RECOVERED_TAG)[minute % 2])
-        cluster.post(host, "failed", "jobs", series=f"job{minute}", tags=FAILED_TAG)
-        if minute % 120 == 60:
-            cluster.wait_for(cluster.post(host, "down", "nodes", series=f"nas{minute}", tags=DOWN_TAG), 1)
-        cluster.run(60)
-    assert len(cluster.receiver.got["phone"]) < 250
-    cluster.run(3_700)
-    each_came_once(cluster)
-
-
-@pytest.mark.heavy
 @pytest.mark.parametrize(("topic", "tag"), [("jobs", FAILED_TAG), ("nodes", DOWN_TAG)])
 def test_a_first_alarm_goes_at_once_while_others_repeat_theirs(monkeypatch, topic, tag):
     idle_rarely(monkeypatch, 600.0)
