@@ -24,12 +24,13 @@ from cluster.keys.cluster_key import ClusterKey
 from cluster.links.connector import Connector
 from cluster.links.encryption import LinkSecurity
 from cluster.links.flow_control import Backpressure
+from cluster.links.handshake import Refused
 from cluster.links.intake import Intake
 from cluster.links.invitations import Invitations
 from cluster.links.link import Link
 from cluster.links.link_log import LinkLog, log_gaps
 from cluster.links.transport import LAN_PORT, LinkError, listen, resolve
-from cluster.membership.clock_disputes import ClockDisputes
+from cluster.membership.clock_disputes import ClockDisputes, ClockRefusal
 from cluster.membership.member_list import MemberOverlay
 from cluster.protocol import engine_io as io
 from cluster.protocol.codec import FrameError, batches, encode_push
@@ -114,7 +115,9 @@ class ClusterService:
         self._connector = Connector(
             self._replica, self._hello, self._judge, self._run_link, self.security, self.invitations
         )
-        self.clock_disputes = ClockDisputes(self.engine.membership.peers, clock().s)
+        self.clock_disputes = ClockDisputes(
+            self.engine.membership.peers, self.engine.machines.addresses, clock().s
+        )
         self._connector.on_clock_refusal = self._clock_refused
         self.data_connections = DataConnections(
             node_id, self._send_all, self._connector.dial, config.file_rate, self.engine.topology
@@ -245,15 +248,14 @@ class ClusterService:
         for address in self.clock_disputes.jumped(by_ms, self._clock()):
             self.dial_now(address)
 
-    def _clock_refused(
-        self, address: str, reason: str, theirs: Hello | None, their_ms: int | None, dialled: bool
-    ) -> None:
+    def _clock_refused(self, address: str, refused: Refused, dialled: bool) -> None:
         config, sought = self._config, self.engine.membership.candidates.is_trusted(address)
-        if theirs is None:
+        if refused.theirs is None:
             sought &= dialled
         elif config.group is not None:  # it may have dialled in answer to our beacon
             sought |= config.lan or address.startswith("127.")
-        self.clock_disputes.refused(address, reason, theirs, their_ms, self._clock(), sought=sought)
+        refusal = ClockRefusal(refused.reason, refused.theirs, refused.wall_ms, refused.claim)
+        self.clock_disputes.refused(address, refusal, self._clock(), sought=sought)
 
     # --- lifetime ---------------------------------------------------------------------------------------
 
@@ -457,7 +459,7 @@ class ClusterService:
         self.links[link.peer] = link
         self.on_link_up()
         self.data_connections.link_up(link)
-        self.clock_disputes.agreed()
+        self.clock_disputes.linked(link.address)
         reason = "cancelled"
         try:
             self.feed(io.LinkUp(link.hello, link.ours, link.address, link.dialled))
@@ -517,4 +519,5 @@ class ClusterService:
             access=self._config.access.bits,
             tokens=self.engine.token_table.hashes,
             registry=self.engine.registry_table.hashes,
+            clock=self.clock_disputes.claim(now),
         )

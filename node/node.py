@@ -27,6 +27,7 @@ from node.admission import Admission, PostedRecord, Submission, is_hidden, is_re
 from node.checks.checks import Checks
 from node.data.clock_watch import ClockWatch
 from node.data.commits import Commits
+from node.data.saved_clock import SavedClock
 from node.data.saved_name import name_of_host, saved_name
 from node.data.saved_peers import SavedPeers
 from node.data.saved_registry import SavedRegistry
@@ -209,6 +210,7 @@ class Node(StoreReplica):
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until `close`. Raises OSError if the peer port cannot be bound."""
+        saved_clock = SavedClock(self._data_dir, self.cluster, self.clock_watch.check)
         trio.lowlevel.add_instrument(self.lag)
         try:
             async with trio.open_nursery() as nursery:
@@ -221,6 +223,7 @@ class Node(StoreReplica):
                 nursery.start_soon(self._run_monitor)
                 nursery.start_soon(run_forwarder, self.forwarder, self.cluster, self.bus, self._clock)
                 nursery.start_soon(self.clock_watch.run)
+                nursery.start_soon(saved_clock.keep)
                 nursery.start_soon(self._saved_peers.keep, self.cluster.addresses)
                 nursery.start_soon(self._saved_peers.keep_callers, self.cluster.has_callers)
                 task_status.started()
@@ -257,7 +260,7 @@ class Node(StoreReplica):
 
     async def _sweep(self) -> None:
         while True:
-            if self._durability is not None and self.clock_watch.error():
+            if self._durability is not None and self.clock_watch.is_in_doubt():
                 self._durability.doubt_clock()
             expired = self._store.expire(self.clock_watch.check().wall_ms, SWEEP_RECORDS)
             self.bus.publish(*(RecordExpired(record) for record in expired if not is_hidden(record)))

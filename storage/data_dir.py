@@ -18,6 +18,7 @@ registry-unreadable.jsonl                the last damaged registry; likewise reg
 registry-loss.json                       what that damage has cost, until it is made up for or dismissed
 registry-other-key-1f2e3d4c.jsonl        one that was saved under another cluster key, until that key is back
 member.json                              the id under which the cluster remembers this machine
+clock.json                               the last time that the node believed
 signature.txt                            the validator that the records have passed
 """
 

@@ -76,5 +76,12 @@ class Durability(Protocol):
         ...
 
     def doubt_clock(self) -> None:
-        """Delay deleting expired records from disk, because the wall clock is known to be wrong."""
+        """Delay deleting expired records from disk, because the wall clock may be wrong."""
+        ...
+
+    def read_saved(self, after: Record | None, wall_ms: int, count_max: int) -> list[Record]:
+        """Return the next records on disk that the cluster's TTL has not ended, oldest first.
+
+        They need not be in the store: a clock that was ahead may have ended them there. Call it in a thread.
+        """
         ...

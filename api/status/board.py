@@ -20,6 +20,7 @@ from node.members.notices import Absence, series_name
 from node.node import Node
 from node.schema.notify import RuleView, WarningView
 from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, Status
+from node.status.clocks import clock_warnings
 from node.status.links import link_warnings
 from node.status.registry import DAMAGE, room_warnings
 from node.status.rows import bad_first, check_row, machine_row
@@ -118,6 +119,7 @@ class Board:
             node.name, node.ready, bool(refusal), is_cut_off, node.cluster.registry.has_lost_entries
         )
         found = link_warnings(cluster, is_cut_off) + room_warnings(node.cluster.registry.table)
+        found += clock_warnings(node.cluster.clock_disputes.disputing_members(node.now()))
         return _Facts(condition, refusal, found, machines, rule_views(node))
 
     def _machines(self, known: list[PeerView]) -> tuple[list[MachineStatus], bool]:

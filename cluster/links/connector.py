@@ -39,8 +39,7 @@ class Connector:
         judge: returns (code, reason) to refuse a peer, or None.
 
     Attributes:
-        on_clock_refusal: gets the address, the reason, the peer's `Hello` and time if known, and whether we
-            dialled.
+        on_clock_refusal: gets the address, the refusal, and whether we dialled.
     """
 
     def __init__(
@@ -61,7 +60,7 @@ class Connector:
         self._invitations = invitations
         self._handshakes: Counter[str] = Counter()  # by `counted_address` of the peer
         self.refused_total = 0
-        self.on_clock_refusal: Callable[[str, str, Hello | None, int | None, bool], None] = lambda *_: None
+        self.on_clock_refusal: Callable[[str, Refused, bool], None] = lambda *_: None
         self.refusals: LRUCache[str, tuple[str, str]] = LRUCache(REFUSALS_MAX)  # (code, reason) by address
         self._logged = LogLimit(REFUSALS_MAX)
 
@@ -134,7 +133,7 @@ class Connector:
             if not dialled and refused.theirs is not None:
                 address = format_address(address, refused.theirs.port)
             if refused.blames_clock:
-                self.on_clock_refusal(address, refused.reason, refused.theirs, refused.wall_ms, dialled)
+                self.on_clock_refusal(address, refused, dialled)
             return self._refused(address, refused, ours)
         if not dialled:
             address = format_address(address, theirs.port)

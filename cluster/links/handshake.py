@@ -8,6 +8,7 @@
 
 import contextlib
 import re
+import struct
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -17,7 +18,7 @@ from cluster.links.encryption import TlsChannel, TlsError
 from cluster.links.frames import FrameStream
 from cluster.links.transport import LinkError
 from cluster.protocol.codec import EncryptedError, FrameError, encode
-from cluster.protocol.messages import Bye, Hello, Message, Ready
+from cluster.protocol.messages import Bye, ClockClaim, Hello, Message, Ready
 
 # For the connect, and again for the handshake: ten round trips around the world. It also bounds how long a
 # silent stranger holds a slot.
@@ -37,6 +38,10 @@ WE_ARE_OPEN = Bye("open", "this node has no cluster key")
 _TIME_MARK = b"dayfly-time-1"
 TIME_WAIT_S = 1.0
 
+# A member sends its `ClockClaim` just before that, because earlier releases look only at the last bytes.
+_CLAIM_MARK = b"dayfly-claim-1"
+_CLAIM = struct.Struct(f">{len(_CLAIM_MARK)}sBI")
+
 INVITE_SUFFIX = ".invite"
 
 # A server name after its length, as in the first bytes of a ClientHello (RFC 6066, section 3). An
@@ -47,7 +52,7 @@ Kind = TypeVar("Kind", Hello, Ready)
 
 
 class Refused(Exception):
-    """A failed handshake. `theirs`, `node_id` and `wall_ms` describe the peer, as far as it is known.
+    """A failed handshake. `theirs`, `node_id`, `wall_ms` and `claim` describe the peer, if known.
 
     `blames_clock` is whether one of the two clocks is wrong, as the TLS handshake or the `Hello` showed.
     """
@@ -59,6 +64,7 @@ class Refused(Exception):
         theirs: Hello | None = None,
         node_id: bytes | None = None,
         wall_ms: int | None = None,
+        claim: ClockClaim | None = None,
         *,
         blames_clock: bool = False,
     ) -> None:
@@ -69,6 +75,7 @@ class Refused(Exception):
         self.theirs = theirs
         self.node_id = node_id if theirs is None else theirs.node_id
         self.wall_ms = wall_ms if theirs is None else theirs.wall_ms
+        self.claim = claim if theirs is None else theirs.clock
 
 
 class Invited(Exception):
@@ -86,7 +93,9 @@ def goodbye(refusal: tuple[str, str], ours: Hello) -> Bye:
     # The peer gets no `Hello`: it may have lost a link that still exists for us, and would take the `Hello`
     # for the start of a new one.
     node_id = ours.node_id if code in ("duplicate", "self") else None
-    return Bye(code, reason, node_id, ours.wall_ms if code == "clock" else None)
+    if code == "clock":
+        return Bye(code, reason, node_id, ours.wall_ms, ours.clock)
+    return Bye(code, reason, node_id)
 
 
 async def shake_hands(
@@ -119,17 +128,20 @@ async def shake_hands(
             elif dialled:
                 await _send(connection, Ready())
     except Refused as refused:
-        raise Refused(refused.code, refused.reason, theirs, refused.node_id, refused.wall_ms) from None
+        raise Refused(
+            refused.code, refused.reason, theirs, refused.node_id, refused.wall_ms, refused.claim
+        ) from None
     except trio.TooSlowError:
         raise Refused("failed", f"no handshake within {HANDSHAKE_TIMEOUT_S:.0f} s", theirs) from None
     except TlsError as error:
         wall_ms = None
+        claim = None
         if error.blames_clock and dialled:
-            wall_ms = await _read_time(connection)
+            wall_ms, claim = await _read_time(connection)
         elif error.blames_clock:
-            await _send_last(connection, _TIME_MARK + ours.wall_ms.to_bytes(8, "big"))
+            await _send_last(connection, _time_bytes(ours))
         raise Refused(
-            error.code, error.reason, theirs, wall_ms=wall_ms, blames_clock=error.blames_clock
+            error.code, error.reason, theirs, wall_ms=wall_ms, claim=claim, blames_clock=error.blames_clock
         ) from error
     except EncryptedError as error:
         await _send_last(connection, encode(WE_ARE_OPEN))
@@ -142,14 +154,25 @@ async def shake_hands(
     return theirs
 
 
-async def _read_time(connection: FrameStream) -> int | None:
-    """Return the time with which the peer ends a failed TLS handshake, or None if it sends none."""
+def _time_bytes(ours: Hello) -> bytes:
+    """Return the bytes with which this node ends a TLS handshake that has failed for a clock."""
+    claim = b"" if ours.clock is None else _CLAIM.pack(_CLAIM_MARK, ours.clock.standing, ours.clock.running_s)
+    return claim + _TIME_MARK + ours.wall_ms.to_bytes(8, "big")
+
+
+async def _read_time(connection: FrameStream) -> tuple[int | None, ClockClaim | None]:
+    """Return the time and the claim with which the peer ends a failed TLS handshake, if it sends them."""
+    size = _CLAIM.size + len(_TIME_MARK) + 8
     tail = b""
     with trio.move_on_after(TIME_WAIT_S), contextlib.suppress(LinkError):
-        while tail[:-8] != _TIME_MARK:
-            tail = (tail + await connection.read_sealed())[-len(_TIME_MARK) - 8 :]
-        return int.from_bytes(tail[-8:], "big")
-    return None
+        while not tail[:-8].endswith(_TIME_MARK):
+            tail = (tail + await connection.read_sealed())[-size:]
+        wall_ms = int.from_bytes(tail[-8:], "big")
+        if len(tail) < size or not tail.startswith(_CLAIM_MARK):
+            return wall_ms, None
+        _, standing, running_s = _CLAIM.unpack_from(tail)
+        return wall_ms, ClockClaim(standing, running_s)
+    return None, None
 
 
 async def _start_tls(connection: FrameStream, tls: TlsChannel, *, dialled: bool) -> None:
@@ -206,5 +229,7 @@ def _expect(message: Message, kind: type[Kind]) -> Kind:
         return message
     if isinstance(message, Bye):
         reason = f"the peer refused this node: {message.reason}"
-        raise Refused(message.code, reason, node_id=message.node_id, wall_ms=message.wall_ms)
+        raise Refused(
+            message.code, reason, node_id=message.node_id, wall_ms=message.wall_ms, claim=message.clock
+        )
     raise Refused("failed", f"the peer sent {type(message).__name__}, not {kind.__name__}")

@@ -1,19 +1,38 @@
 """Decide whether it is this node's clock that keeps it from linking with its peers.
 
-A refusal only shows that two clocks differ. A node that agrees with any peer is taken to be right. A node
-without such a peer is taken to be wrong if the other side has one, and between two lone nodes the one whose
-clock has jumped since a peer last agreed with it, or else the newcomer, is.
+A refusal only shows that two clocks differ. A node that is linked with any peer is taken to be right.
+
+Members tell each other what speaks for their clocks (`ClockClaim`), and judge by the same rule, so at most
+one of two loses. The clock with the higher standing goes on:
+
+    accepted   A peer has agreed with it since the node started, and it has not jumped since.
+    started    No peer has judged it yet.
+    jumped     It has jumped since a peer agreed with it.
+    far        It is not accepted, and lies more than `FAR_MS` after the last time that its node saved.
+
+Of two that have started, or have jumped, the later one goes on: a clock that has stood still is behind.
+
+Where a claim is missing, as with a new node or an earlier release, a node is taken to be wrong if the other
+side has a link, if its own clock has jumped since a peer last agreed with it, or else if it is the newcomer.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from cachetools import TTLCache
 
 from cluster.membership.candidates import BACKOFF_S_MAX
 from cluster.membership.peers import LINKS_MAX, Peer
 from cluster.protocol.engine_io import Now
-from cluster.protocol.messages import Hello
+from cluster.protocol.messages import (
+    CLOCK_ACCEPTED,
+    CLOCK_FAR,
+    CLOCK_JUMPED,
+    CLOCK_STARTED,
+    ClockClaim,
+    Hello,
+)
 from validator import FUTURE_MS_MAX
 
 # 2026-01-01, before the first release. A machine without a clock battery boots with an earlier time.
@@ -25,6 +44,42 @@ DISPUTE_S = BACKOFF_S_MAX + 15.0
 # Of two nodes that started this close together, both count as newcomers.
 SAME_AGE_S = 0.5
 
+# Members that start this close together have both just started, as after a power cut. Otherwise the one that
+# ran first goes on.
+SAME_START_S = 900.0
+
+# Longer than a power cut or a holiday, and shorter than the years by which a broken clock is usually wrong.
+FAR_MS = 90 * 86_400_000
+
+
+class ClockRefusal(NamedTuple):
+    """A handshake that failed because of a clock, and what the peer has told of itself."""
+
+    reason: str
+    hello: Hello | None
+    wall_ms: int | None
+    claim: ClockClaim | None
+
+
+class DisputingMember(NamedTuple):
+    """`ahead_ms` is how far its clock is ahead of this node's, if it has told its time."""
+
+    name: str
+    ahead_ms: int | None
+
+
+class _PeerClock(NamedTuple):
+    """A peer's wall time and claim, when this node's monotonic clock showed `at_s`."""
+
+    at_s: float
+    wall_ms: int | None
+    claim: ClockClaim | None
+
+    def ahead_ms(self, now: Now) -> int | None:
+        if self.wall_ms is None:
+            return None
+        return self.wall_ms + round((now.s - self.at_s) * 1000) - now.wall_ms
+
 
 @dataclass(frozen=True, slots=True)
 class _Dispute:
@@ -34,32 +89,60 @@ class _Dispute:
     older: bool = False  # and sought by us
     plausible: bool = True  # also if its time is unknown
     hearsay: bool = False  # from an unknown party; counts only while our own clock is implausible
+    clock: _PeerClock | None = None
 
 
 class ClockDisputes:
-    """The peers with which this node cannot link because of a clock, by address."""
+    """The peers with which this node cannot link because of a clock, by address.
 
-    def __init__(self, peers: Mapping[bytes, Peer], started_s: float) -> None:
+    Args:
+        members: returns the names of the other members by their addresses.
+
+    Attributes:
+        saved_ms: the last time that this node has saved, if any. Without it, the node makes no claim.
+    """
+
+    def __init__(
+        self, peers: Mapping[bytes, Peer], members: Callable[[], Mapping[str, str]], started_s: float
+    ) -> None:
+        self.saved_ms: int | None = None
         self._peers = peers
+        self._members = members
+        self._started_s = started_s
         self._now_s = started_s
         self._steady_since_s = started_s  # the start or the last jump
         self._disputes = TTLCache[str, _Dispute](LINKS_MAX, DISPUTE_S, timer=lambda: self._now_s)
+        # Unlike `_disputes`, this keeps a member also while another peer agrees with this node.
+        self._disputing = TTLCache[str, _PeerClock](LINKS_MAX, DISPUTE_S, timer=lambda: self._now_s)
         self._any = False  # lets a post skip the cache
         self._confirmed = False  # whether a peer has ever agreed with our clock
         self._shift_ms = 0  # the sum of the jumps since then
         self._jumped_s: float | None = None  # the last jump, until a peer agrees again
 
-    def refused(
-        self, address: str, reason: str, theirs: Hello | None, their_ms: int | None, now: Now, *, sought: bool
-    ) -> None:
+    def claim(self, now: Now) -> ClockClaim | None:
+        """Return what speaks for this node's clock, or None if it is no member that knows others."""
+        if self.saved_ms is None or not self._members():
+            return None
+        has_jumped = abs(self._shift_ms) > FUTURE_MS_MAX
+        if self.has_witness or (self._confirmed and not has_jumped):
+            standing = CLOCK_ACCEPTED
+        elif now.wall_ms > self.saved_ms + FAR_MS:
+            standing = CLOCK_FAR
+        elif self._confirmed:
+            standing = CLOCK_JUMPED
+        else:
+            standing = CLOCK_STARTED
+        return ClockClaim(standing, round(now.s - self._started_s))
+
+    def refused(self, address: str, refusal: ClockRefusal, now: Now, *, sought: bool) -> None:
         """Note a handshake that failed because of a clock.
 
         Args:
-            their_ms: the peer's clock, if its refusal told it.
             sought: whether this node asked for the link. If not, it is no newcomer, and without a `Hello`
                 the other side may be anybody: a TLS alert or an expired certificate needs no key.
         """
         self._now_s = now.s
+        reason, theirs, their_ms, claim = refusal
         if theirs is not None:
             their_age_s = (theirs.wall_ms - theirs.incarnation) / 1000
             older = sought and their_age_s > now.s - self._steady_since_s - SAME_AGE_S
@@ -72,14 +155,24 @@ class ClockDisputes:
                 dispute = replace(dispute, plausible=their_ms >= PLAUSIBLE_FROM_MS)
         else:
             return
+        if not dispute.hearsay:
+            clock = _PeerClock(now.s, their_ms, claim)
+            dispute = replace(dispute, clock=clock)
+            if claim is not None or address in self._members():
+                self._disputing[address] = clock
         self._disputes[address], self._any = dispute, True
 
     def failed(self, address: str) -> None:
         """Note a dial that failed for another reason, for example because the peer is gone."""
         self._disputes.pop(address, None)
+        self._disputing.pop(address, None)
 
-    def agreed(self) -> None:
-        """Note that a peer has accepted our clock."""
+    def linked(self, address: str) -> None:
+        """Note that this peer has accepted our clock."""
+        self._disputing.pop(address, None)
+        self._agreed()
+
+    def _agreed(self) -> None:
         self._confirmed, self._shift_ms, self._jumped_s, self._any = True, 0, None, False
         self._disputes.clear()
 
@@ -106,11 +199,20 @@ class ClockDisputes:
         """Whether there may be a `verdict`. False means that it is surely empty."""
         return self._any
 
+    def disputing_members(self, now: Now) -> list[DisputingMember]:
+        """Return the members whose clocks differ from this node's, whoever is right."""
+        self._now_s = now.s
+        disputing = sorted(self._disputing.items())
+        names = self._members() if disputing else {}
+        return [
+            DisputingMember(names.get(address, address), clock.ahead_ms(now)) for address, clock in disputing
+        ]
+
     def verdict(self, now: Now) -> str:
         """Return why this node's clock is taken to be wrong, or an empty text."""
         self._now_s = now.s
         if self.has_witness:
-            self.agreed()
+            self._agreed()
         disputes = list(self._disputes.items())
         self._any = bool(disputes)
         for address, dispute in disputes:
@@ -123,8 +225,28 @@ class ClockDisputes:
             return True
         if dispute.hearsay or not dispute.plausible:
             return False
+        own = self.claim(now)
+        if own is not None and dispute.clock is not None and dispute.clock.claim is not None:
+            their_start_s = dispute.clock.at_s - dispute.clock.claim.running_s
+            is_later = (dispute.clock.ahead_ms(now) or 0) < 0
+            return _member_loses(
+                own.standing, dispute.clock.claim.standing, self._started_s - their_start_s, is_later=is_later
+            )
         if dispute.links:
             return True
         if self._confirmed:
             return abs(self._shift_ms) > FUTURE_MS_MAX
         return dispute.links is None or dispute.older
+
+
+def _member_loses(own: int, theirs: int, started_later_s: float, *, is_later: bool) -> bool:
+    """Return whether a member's clock loses against another's. `own` and `theirs` are their standings."""
+    if own != theirs:
+        return own < theirs
+    if own == CLOCK_ACCEPTED:
+        return False  # Each is one side of a cluster that has drifted apart.
+    if own == CLOCK_FAR:
+        return is_later
+    if own == CLOCK_STARTED and abs(started_later_s) > SAME_START_S:
+        return started_later_s > 0
+    return not is_later

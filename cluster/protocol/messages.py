@@ -62,6 +62,17 @@ class WireRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
 Records = Annotated[list[WireRecord], Meta(max_length=FRAME_RECORDS_MAX)]
 
 
+# The values of `ClockClaim.standing`, from the least credible clock to the most.
+CLOCK_FAR, CLOCK_JUMPED, CLOCK_STARTED, CLOCK_ACCEPTED = 0, 1, 2, 3
+
+
+class ClockClaim(msgspec.Struct, frozen=True, array_like=True):
+    """What speaks for a member's clock (`cluster.membership.clock_disputes`)."""
+
+    standing: Count
+    running_s: Count  # for how long its node has run
+
+
 class Hello(msgspec.Struct, frozen=True, array_like=True):
     """The first message of each side on a connection."""
 
@@ -91,6 +102,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     access: Count = 0  # bits: 1 the others are valid, 2 anybody may read there, 4 anybody may post
     tokens: BucketHashes = b""  # of the sender's token table; empty if that is
     registry: BucketHashes = b""  # the same for its registry
+    clock: ClockClaim | None = None  # only from a member that knows others
 
 
 class Ready(msgspec.Struct, frozen=True, array_like=True):
@@ -105,12 +117,14 @@ class Bye(msgspec.Struct, frozen=True, array_like=True):
         reason: for people.
         node_id: the sender's, in a refusal as `duplicate` or `self`.
         wall_ms: the sender's clock, in a refusal as `clock`. Older releases send none.
+        clock: as in the sender's `Hello`, in such a refusal.
     """
 
     code: Text
     reason: Annotated[str, Meta(max_length=1024)]
     node_id: NodeId | None = None
     wall_ms: WallMs | None = None
+    clock: ClockClaim | None = None
 
 
 class Ping(msgspec.Struct, frozen=True, array_like=True):

@@ -125,6 +125,12 @@ class Machines:
     def has_others(self) -> bool:
         return any(id != self.own_id for id in self._values)
 
+    def addresses(self) -> dict[str, str]:
+        """Return the names of the other members by their addresses. Nothing if this node is no member."""
+        if not self.own_id:
+            return {}
+        return {value.address: value.name for id, value in self._values.items() if id != self.own_id}
+
     def others(self) -> list[Machine]:
         if not self.has_others:
             return []

@@ -4,6 +4,9 @@ Such a record is ignored by every peer and would live until its time comes. But 
 to a clock that is behind, and stamping it again would then lose it. So only suspects are touched: records
 that were posted here in this run, after the last contact with a peer and before a jump back. They get a new
 stamp when a peer agrees with the clock, or else are dropped after a whole TTL by the monotonic clock.
+
+A clock that is ahead also ends records too early. The journal keeps those for a while, and they are read
+from it again when the clock is set back.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -17,7 +20,7 @@ from cluster.service import ClusterService
 from eventbus import Event, EventBus, PeerDown, PeerUp, RecordStored
 from node.admission import Admission, is_hidden
 from node.system import suspended_s
-from storage import Inserted, Store
+from storage import Inserted, Store, durability_of
 from validator import FUTURE_MS_MAX, Record, key_bound
 
 _log = structlog.get_logger("dayfly.node")
@@ -26,6 +29,9 @@ _log = structlog.get_logger("dayfly.node")
 FAR_AHEAD_MS = 10 * FUTURE_MS_MAX
 
 PAGE_RECORDS = 1_024
+
+# Stands for a peer as the source of records that were read from the journal again.
+_JOURNAL = "journal"
 CHECK_S, CHECK_REFUSING_S = 5.0, 0.5
 
 
@@ -56,6 +62,7 @@ class ClockWatch:
         self._trusted_seq = store.statistics().seq
         self._suspects: list[range] = []  # sequence numbers
         self._refusing = False
+        self._was_set_back = False  # since the journal was last read
         self._pause = trio.CancelScope()
         bus.listen(self._on_events)
         if ahead := self._count_ahead(self._last):
@@ -83,6 +90,10 @@ class ClockWatch:
                 _log.info("posts are no longer refused because of the clock")
         return reason
 
+    def is_in_doubt(self) -> bool:
+        """Return whether this node's clock is taken to be wrong, or any member disputes it."""
+        return bool(self.error() or self._cluster.clock_disputes.disputing_members(self._last))
+
     def check(self) -> Now:
         """Log a jump since the last call, and return the time. Call this before records are expired."""
         last, now = self._last, self._clock()
@@ -100,6 +111,9 @@ class ClockWatch:
         while True:
             self.error()
             self._suspended_s = self._suspended()  # or short suspends would add up
+            if self._was_set_back:
+                self._was_set_back = False
+                await self._reload()
             if self._suspects and self._cluster.clock_disputes.has_witness:
                 await self._restamp()
             elif self._suspects and self._last.s - self._steady_since_s >= self._ttl_ms / 1000:
@@ -110,7 +124,7 @@ class ClockWatch:
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
             if type(event) is RecordStored:
-                if event.source:
+                if event.source and event.source != _JOURNAL:
                     self._trusted_seq = event.seq
             elif type(event) is PeerUp:
                 self.check()  # a jump that is noticed only now came before the link
@@ -129,6 +143,7 @@ class ClockWatch:
                 records_expired=len(lost),
             )
         else:
+            self._was_set_back = True
             seq = self._store.statistics().seq
             if seq > self._trusted_seq and not self._cluster.links:
                 self._suspects.append(range(self._trusted_seq + 1, seq + 1))
@@ -157,6 +172,23 @@ class ClockWatch:
             if arrived and (rest := range(arrived[-1][0] + 1, span.stop)):
                 self._suspects.insert(0, rest)
             yield [r for seq, r in arrived if seq in span and r.time_stamp >= wall_ms + FAR_AHEAD_MS], wall_ms
+
+    async def _reload(self) -> None:
+        """Store the journal's records that live by the present clock, but are not in the store."""
+        durability = durability_of(self._store)
+        if durability is None:
+            return
+        count = 0
+        last = None
+        while page := await trio.to_thread.run_sync(
+            durability.read_saved, last, self._last.wall_ms, PAGE_RECORDS
+        ):
+            last = page[-1]
+            missing = [r for r in page if not self._store.has(r.digest)]
+            copies = [WireRecord(r.id, r.raw, r.signature, r.time_stamp, r.label) for r in missing]
+            count += len(self._admission.admit(copies, _JOURNAL, self.check().wall_ms).stored)
+        if count:
+            _log.info("records that a clock which was ahead had ended were read again", records=count)
 
     async def _restamp(self) -> None:
         """Replace suspects by copies stamped now, which win as the older ones."""

@@ -7,6 +7,9 @@ from collections import deque
 # and get the time from the network within a minute or two.
 CLEAN_AFTER_S = 600.0
 
+# How long one call of `Grace.prolong` keeps all rows. The node repeats it every few seconds.
+HOLD_S = 15.0
+
 # A smaller step against the monotonic clock is jitter.
 JUMP_MS_MIN = 2_000
 
@@ -23,12 +26,14 @@ class Grace:
     def __init__(self, now_s: float, wall_ms: int) -> None:
         self.sure_ms = 0
         self.steady_from_ms = wall_ms
+        self._held_until_s = -math.inf
         self._offset_ms = wall_ms - now_s * 1000
         # Until when a reading is doubted, and the offset before it. A suspend looks like a jump, too.
         self._doubts = deque([(now_s + CLEAN_AFTER_S, -math.inf)])
 
     def prolong(self, now_s: float) -> None:
-        """Restart the grace of every doubted reading."""
+        """Doubt all readings for now, and restart the grace of those that were doubted already."""
+        self._held_until_s = now_s + HOLD_S
         self._doubts = deque((now_s + CLEAN_AFTER_S, offset_ms) for _, offset_ms in self._doubts)
 
     def read(self, now_s: float, wall_ms: int) -> None:
@@ -39,4 +44,7 @@ class Grace:
                 self._doubts.append((now_s + CLEAN_AFTER_S, before_ms))
         while self._doubts and self._doubts[0][0] <= now_s:
             self._doubts.popleft()
+        if now_s < self._held_until_s:
+            self.sure_ms = 0
+            return
         self.sure_ms = int(max(min([wall_ms, *(now_s * 1000 + offset for _, offset in self._doubts)]), 0))

@@ -123,6 +123,12 @@ class JournalStore(MemoryStore):
     def doubt_clock(self) -> None:
         self._grace.prolong(time.monotonic())
 
+    def read_saved(self, after: Record | None, wall_ms: int, count_max: int) -> list[Record]:
+        begin = key_bound(wall_ms - self._ttl_ms + 1)
+        if after is not None:
+            begin = max(begin, row_key(after) + b"\0")
+        return self.writer.read(begin, count_max)
+
     def close(self) -> None:
         """Flush the queue and unlock the directory. Raises OSError if records could not be written."""
         lost = self.writer.close()

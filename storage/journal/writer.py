@@ -14,6 +14,7 @@ import threading
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import closing
 from itertools import islice
 
 from storage.journal.file import TRANSACTION_CHARS_MAX, TRANSACTION_RECORDS_MAX, Ending, JournalFile, row_key
@@ -83,6 +84,7 @@ class JournalWriter:
         self._begun_s = math.inf  # when the write that is still running began
         self._error = ""
         self._work = threading.Condition()
+        self._file_lock = threading.Lock()  # `read` uses the file from another thread
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name="dayfly-journal", daemon=True)
         self._thread.start()
@@ -168,25 +170,38 @@ class JournalWriter:
             self._expired_below, self._clean = bound, True
             self._work.notify()
 
+    def read(self, begin: bytes, count_max: int) -> list[Record]:
+        """Return the records in the file from this row key on; none if it is closed or cannot be read."""
+        with self._file_lock:
+            if self._closing.is_set():
+                return []
+            try:
+                with closing(self._file.records(begin)) as rows:
+                    return list(islice((record for record in rows if record is not None), count_max))
+            except (sqlite3.Error, OSError):
+                return []
+
     def close(self) -> int:
         """Flush the queue and join the thread. Return how many records could not be written."""
         self._closing.set()
         with self._work:
             self._work.notify()
         self._thread.join()
-        self._file.close()
+        with self._file_lock:
+            self._file.close()
         return self.waiting
 
     def _run(self) -> None:
         try:
             while self._wait_for_work():
                 begun_s = self._begun_s = time.monotonic()
-                try:
-                    self._write()
-                    self._error = ""
-                except (sqlite3.Error, OSError) as exc:
-                    self._error = f"{self._file.path} cannot be written: {exc}"
-                    self._file.close()  # the next attempt opens the file again
+                with self._file_lock:
+                    try:
+                        self._write()
+                        self._error = ""
+                    except (sqlite3.Error, OSError) as exc:
+                        self._error = f"{self._file.path} cannot be written: {exc}"
+                        self._file.close()  # the next attempt opens the file again
                 self._begun_s = math.inf
                 self.on_change()
                 if self._error and self._closing.is_set():

@@ -9,6 +9,7 @@ import pytest
 import trio
 from structlog.testing import capture_logs
 
+from cluster.membership.clock_disputes import DisputingMember
 from cluster.protocol.engine_io import Now
 from node.admission import PostedRecord
 from node.data.open_journal import open_journal
@@ -155,6 +156,18 @@ async def test_a_jump_of_the_clock_deletes_nothing(machine, mock_clock):
         await machine.wait(700)
         node.admit([wire(record)], "peer")  # a peer has the record, but not the bytes
         assert await read(node, "d") == DATA["d"]
+    await machine.check_whole()
+
+
+async def test_a_node_that_has_long_run_deletes_nothing_while_a_member_disputes_its_clock(
+    machine, mock_clock
+):
+    await machine.fill()
+    async with machine.node(ttl="30m") as node:
+        await machine.wait(700)
+        node.cluster.clock_disputes.disputing_members = lambda now: [DisputingMember("pi", -HOUR_MS)]
+        await machine.wait(1_400)
+        assert len(node) == 0
     await machine.check_whole()
 
 
