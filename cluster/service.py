@@ -137,11 +137,6 @@ class ClusterService:
         """Whether this node has caught up with the cluster, or has good reason to think it is alone."""
         return self.engine.ready
 
-    @property
-    def is_partial(self) -> bool:
-        """Whether the cluster is above `--mesh-max`."""
-        return self.engine.hyparview.partial
-
     def status(self) -> ClusterStatus:
         engine, keys = self.engine, {peer: link.key for peer, link in self.links.items()}
         agree = all(p.in_sync is not False for p in engine.membership.peers.values())
@@ -165,6 +160,7 @@ class ClusterService:
             other_clusters=self._other_clusters.addresses(self._clock().s),
             totals=totals,
             optional_joins=sorted(engine.membership.candidates.optional),
+            is_beyond_limit=engine.machines.is_beyond_limit,
         )
 
     def linked(self) -> list[LinkedPeer]:
@@ -473,7 +469,7 @@ class ClusterService:
             if self.links.get(link.peer) is link:
                 del self.links[link.peer]
                 self._gone(link, reason)
-                self.feed(io.LinkDown(link.peer, reason, stopped=reason == LEAVING))
+                self.feed(io.LinkDown(link.peer, reason, stopped=reason == LEAVING, silent=link.broke))
             self._link_over.notify()
 
     def _judge(self, ours: Hello, theirs: Hello, dialled: bool) -> tuple[str, str] | None:

@@ -87,6 +87,7 @@ class ClusterStatus:
     other_clusters: list[str]  # the address of one node of each other cluster on this network
     totals: dict[str, int | float]  # counters since the start, and amounts of data that wait now
     optional_joins: list[str] = field(default_factory=list[str])  # `--join` values that nothing waits for
+    is_beyond_limit: bool = False  # whether this machine is no member only because the cluster is full
 
 
 def known_addresses(engine: Engine) -> list[str]:
@@ -94,7 +95,7 @@ def known_addresses(engine: Engine) -> list[str]:
     addresses = [p.address for p in membership.peers.values() if p.dialable]
     # Without a link, return nothing, so that the addresses that were saved earlier stay.
     if addresses:
-        addresses += [m.address for m in engine.hyparview.others]
+        addresses += [m.address for m in engine.liveness.listed]
         addresses += [n.address for n in engine.roster.departed.values() if n.address]
         addresses += [c.address for c in membership.candidates.lost if c.node_id is not None]
         absent = [m.value.address for m in engine.machines.others() if not m.is_present]
@@ -143,7 +144,7 @@ def peer_views(
         PeerView(
             m.node_id.hex(), m.fact.name, m.address, m.fact.http, "member", access=access_of(m.fact.access)
         )
-        for m in engine.hyparview.others
+        for m in engine.liveness.listed
     ]
     views += _without_link(engine, refusals, now)
     candidates = engine.membership.candidates
@@ -170,7 +171,9 @@ def _as_member(
     """Add the registry's facts to a view. A member has none if the roster never had it, or has dropped it."""
     value = machine.value
     known = machine.known
-    if view is None:
+    if view is None and machine.is_present:  # Its member fact is still on its way.
+        view = PeerView(machine.node, "", value.address, "", "member")
+    elif view is None:
         code, error = failure or ("", "")
         error = error or (known.reason if known else "") or "it is off, or out of reach"
         left_s = round(now.s - known.left_s, 3) if known else None

@@ -17,7 +17,7 @@ from api.openapi.declare import JSON, PLAIN, TEXT, Parameter, ResponseDoc, opera
 from api.routes.listing import PAGE_RECORDS_MAX
 from api.statistics import ServerStatistics
 from cluster.config import LINK_LIMITS
-from cluster.registry.machines import MEMBER
+from cluster.registry.machines import MEMBER, REPLACED
 from cluster.status import LinksView, PeerView
 from cluster.tokens.access import anonymous_prefixes
 from node.files.views import FilesView, TargetView
@@ -171,10 +171,12 @@ class PeersView(msgspec.Struct, frozen=True):
 
 class ForgottenView(msgspec.Struct, frozen=True):
     """The nodes that were forgotten, as `/v1/peers` last showed them. If members were among them,
-    `unconfirmed` names the nodes that have not confirmed it. They learn of it when they link."""
+    `unconfirmed` names the nodes that have not confirmed it. They learn of it when they link.
+    `old_disks` names the machines whose replaced data directory is forgotten."""
 
     forgotten: list[PeerView]
     unconfirmed: list[str] = []
+    old_disks: list[str] = []
 
 
 def make_blueprint(
@@ -276,16 +278,22 @@ def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
         This needs the right to retract records. It bans nobody: a node that returns is a member again."""
         if not (grant := current_grant()).may_retract(""):
             raise grant.refusal("forget a node; that needs the right to retract everything")
-        forgotten = ForgottenView(_forget(node, name))
-        if keys := [f"{MEMBER}/{peer.member}" for peer in forgotten.forgotten if peer.member]:
+        disks = {id: of for id, of in node.cluster.registry.machines.old_disks().items() if name in (id, of)}
+        forgotten = ForgottenView(_forget(node, name, has_old_disk=bool(disks)), old_disks=[*disks.values()])
+        keys = [f"{MEMBER}/{peer.member}" for peer in forgotten.forgotten if peer.member]
+        keys += [f"{REPLACED}/{id}" for id in disks]
+        if keys:
             forgotten.unconfirmed.extend((await node.cluster.registry.confirm(keys)).unconfirmed)
         return json_response(forgotten, _HEADERS)
 
 
-def _forget(node: Node, key: str) -> list[PeerView]:
+def _forget(node: Node, key: str, *, has_old_disk: bool) -> list[PeerView]:
     peers, shown = node.cluster.status().peers, repr(key[:80])
     named = [p for p in peers if p.is_called(key)]
     departed = [p for p in named if p.state in ("stopped", "lost")]
+    if not departed and has_old_disk:
+        node.cluster.forget_departed(key)
+        return []
     if not departed and (named or key == node.name):
         raise Problem("cannot-forget", f"{shown} is running; only a stopped or lost node can be forgotten")
     if not departed:

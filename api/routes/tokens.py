@@ -100,7 +100,9 @@ def _token_view(entry: Entry, node: Node) -> TokenView:
 
 
 def _confirmation_view(c: Confirmation) -> ConfirmationView:
-    return ConfirmationView(list(c.confirmed), list(c.unconfirmed), list(c.unable), list(c.open), c.saved)
+    return ConfirmationView(
+        list(c.confirmed), list(c.unconfirmed), list(c.unable), list(c.open), c.saved, list(c.old_disks)
+    )
 
 
 async def _add(node: Node, new: NewToken) -> Response:

@@ -131,15 +131,13 @@ class Board:
         peers = [peer for peer in known if peer.id]
         self._note_departures(peers, wall_ms)
         started = {machine.id: machine.value.started for machine in members.others()}
-        # Above `--mesh-max` nobody is watched, and a node does not know whom it could reach.
-        watching = not node.cluster.is_partial
         rows = [
             machine_row(
                 peer.name,
                 self._since(peer, started.get(peer.member)),
                 pauses.until(series_name(peer.name), wall_ms),
                 reached=peer.is_running,
-                watched=watching and bool(peer.down_after_s),
+                watched=bool(peer.down_after_s),
             )
             for peer in peers
         ]
@@ -147,7 +145,7 @@ class Board:
         has_lost_all = not reaches_watched and any(row.state == "down" for row in rows)
         # A node that has never met its cluster knows neither its checks nor its machines.
         is_cut_off = has_lost_all or (node.cluster.isolated and not peers)
-        watched = watching and bool(members.own and members.own.down_after_ms)
+        watched = bool(members.own and members.own.down_after_ms)
         until = pauses.until(series_name(node.name), wall_ms)
         own = machine_row(node.name, node.started.wall_ms, until, reached=True, watched=watched, own=True)
         return bad_first([own, *rows]), is_cut_off

@@ -121,6 +121,10 @@ class Dissemination:
     def publish_fact(self, fact: bytes, now: Now) -> list[Effect]:
         return self._push(self._members.tree(fact), self._node_id, [fact], now)
 
+    def announce_facts(self, facts: Sequence[bytes], now: Now) -> None:
+        """Offer facts that did not come along their trees."""
+        self._queue_ihave(FACTS, self._node_id, facts, now)
+
     def received(self, event: RecordsReceived, now: Now) -> list[Effect]:
         effects: list[Effect] = []
         admitted = event.admitted

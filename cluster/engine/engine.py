@@ -19,9 +19,11 @@ from cluster.engine.pings import Pings
 from cluster.engine.readiness import Readiness
 from cluster.membership.hyparview import HyParView
 from cluster.membership.link_state import LinkState
+from cluster.membership.liveness import Liveness
 from cluster.membership.member_list import MemberList
 from cluster.membership.peers import STALL_S, Membership
 from cluster.membership.roster import Roster
+from cluster.membership.suspicions import Suspicions
 from cluster.membership.topology import Topology
 from cluster.protocol import engine_io as io
 from cluster.protocol import messages as m
@@ -30,7 +32,8 @@ from cluster.protocol.engine_io import Effect, Input, Now, earliest
 from cluster.protocol.items import Holdings
 from cluster.protocol.messages import LABELS_PROTOCOL, Hello, Message
 from cluster.protocol.table_messages import RegistryMessage, TokenMessage
-from cluster.registry.machines import Enrolment, Machines
+from cluster.registry.machines import Enrolment, Machines, has_many_writers
+from cluster.registry.own_entry import OwnEntry
 from cluster.registry.table import RegistryTable
 from cluster.sync.reconciliation import Reconciliation
 from cluster.tables.exchange import Exchange
@@ -82,10 +85,15 @@ class Engine:
         self._link_state = LinkState(self.topology, self.membership.peers, config.machine)
         self.roster = Roster(self.topology, self.membership.peers)
         self.roster.callers_awaited = config.had_callers
+        self.liveness = Liveness(
+            self.membership, self.members, self.hyparview, self.topology, self._link_state, self.roster
+        )
         self._followed = 0  # the version of the graph that the other parts know
+        self._members_followed = 0  # the same for the member list
         self._dissemination = Dissemination(
             self._peers, holdings, self.members, self._pull, self.topology, rng
         )
+        self._suspicions = Suspicions(self.members, self._peers, self._dissemination.announce_facts)
         self._holdings = holdings
         # Linked peers below `LABELS_PROTOCOL`, each described for users.
         self._old_peers: dict[bytes, str] = {}
@@ -98,9 +106,9 @@ class Engine:
         self.token_table, self.registry_table = TokenTable(), RegistryTable()
         self.tokens = Exchange(node_id, self.token_table, config.sync_interval_s)
         self.registry = Exchange(node_id, self.registry_table, config.sync_interval_s)
-        self.machines = Machines(
-            self.registry_table, config.enrolment, self.membership, self.hyparview, self.roster
-        )
+        self.registry.relay_sparingly(has_many_writers, self.topology.neighbours)
+        self.machines = Machines(self.registry_table, config.enrolment, self._candidates, self.liveness)
+        self._own_entry = OwnEntry(self.registry_table, config.enrolment, self.machines, self.membership)
         self._registry_followed = -1  # the version of the registry that `machines` knows
         self._contacts = ContactLog(
             self.membership, self.roster, self._reconciliation, config.saved, self.registry.awaited
@@ -149,7 +157,7 @@ class Engine:
     def size(self) -> int:
         """How many nodes can be reached, this one included."""
         if self.hyparview.partial:
-            return self.hyparview.size
+            return self.liveness.partial_size(self._last.s)
         return 1 + max(len(self.topology.reached), 1 + self._link_state.unheard if self._peers else 0)
 
     @property
@@ -195,8 +203,7 @@ class Engine:
 
     def reached(self) -> set[str]:
         """Return the ids, in hex, of the other nodes that are linked or reached through others."""
-        nodes = (*self._peers, *self.roster.present, *(each.node_id for each in self.hyparview.others))
-        return {node.hex() for node in nodes}
+        return {*self.liveness.reached(), *(each.node for each in self.machines.others() if each.is_present)}
 
     def totals(self) -> dict[str, int | float]:
         return {
@@ -234,7 +241,10 @@ class Engine:
             effects = self._forget_closed(effects, now)
         if self.topology.version != self._followed:
             effects += self._follow_graph(now) + self._follow_registry(now)
-        elif self.registry_table.version != self._registry_followed:
+        elif self.members.version != self._members_followed:
+            self._follow_liveness(now)
+            effects += self._follow_registry(now)
+        elif self.registry_table.version != self._registry_followed or now.s >= self.machines.recheck_s:
             effects += self._follow_registry(now)
         return effects + self._dissemination.tick(now) + self._readiness.tick(now)
 
@@ -245,15 +255,21 @@ class Engine:
         else:
             self._candidates.forget(self.roster.update(now.s))
             self._link_state.recall(self.roster.present)
+        self._follow_liveness(now)
         self._candidates.graph_changed(self.roster.present, self.roster.departed, now)
         self._membership_s = self.hyparview.deadline_s
         return self.confirmations.paths_changed(self._receipt_size, now)
 
+    def _follow_liveness(self, now: Now) -> None:
+        self.liveness.follow_graph(now.s)
+        self._members_followed = self.members.version
+
     def _follow_registry(self, now: Now) -> list[Effect]:
         effects: list[Effect] = []
-        if own := self.machines.follow(self.members.own_address, now):
+        self.machines.follow(now)
+        if own := self._own_entry.changes(self.members.own_address, now, is_informed=not self.may_miss_nodes):
             effects = self.registry.handle(io.ChangeTable(m.REGISTRY_FEATURE, own), now)
-            self.machines.follow(self.members.own_address, now)
+            self.machines.follow(now)
         self._registry_followed = self.registry_table.version
         return [*effects, io.TableChanged(m.REGISTRY_FEATURE)] if self.machines else effects
 
@@ -270,7 +286,7 @@ class Engine:
 
     def _forget_closed(self, effects: list[Effect], now: Now) -> list[Effect]:
         """Take down the links that `effects` close, and drop what would be sent on them afterwards."""
-        closed: dict[bytes, str] = {}
+        closed: dict[bytes, io.LinkDown] = {}
         kept: list[Effect] = []
         for e in effects:
             if isinstance(e, io.PushRecords):  # without `mesh`, because a node may now be left out
@@ -279,9 +295,9 @@ class Engine:
             if isinstance(e, _TO_ONE_PEER) and e.peer in closed:
                 continue
             if isinstance(e, io.CloseLink):
-                closed[e.peer] = e.reason
+                closed[e.peer] = io.LinkDown(e.peer, e.reason, silent=e.code != "surplus")
             kept.append(e)
-        after = [e for p, why in closed.items() for e in self._link_down(io.LinkDown(p, why), now)]
+        after = [e for down in closed.values() for e in self._link_down(down, now)]
         self._links_changed()
         return kept + [e for e in after if not (isinstance(e, io.Send) and e.peer in closed)]
 
@@ -318,7 +334,8 @@ class Engine:
                 effects = self._pings.probe(event.ping, self._lag_ms, now)
                 effects += self._reconciliation.compare(event.compare, now)
             case io.Stopping():
-                return self._publish(now, leaving=True)
+                self._suspicions.is_leaving = self._own_entry.is_leaving = True
+                return self._publish(now, leaving=True) + self._follow_registry(now)
             case io.BeaconReceived():
                 return self._beacon_received(event, now)
             case io.NameResolved():
@@ -338,9 +355,10 @@ class Engine:
     def _dial_failed(self, event: io.DialFailed, now: Now) -> list[Effect]:
         if event.is_self:
             self._candidates.mark_own(event.address, now)
-        else:
-            self._candidates.dial_failed(event, now)
-        return []
+            return []
+        self._candidates.dial_failed(event, now)
+        node = self.hyparview.silent_neighbour(event)
+        return self._suspicions.lost(node, now) if node and self._peers else []
 
     def _link_up(self, event: io.LinkUp, now: Now) -> list[Effect]:
         peer = event.hello.node_id
@@ -352,6 +370,9 @@ class Engine:
         effects += self.registry.link_up(event, now, awaited=True)
         effects += self.hyparview.link_up(event, now) + self.confirmations.link_up(peer, now)
         effects += self._link_state.link_up(event)
+        self.liveness.follow_size(now.s)
+        # A writer may send at once, and a node is ready when it has the registry. So these go first.
+        effects = self._suspicions.link_up(event, now, is_filled=now.s >= self.liveness.filled_s) + effects
         ours, theirs = event.ours.records, event.hello.records
         self._readiness.link_up(event)
         # Only the side that runs a session learns that it is complete, so a starting node always runs one.
@@ -371,7 +392,12 @@ class Engine:
         self._beacons.hurry(now.s)
         self.hyparview.link_down(now)
         self._dissemination.link_down(event.peer, now)
-        return self._reconciliation.link_down(event.peer, now) + self.confirmations.link_down(event.peer)
+        effects = self._reconciliation.link_down(event.peer, now) + self.confirmations.link_down(event.peer)
+        if self.liveness.uses_facts and event.stopped:
+            effects += self._suspicions.stopped(event.peer, now)
+        elif self.liveness.uses_facts and event.silent:
+            effects += self._suspicions.lost(event.peer, now)
+        return effects
 
     def _beacon_received(self, event: io.BeaconReceived, now: Now) -> list[Effect]:
         """Pass a beacon to the membership. This must stay cheap: anybody can send thousands of beacons."""
@@ -448,6 +474,11 @@ class Engine:
             case m.Peers():
                 self._candidates.add_members(message.members, now)
                 effects = list[Effect]()
+            case m.MemberStates():
+                effects = self._suspicions.received(peer, message, now, floods=self.liveness.uses_facts)
+                if message.complete:
+                    self.hyparview.resize(now)
+                    self.liveness.got_whole_list()
             case m.ForwardJoin():
                 effects = self.hyparview.forward_join(peer, message, now)
             case m.Shuffle():
@@ -472,10 +503,11 @@ class Engine:
         if late_s > STALL_S:
             self.membership.forgive(late_s, now)
         self._lag_ms = max(int(late_s * 1000), self._lag_ms * 3 // 4)
-        due = self.hyparview.publishes and self.members.due(now.s)
+        due = self.liveness.publishes and self.members.due(now.s)
         effects = self._publish(now) if due else []
         effects += self._pings.tick(self._lag_ms, now) + self._dissemination.check_origins(now)
         effects += self.hyparview.tick(now) + self._link_state.tick(now)
+        self.liveness.follow_size(now.s)
         self.roster.expire(now.s)
         effects += self._reconciliation.tick(now) + self.confirmations.tick(now) + self.tokens.tick(now)
         effects += self.registry.tick(now)
@@ -486,7 +518,7 @@ class Engine:
 
     def _publish(self, now: Now, *, leaving: bool = False) -> list[Effect]:
         """Publish our member fact, if the cluster is large enough to need one."""
-        if not (self.hyparview.publishes and self.members.own_address):
+        if not (self.liveness.publishes and self.members.own_address):
             return []
         digest = self.members.publish(now, self._rng.uniform(0.9, 1.1), leaving=leaving)
         return self._dissemination.publish_fact(digest, now)

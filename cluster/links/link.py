@@ -55,6 +55,7 @@ class Link:
         self._unsent = b""  # sealed bytes that are not sent yet; they may begin in the middle of a frame
         self._until_closed = trio.CancelScope()
         self._bye: Bye | None = None
+        self._heard_bye = False
         self._drain = False
         self._announced_s = -WANT_AFTER_IHAVE_S  # when we last sent an IHave
         self._last_ping: int | None = None  # the ping that the peer must answer before we send `Bye`
@@ -115,6 +116,11 @@ class Link:
         if not drain:
             self._until_closed.cancel()
 
+    @property
+    def broke(self) -> bool:
+        """After `run`: whether the link has ended although neither side has said `Bye`."""
+        return self._bye is None and not self._heard_bye
+
     def leave(self, code: str, reason: str, last: Ping) -> None:
         """Drain and close, because this node stops. After a recent IHAVE, first await the pong to `last`."""
         if self._bye is not None:
@@ -137,6 +143,7 @@ class Link:
                 nonlocal reason, broken
                 try:
                     reason = (await self._read(handle)).reason
+                    self._heard_bye = True
                 except LinkError as error:
                     reason = self._bye.reason if self._bye else str(error)
                 except FrameError as error:

@@ -152,6 +152,10 @@ class Candidates:
         silent = (c for c in self._known.values() if c.join and c.join not in self.optional)
         return unknown | {c.address: c.error or "no answer yet" for c in silent}
 
+    def failed_dials(self, address: str) -> int:
+        """Return how many dials of this address have failed in a row."""
+        return self._known[address].attempts if address in self._known else 0
+
     def is_optional(self, address: str) -> bool:
         return address in self._known and self._known[address].join in self.optional
 

@@ -20,9 +20,18 @@ from cachetools import FIFOCache
 
 from cluster.address import may_tell
 from cluster.membership.dial_limits import Candidate
-from cluster.membership.member_list import MemberList, MemberView
+from cluster.membership.member_list import MemberList
 from cluster.membership.peers import Membership, Peer
-from cluster.protocol.engine_io import BeaconReceived, CloseLink, Effect, LinkUp, Now, Send, earliest
+from cluster.protocol.engine_io import (
+    BeaconReceived,
+    CloseLink,
+    DialFailed,
+    Effect,
+    LinkUp,
+    Now,
+    Send,
+    earliest,
+)
 from cluster.protocol.messages import PATH_BYTES_MAX, ForwardJoin, Hello, Member, Peers, Shuffle, Shuffled
 
 # Above 150 nodes the active view is ln N + 1. That keeps 1,000 nodes connected when a third die at once
@@ -111,12 +120,6 @@ class HyParView:
         return self._lacking() <= 0 if self.partial else self._membership.complete
 
     @property
-    def others(self) -> list[MemberView]:
-        """The members outside our partial view. Empty in a full mesh."""
-        living = self._members.living() if self.partial else []
-        return [m for m in living if m.node_id != self._node_id and m.node_id not in self._peers]
-
-    @property
     def lost(self) -> list[Candidate]:
         """The addresses that should have a link. With partial views only `--join` counts: any node replaces
         another.
@@ -144,6 +147,17 @@ class HyParView:
         return (
             "full",
             f"link not needed: this node already has enough (to {len(self._peers)} of {self.size} nodes)",
+        )
+
+    def silent_neighbour(self, event: DialFailed) -> bytes | None:
+        """Return the neighbour on the ring that this dial has failed to reach, if it was the first dial."""
+        if not self.partial or event.refused or event.node_id is not None:
+            return None
+        if self._candidates.failed_dials(event.address) != 1:
+            return None
+        ring = self._members.ring()
+        return next(
+            (m.node_id for m in ring if m.address == event.address and m.node_id not in self._peers), None
         )
 
     # --- links ------------------------------------------------------------------------------------------

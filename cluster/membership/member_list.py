@@ -4,6 +4,8 @@ Each node periodically broadcasts a *member fact* with its address, and is unlis
 travel as records with a reserved id, so they need no second protocol. They age by the monotonic clock from
 their arrival, so clock skew does not affect who is listed. An older fact never replaces a newer one, so none
 circulates for ever. A lost fact is not repaired, since the next comes soon (docs/decisions/0006).
+
+A node that is suspected or has stopped is unlisted sooner. `suspicions.py` spreads such news.
 """
 
 from bisect import bisect_left, insort
@@ -17,10 +19,20 @@ from msgspec import Meta
 from cluster.address import format_address, is_ip, is_loopback
 from cluster.membership.candidates import MEMBER_FORGET_S
 from cluster.membership.roster import DEPARTED_MAX, is_called
+from cluster.protocol.codec import wire_record
 from cluster.protocol.engine_io import Now
 from cluster.protocol.fields import Text
 from cluster.protocol.items import Items
-from cluster.protocol.messages import NODE_ID_BYTES, Hello, Member, WireRecord
+from cluster.protocol.messages import (
+    ALIVE,
+    NODE_ID_BYTES,
+    STOPPED,
+    SUSPECTED,
+    Hello,
+    Member,
+    MemberState,
+    WireRecord,
+)
 from cluster.protocol.replica import Admitted, Replica
 from validator import FUTURE_MS_MAX, Record
 
@@ -30,6 +42,14 @@ FACT_S = 20.0
 FACTS_PER_S_MAX = 50.0
 
 FACT_TTL_PERIODS = 3
+
+# How long a suspected node stays listed. Its refutation needs one round trip through the cluster.
+SUSPICION_S = 2.0
+# How long the fact of a suspected or stopped node is kept. After that, any copy of it is too old to be news.
+VERDICT_KEPT_S = FACT_S * FACT_TTL_PERIODS + 2 * FUTURE_MS_MAX / 1000
+
+# The first version of facts whose authors take part in `suspicions.py`.
+_REFUTING = 2
 
 FACT_BYTES_MAX = 1024
 # 10 MB. Dayfly is made for a tenth of that.
@@ -46,6 +66,7 @@ class _Fact(msgspec.Struct, frozen=True, omit_defaults=True):
     # The TTL; 0 if the node is stopping.
     life_s: Annotated[float, Meta(ge=0, le=86_400)]
     access: int = 0  # see `Hello.access`
+    version: int = msgspec.field(default=1, name="v")
 
 
 @dataclass(slots=True)
@@ -56,6 +77,7 @@ class MemberView:
     listed_s: float  # until when the node is on the member list (monotonic seconds)
     kept_s: float  # until when we keep its fact
     dismissed: bool = False  # the user does not expect it back
+    state: int = ALIVE  # see `MemberState`
 
     @property
     def address(self) -> str:
@@ -70,6 +92,8 @@ class MemberList:
         self._at: dict[str, bytes] = {}  # the last node that published each address
         self._ids: list[bytes] = []  # the ids of the nodes on the list, sorted
         self._gone: dict[bytes, MemberView] = {}  # stopped or lost, the earliest first
+        self._not_refuting: set[bytes] = set()  # the listed nodes of earlier releases
+        self.version = 0  # rises when a node is listed or unlisted, or turns out to have stopped
         self._self: Hello | None = None
         self._host = ""
         self._next_s = 0.0
@@ -91,6 +115,20 @@ class MemberList:
     def gone(self) -> list[str]:
         """The names of the members that have stopped or were lost in the last day, and are not back."""
         return [view.fact.name for view in self._gone.values()]
+
+    @property
+    def all_refute(self) -> bool:
+        """Whether every listed node passes on a suspicion, and refutes one of itself."""
+        return not self._not_refuting
+
+    def has_ended(self, node_id: bytes) -> bool:
+        """Whether a fact of this node has come lately, but the node is no longer listed."""
+        return node_id in self._known and node_id not in self
+
+    def has_stopped(self, node_id: bytes) -> bool:
+        """Whether this node has lately said goodbye."""
+        view = self._known.get(node_id)
+        return view is not None and (view.state == STOPPED or view.fact.life_s == 0)
 
     def has(self, digest: bytes) -> bool:
         return digest in self._by_digest
@@ -154,10 +192,11 @@ class MemberList:
             self._self.http,
             0.0 if leaving else period_s * FACT_TTL_PERIODS,
             self._self.access,
+            _REFUTING,
         )
         raw = msgspec.json.encode(fact).decode()
         record = Record.of(_PREFIX + self.node_id.hex(), raw, "", self._stamp_ms(now))
-        self._store(self.node_id, fact, record, now.s)
+        self._store(self.node_id, fact, record, now.s, fact.life_s)
         return record.digest
 
     def _stamp_ms(self, now: Now) -> int:
@@ -172,22 +211,93 @@ class MemberList:
     def admit(self, records: Iterable[WireRecord], now: Now, admitted: Admitted) -> None:
         """Store the facts that are news, and add each outcome to `admitted`."""
         for wire in records:
-            try:
-                node_id = bytes.fromhex(wire.id.removeprefix(_PREFIX))
-                record = Record.of(wire.id, wire.raw, wire.signature, wire.time_stamp)
-                fact = msgspec.json.decode(wire.raw, type=_Fact)
-            except (ValueError, RecursionError):  # not a valid fact; no correct node sends this
+            parsed = _parse(wire)
+            if parsed is None:
                 admitted.rejected += 1
                 continue
-            if len(node_id) != NODE_ID_BYTES or wire.signature or record.size_bytes > FACT_BYTES_MAX:
-                admitted.rejected += 1
-            elif self.has(record.digest):
+            node_id, fact, record = parsed
+            if self.has(record.digest):
                 admitted.known.append(record.digest)
             elif self._is_news(node_id, fact, record, now):
-                self._store(node_id, fact, record, now.s)
+                self._store(node_id, fact, record, now.s, fact.life_s)
                 admitted.stored.append(record.digest)
             else:
                 admitted.ignored.append(record.digest)
+
+    # --- suspicions -------------------------------------------------------------------------------------
+
+    def state_of(self, node_id: bytes, now_s: float) -> MemberState:
+        view = self._known[node_id]
+        return MemberState(wire_record(view.record), view.state, max(int((view.listed_s - now_s) * 1000), 0))
+
+    def states(self, now_s: float) -> list[MemberState]:
+        return [self.state_of(node_id, now_s) for node_id in self._known]
+
+    def digests_of(self, nodes: Iterable[bytes]) -> list[bytes]:
+        return [self._known[node_id].record.digest for node_id in nodes]
+
+    def subject_of(self, told: MemberState) -> bytes:
+        """Return the id of the node that a state is about, or b"" if it names none."""
+        try:
+            return bytes.fromhex(told.fact.id.removeprefix(_PREFIX))
+        except ValueError:
+            return b""
+
+    def overrules(self, node_id: bytes, told: MemberState) -> bool:
+        """Whether `told` is a suspicion, and we hold a newer fact of that node."""
+        held = self._known.get(node_id)
+        return told.state == SUSPECTED and held is not None and held.record.time_stamp > told.fact.time_stamp
+
+    def learn(self, told: MemberState, now: Now) -> bool:
+        """Merge what a peer knows of another node. Return whether it was news."""
+        held = self._known.get(self.subject_of(told))
+        if held is not None and held.record.time_stamp >= told.fact.time_stamp and held.state >= told.state:
+            return False
+        parsed = _parse(told.fact)
+        if parsed is None:
+            return False
+        node_id, fact, record = parsed
+        if told.state == SUSPECTED and node_id in self and not self.all_refute:
+            return False
+        is_newer = self._is_news(node_id, fact, record, now)
+        if is_newer:
+            life_s = told.left_ms / 1000
+            if held is not None:
+                life_s = max(life_s, held.listed_s - now.s)
+            self._store(node_id, fact, record, now.s, min(life_s, fact.life_s))
+            if held is None:  # A node that went before we knew of it is not missed.
+                self._gone.pop(node_id, None)
+        if told.state == STOPPED:
+            return self.stop(node_id, now.s) or is_newer
+        if told.state == SUSPECTED and self.has(record.digest):
+            return self.suspect(node_id, now.s) or is_newer
+        return is_newer
+
+    def suspect(self, node_id: bytes, now_s: float, wait_s: float = SUSPICION_S) -> bool:
+        """Unlist a node after `wait_s`, unless a newer fact of it comes. Return whether that is news."""
+        view = self._known.get(node_id)
+        if view is None or view.state != ALIVE:
+            return False
+        view.state = SUSPECTED
+        view.kept_s = max(view.kept_s, now_s + VERDICT_KEPT_S)
+        if wait_s:
+            view.listed_s = min(view.listed_s, now_s + wait_s)
+        else:
+            self._end(view)
+        return True
+
+    def stop(self, node_id: bytes, now_s: float) -> bool:
+        """Unlist a node that has said goodbye. Return whether that is news."""
+        view = self._known.get(node_id)
+        if view is None or view.state == STOPPED:
+            return False
+        view.state = STOPPED
+        view.kept_s = max(view.kept_s, now_s + VERDICT_KEPT_S)
+        self._end(view)
+        self.version += 1
+        return True
+
+    # --- departures -------------------------------------------------------------------------------------
 
     def dismiss(self, key: str) -> None:
         """Stop counting the members with this name, address or beginning of an id as `gone`."""
@@ -206,9 +316,7 @@ class MemberList:
     def expire(self, now_s: float) -> None:
         self._gone = {i: v for i, v in self._gone.items() if now_s < v.kept_s + MEMBER_FORGET_S}
         for node_id, view in [(i, v) for i, v in self._known.items() if v.listed_s <= now_s]:
-            if view.listed_s > 0:
-                self._note_gone(view)
-            self._unlist(node_id)
+            self._end(view)
             if view.kept_s <= now_s:
                 self._forget(node_id)
 
@@ -217,19 +325,30 @@ class MemberList:
         age_ms = now.wall_ms - record.time_stamp
         if node_id == self.node_id or not -FUTURE_MS_MAX <= age_ms <= fact.life_s * 1000 + FUTURE_MS_MAX:
             return False
+        if held is not None and held.state == STOPPED and fact.life_s > 0:  # The goodbye has overtaken it.
+            return False
         return len(self._known) < MEMBERS_MAX if held is None else record.time_stamp > held.record.time_stamp
 
-    def _store(self, node_id: bytes, fact: _Fact, record: Record, now_s: float) -> None:
+    def _store(self, node_id: bytes, fact: _Fact, record: Record, now_s: float, life_s: float) -> None:
+        """Hold a fact, and list its node for `life_s`."""
+        was_listed = node_id in self
+        held = self._known.get(node_id)
         self._forget(node_id)
         elsewhere = is_loopback(fact.address) and not is_loopback(self._host or fact.address)
         other = None if elsewhere else self._known.get(self._at.get(fact.address, b""))
         outdated = other is not None and other.record.time_stamp > record.time_stamp
-        listed = fact.life_s > 0 and not outdated
+        listed = life_s > 0 and not outdated
         kept_s = now_s + max(fact.life_s, FACT_S * FACT_TTL_PERIODS)
-        view = MemberView(node_id, fact, record, now_s + fact.life_s if listed else 0.0, kept_s)
+        view = MemberView(node_id, fact, record, now_s + life_s if listed else 0.0, kept_s)
+        if held is not None and held.state == STOPPED:  # Its last fact has followed its goodbye.
+            view.state, view.kept_s, view.dismissed = held.state, held.kept_s, held.dismissed
         self._known[node_id] = self._by_digest[record.digest] = view
+        if not (listed and was_listed):
+            self.version += 1
         if listed:
             insort(self._ids, node_id)
+            if fact.version < _REFUTING:
+                self._not_refuting.add(node_id)
             self._gone = {
                 i: v for i, v in self._gone.items() if v.fact.name != fact.name and v.address != fact.address
             }
@@ -238,9 +357,18 @@ class MemberList:
         if not outdated:
             if other is not None:
                 self._unlist(other.node_id)  # the same node before a restart, which gave it a new id
+                self.version += 1
             self._at[fact.address] = node_id
 
+    def _end(self, view: MemberView) -> None:
+        """Unlist a node that is gone."""
+        if view.listed_s > 0:
+            self._note_gone(view)
+            self._unlist(view.node_id)
+            self.version += 1
+
     def _unlist(self, node_id: bytes) -> None:
+        self._not_refuting.discard(node_id)
         at = bisect_left(self._ids, node_id)
         if at < len(self._ids) and self._ids[at] == node_id:
             del self._ids[at]
@@ -253,6 +381,18 @@ class MemberList:
             del self._by_digest[view.record.digest]
             if self._at.get(view.address) == node_id:
                 del self._at[view.address]
+
+
+def _parse(wire: WireRecord) -> tuple[bytes, _Fact, Record] | None:
+    """Return a fact's author, content and record, or None if it is invalid. No correct node sends such."""
+    try:
+        node_id = bytes.fromhex(wire.id.removeprefix(_PREFIX))
+        record = Record.of(wire.id, wire.raw, wire.signature, wire.time_stamp)
+        fact = msgspec.json.decode(wire.raw, type=_Fact)
+    except (ValueError, RecursionError):
+        return None
+    is_valid = wire.id.startswith(_PREFIX) and len(node_id) == NODE_ID_BYTES and not wire.signature
+    return (node_id, fact, record) if is_valid and record.size_bytes <= FACT_BYTES_MAX else None
 
 
 class MemberOverlay:

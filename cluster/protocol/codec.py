@@ -29,7 +29,7 @@ RECORD_OVERHEAD_BYTES: Final = 24
 CRITICAL: Final = 1
 
 # Sent without `CRITICAL`. A node that skips `Confirm` and `Held` is not counted.
-_SKIPPABLE: Final = (m.Confirm, m.Held, m.Alive, m.Gone, m.Links, *get_args(TableMessage))
+_SKIPPABLE: Final = (m.Confirm, m.Held, m.Alive, m.Gone, m.Links, m.MemberStates, *get_args(TableMessage))
 
 # Fields that concatenate digests or node ids, with the size of one item.
 _JOINED: Final[dict[type[Message], tuple[str, int]]] = {

@@ -41,6 +41,7 @@ class LinkDown(Struct, frozen=True):
     peer: bytes
     reason: str
     stopped: bool = False  # whether the peer said that it is shutting down
+    silent: bool = False  # whether the link ended without a `Bye`, so that the peer may be dead
 
 
 class MessageReceived(Struct, frozen=True):

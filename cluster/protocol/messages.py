@@ -360,6 +360,28 @@ class Shuffled(msgspec.Struct, frozen=True, array_like=True):
     path: Path  # the nodes through which the answer must still go; the next one is at the end
 
 
+# The values of `MemberState.state`.
+ALIVE, SUSPECTED, STOPPED = 0, 1, 2
+
+# So many of the largest facts fit into a frame.
+MEMBER_STATES_MAX = 900
+
+
+class MemberState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A node's latest member fact, what has been heard of the node since, and how long it stays listed."""
+
+    fact: WireRecord
+    state: Annotated[int, Meta(ge=ALIVE, le=STOPPED)]
+    left_ms: Count
+
+
+class MemberStates(msgspec.Struct, frozen=True, array_like=True):
+    """SWIM's suspicions and refutations. `complete`: every node that runs is among these."""
+
+    states: Annotated[list[MemberState], Meta(max_length=MEMBER_STATES_MAX)]
+    complete: bool = False
+
+
 # Asks a file's origin for any chunk that it has given to nobody yet, as in BitTorrent's super-seeding.
 NEXT_CHUNK = -1
 
@@ -441,4 +463,5 @@ Message = (
     | Links
     | TokenMessage
     | RegistryMessage
+    | MemberStates
 )

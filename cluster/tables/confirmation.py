@@ -25,6 +25,7 @@ class Confirmation:
         saved: whether at least one disk has it.
         has_disk: whether any node that answered has a data directory.
         count: how many entries were changed.
+        old_disks: these have replaced a data directory, which lacks the change if it still exists.
     """
 
     confirmed: tuple[str, ...] = ()
@@ -34,6 +35,7 @@ class Confirmation:
     saved: bool = False
     has_disk: bool = False
     count: int = 0
+    old_disks: tuple[str, ...] = ()
 
 
 def is_complete(answers: Mapping[bytes, Answer], views: Sequence[PeerView], old: set[str]) -> bool:

@@ -2,10 +2,11 @@
 
 Changes are flooded, unless all are lazy. On a new link each side sends the buckets that differ from the
 other's `Hello`, and each sync round compares a hash. The outbox sends entries before records, so a node has
-merged all that its peer knew before it gets a record from it.
+merged all that its peer knew before it gets a record from it. The exception is an entry that many nodes
+write at once (`relay_sparingly`): in a full mesh, a flood costs a message for each pair of nodes.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Generic
 
 from cluster.protocol import engine_io as io
@@ -16,6 +17,10 @@ from cluster.tables.table import E, Table
 
 # Between two answers to one peer's `TableWant`, each of which can cost a pass over the table.
 WANT_GAP_S = 1.0
+
+# To so many of the next peers on the ring of node ids, an entry is relayed although the sender is linked with
+# them. That reaches every node if a link has failed unnoticed, or the sender dies while it sends.
+RING_RELAYS = 2
 
 
 class Exchange(Generic[E]):
@@ -29,6 +34,9 @@ class Exchange(Generic[E]):
 
     def __init__(self, node_id: bytes, table: Table[E], interval_s: float) -> None:
         self.table = table
+        self._node_id = node_id
+        self._is_spared: Callable[[E], bool] = lambda _entry: False
+        self._neighbours: Callable[[bytes], Collection[bytes]] = lambda _node: ()
         self._interval_s = interval_s
         self._peers: dict[bytes, float] = {}  # when each may next be answered
         self.polls = Polls(node_id, self.table, self._peers.keys())
@@ -36,6 +44,13 @@ class Exchange(Generic[E]):
         self.has_peers_table = False
         self.has_news = False
         self.deadline_s: float | None = None  # when the peers next get the hash; None without peers
+
+    def relay_sparingly(
+        self, applies: Callable[[E], bool], neighbours: Callable[[bytes], Collection[bytes]]
+    ) -> None:
+        """Do not relay the entries that `applies` selects to the `neighbours` of their sender."""
+        self._is_spared = applies
+        self._neighbours = neighbours
 
     def restore(self, entries: Iterable[E]) -> None:
         """Load what the disk holds, before the first link. From now on, changes are saved."""
@@ -125,13 +140,22 @@ class Exchange(Generic[E]):
             return [io.TableChanged(name, changed, replaced)]
         if sender is not None:
             self.has_news = True
-        pushes = [io.SendEntries(peer, name, wire) for peer in self._peers if peer != sender]
+        pushes = [io.SendEntries(peer, name, wire) for peer in self._targets(changed, sender)]
         return [
             io.TableChanged(name, changed, replaced),
             *pushes,
             io.SaveTable(name),
             *self.polls.answer_due(),
         ]
+
+    def _targets(self, changed: Sequence[E], sender: bytes | None) -> list[bytes]:
+        """Return the peers to which changed entries go on."""
+        peers = [peer for peer in self._peers if peer != sender]
+        if sender is None or not all(map(self._is_spared, changed)):
+            return peers
+        told = self._neighbours(sender)
+        ring = sorted(peers, key=lambda peer: (peer < self._node_id, peer))[:RING_RELAYS]
+        return [peer for peer in peers if peer in ring or peer not in told]
 
     def _send(self, peer: bytes, entries: Iterable[E]) -> Effect:
         return io.SendEntries(peer, self.table.feature, [self.table.to_wire(entry) for entry in entries])

@@ -5,6 +5,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Generic, Protocol
 
@@ -117,8 +118,9 @@ class TableService(ABC, Generic[E]):
         cut_off = (
             self._engine.isolated or self._engine.may_miss_nodes or (self._running and not self.is_ready)
         )
-        gone = self._engine.members.gone if self._engine.hyparview.partial else ()
-        return summarise(self._answers(numbers), *self._nodes(), cut_off=cut_off, count=count, gone=gone)
+        gone = self._engine.members.gone if self._engine.liveness.uses_facts else ()
+        found = summarise(self._answers(numbers), *self._nodes(), cut_off=cut_off, count=count, gone=gone)
+        return replace(found, old_disks=tuple(sorted(self._engine.machines.old_disks().values())))
 
     def _nodes(self) -> tuple[list[PeerView], set[str]]:
         views = [self._own_view, *self._peers()]

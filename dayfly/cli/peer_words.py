@@ -6,6 +6,7 @@ import msgspec
 
 from cluster.tokens.access import NodeAccess
 from dayfly.cli.reach_words import listed
+from node.system import shell_line
 
 FORGET_HINT = "if a node is gone for good: dayfly forget NAME"
 
@@ -96,3 +97,10 @@ def _ago(seconds: float) -> str:
     if seconds >= 2 * 86_400:
         return f"{seconds // 86_400:.0f} days ago"
     return f"{seconds // 60:.0f} min ago" if seconds < 3600 else f"{seconds // 3600:.0f} h ago"
+
+
+def old_disk_warning(name: str, risk: str) -> str:
+    """Return the warning about a machine's replaced data directory."""
+    return (
+        f"warning: the old disk of {name} {risk}; if it is gone for good: dayfly forget {shell_line([name])}"
+    )

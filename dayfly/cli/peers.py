@@ -11,6 +11,7 @@ from dayfly.cli.peer_words import FORGET_HINT, Peer, Peers, open_peers, undialab
 from dayfly.cli.reach_words import ISOLATED
 from dayfly.cli.table import print_table, wrapped
 from node.client import Client
+from node.http_client.errors import NodeRefused
 from node.inputs.names import plain
 from node.terminal import EXIT_USAGE, end
 
@@ -27,6 +28,7 @@ class _PeersAsSent(msgspec.Struct):
 class _Forgotten(msgspec.Struct):
     forgotten: list[Peer]
     unconfirmed: list[str] = []
+    old_disks: list[str] = []
 
 
 @click.command()
@@ -78,20 +80,44 @@ def _row(p: Peer, has_members: bool) -> list[str]:
     ]
 
 
+def _texts_to_send(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    for value in values:
+        text_to_send(ctx, param, value)
+    return values
+
+
 @click.command()
 @click.argument("name", callback=text_to_send)
+@click.argument("more", nargs=-1, metavar="[NAME]...", callback=_texts_to_send)
 @node_options
 @json_option
-def forget(name: str, client: Client, as_json: bool) -> None:
-    """Forget a stopped or lost node, on all nodes.
+def forget(name: str, more: tuple[str, ...], client: Client, as_json: bool) -> None:
+    """Forget stopped or lost nodes, on all nodes.
 
     \b
     dayfly forget desk
+    dayfly forget web-3 web-4
 
     NAME is a name, an address or an id from `dayfly peers`. If the node returns, it is a member again.
     """
-    if not name:
+    names = dict.fromkeys((name, *more))
+    if "" in names:
         end("NAME is empty; `dayfly peers` lists the names", EXIT_USAGE)
+    refusals: list[NodeRefused] = []
+    for each in names:
+        try:
+            _forget(each, client, as_json)
+        except NodeRefused as refusal:
+            if refusal.code not in ("not-found", "cannot-forget"):
+                raise
+            refusals.append(refusal)
+    for earlier in refusals[:-1]:
+        click.echo(wrapped(f"dayfly: {earlier}"), err=True)
+    if refusals:
+        raise refusals[-1]
+
+
+def _forget(name: str, client: Client, as_json: bool) -> None:
     with client.ask("DELETE", f"/v1/peers/{quote(name, safe='')}") as response:
         found = response.decode(_Forgotten)
         shown = response.decode(object)
@@ -100,6 +126,8 @@ def forget(name: str, client: Client, as_json: bool) -> None:
     else:
         for each in dict.fromkeys(peer.name or peer.address for peer in found.forgotten):
             click.echo(wrapped(f"{each} is forgotten"))
+        for each in found.old_disks:
+            click.echo(wrapped(f"the old disk of {each} is forgotten"))
     if names := ", ".join(found.unconfirmed):
         click.echo(
             wrapped(f"warning: not confirmed by {names}; they forget it once they have linked"), err=True

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 
 import structlog
@@ -32,7 +33,7 @@ def enrolment_of(config: Config, data_dir: Path | None, name: str, new_id: str) 
     if not id:
         if not (config.key or config.key_file or config.down_after_s):
             return None
-        id = new_id
+        id = sha256(config.member_id.encode()).hexdigest()[:16] if config.member_id else new_id
         try:
             write_member_id(data_dir, id)
         except OSError as error:  # with an id that is not saved, each start would add a member
@@ -41,7 +42,7 @@ def enrolment_of(config: Config, data_dir: Path | None, name: str, new_id: str) 
                 error=error.strerror or str(error),
             )
             return None
-    return Enrolment(id, name, round((config.down_after_s or 0) * 1000))
+    return Enrolment(id, name, round((config.down_after_s or 0) * 1000), config.forget_on_stop)
 
 
 async def run_monitor(
@@ -64,13 +65,11 @@ async def run_monitor(
             saved_id = id
             _log.warning("another machine runs with a copy of this data directory; this one is a new member")
         now = clock()
-        for event in monitor.tick(
-            cluster.contacts(now), now, ready=cluster.ready, partial=cluster.is_partial
-        ):
+        for event in monitor.tick(cluster.contacts(now), now, ready=cluster.ready):
             cluster.feed(event)
         for text in monitor.stored:
             _log.warning("posted a notice", text=text)
         if monitor.refusal and limit.allows(now.s, "refused"):
             _log.error("cannot post that a machine is down or back", reason=monitor.refusal)
-        if machines.own is None and len(machines) >= MEMBERS_MAX and limit.allows(now.s, "full"):
+        if machines.is_beyond_limit and limit.allows(now.s, "full"):
             _log.error(f"the cluster has {MEMBERS_MAX} members, so this machine is none; use dayfly forget")

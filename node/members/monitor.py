@@ -15,7 +15,10 @@ The version of `notice/ID` is the time stamp of the latest notice, down or back.
 after a cut, the key has a value exactly if the last word on that member is "down".
 
 An observer that reaches nobody and newly misses several members reports itself instead, under its own id.
-A pause of `nodes/NAME` holds back steps 1 and 2.
+A pause of `nodes/NAME` holds back steps 1 and 2. In a large cluster a few observers take each step first,
+and the others only if it is still open a moment later.
+
+A member that has replaced a disk takes step 3 for the old member, and posts even if there was no notice.
 
 A driver calls `tick` after each change of the registry or its members, and when `wait_s` has passed.
 """
@@ -30,17 +33,22 @@ from cluster.protocol import engine_io as io
 from cluster.protocol.engine_io import Now
 from cluster.protocol.messages import REGISTRY_FEATURE
 from cluster.protocol.table_messages import KeyVersion, RegistryEntry
-from cluster.registry.machines import ABSENCE, MEMBER, NOTICE, Machine, Machines
+from cluster.registry.machines import ABSENCE, MEMBER, NOTICE, Machine, Machines, MemberValue, Replacement
 from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
 from node.checks.pauses import Pauses
-from node.members.notices import Absence, back_notice, down_notice, series_name
+from node.members.notices import Absence, back_notice, down_notice, new_disk_notice, series_name
 from node.plans import firing
 from node.plans.plan import Draft
 from validator import FUTURE_MS_MAX
 
 # An absence is written this long before it is due, so that concurrent ones have merged by then.
 AHEAD_S = 2.0
+
+# So many observers, those with the lowest ids, take a step as soon as it is due. The others wait `BACKUP_S`
+# longer. If all acted at once, each would send the same entries and record to all.
+FIRST_OBSERVERS = 3
+BACKUP_S = 1.0
 
 # Multiples of `down_after`. A goodbye is usually followed by a reboot or an upgrade.
 STOPPED_FACTOR = 30
@@ -97,13 +105,10 @@ class Monitor:
         self._is_cut_off = False  # This node reaches nobody, and has written an absence about itself.
         # Since when a notice has been due while this node waits for its peers, or infinity.
         self._waiting_since_s = inf
+        self._lag_s = 0.0  # how long after its due time this node takes a step
 
-    def tick(self, contacts: Contacts, now: Now, *, ready: bool, partial: bool) -> list[io.Input]:
-        """Take the steps that are due, and return the inputs for the engine.
-
-        Args:
-            partial: the cluster is above `--mesh-max`, where nobody is missed.
-        """
+    def tick(self, contacts: Contacts, now: Now, *, ready: bool) -> list[io.Input]:
+        """Take the steps that are due, and return the inputs for the engine."""
         self.wait_s = inf
         self.stored = []
         self.refusal = ""
@@ -112,9 +117,10 @@ class Monitor:
             return []
         others = self._machines.others()
         missing: list[Machine] = []
-        if own.down_after_ms and not partial:
+        if own.down_after_ms:
             missing = [m for m in others if m.value.down_after_ms and not m.is_present]
         self._note_missing(missing, contacts, now)
+        self._lag_s = BACKUP_S if missing and self._is_backup(others) else 0.0
         # These come first, before a link can bring the end of the absence.
         repairs = self._missing_notice_entries(now)
         if repairs:
@@ -128,8 +134,7 @@ class Monitor:
             return []
         changes: list[RegistryEntry] = []
         if contacts.peers or not missing:
-            for id in (self._machines.own_id, *self._predecessors(own.name)):
-                changes += self._end_absence(id, contacts, now)
+            changes += self._end_own_absences(own, contacts, now)
         changes += self._answer_for_others(others, contacts, now)
         due_times_ms: list[int] = []
         for id, proposed in self._overdue(missing, others, contacts, now):
@@ -178,6 +183,12 @@ class Monitor:
             for m in missing
         }
 
+    def _is_backup(self, others: Sequence[Machine]) -> bool:
+        """Whether enough other observers go first."""
+        own_id = self._machines.own_id
+        first = [m for m in others if m.is_present and m.value.down_after_ms and m.id < own_id]
+        return len(first) >= FIRST_OBSERVERS
+
     def _wait_ends_s(self, machine: Machine) -> float:
         """Return the monotonic time at which a missing member counts as down."""
         missed = self._missed[machine.id]
@@ -195,7 +206,7 @@ class Monitor:
         """Return whom to report, each with the absence to write if the registry has none."""
         overdue: list[Machine] = []
         for machine in missing:
-            left_s = self._wait_ends_s(machine) - AHEAD_S - now.s
+            left_s = self._wait_ends_s(machine) + self._lag_s - AHEAD_S - now.s
             if left_s > 0:
                 self._wake_in(left_s)
             elif not self._is_paused(machine.value.name, now):
@@ -243,14 +254,14 @@ class Monitor:
         reported = self._read(NOTICE, id)
         if reported is not None:
             # Entries overtake records, so the notice may have died with the observer that stored it.
-            self._store(down_notice(id, reported), now, is_repeat=True)
+            if not (self._lag_s and self._is_early(reported, now)):
+                self._store(down_notice(id, reported), now, is_repeat=True)
             return [], None
         absence = self._read(ABSENCE, id)
         if absence is None or not -self._stale_ms < absence.due_at - now.wall_ms <= 2 * FUTURE_MS_MAX:
             self._wake_in(AHEAD_S)
             return [self._table.edit(f"{ABSENCE}/{id}", proposed, now.wall_ms)], None
-        if now.wall_ms < absence.due_at:
-            self._wake_in((absence.due_at - now.wall_ms) / 1000)
+        if self._is_early(absence, now):
             return [], None
         is_informed = firing.is_informed(contacts, now, min(self._waiting_since_s, now.s))
         if not is_informed or firing.horizon_ms(contacts, now) < absence.due_at:
@@ -259,6 +270,13 @@ class Monitor:
         if not self._store(down_notice(id, absence), now):
             return [], None
         return [self._table.edit(f"{NOTICE}/{id}", absence, absence.due_at)], None
+
+    def _is_early(self, absence: Absence, now: Now) -> bool:
+        """Return whether this node's turn to store the notice is yet to come. If so, ask for a tick then."""
+        left_s = (absence.due_at - now.wall_ms) / 1000 + self._lag_s
+        if left_s > 0:
+            self._wake_in(left_s)
+        return left_s > 0
 
     def _missing_notice_entries(self, now: Now) -> list[RegistryEntry]:
         """Return the entries for notices that a crash has left in the journal, but not in the registry."""
@@ -285,6 +303,37 @@ class Monitor:
         return True
 
     # --- back -------------------------------------------------------------------------------------------
+
+    def _end_own_absences(self, own: MemberValue, contacts: Contacts, now: Now) -> list[RegistryEntry]:
+        """End the absences of this member and of those whose place it has taken. Return the tombstones."""
+        ids = [self._machines.own_id, *self._predecessors(own.name)]
+        replacement = self._machines.replacement(self._machines.own_id)
+        if replacement is not None and own.down_after_ms:
+            old = replacement.old[-1]
+            told = self._tell_of_new_disk(old, replacement, contacts, now)
+            if told is not None:
+                return told
+            ids += [id for id in replacement.old if id not in ids]
+        return [entry for id in ids for entry in self._end_absence(id, contacts, now)]
+
+    def _tell_of_new_disk(
+        self, old: str, replacement: Replacement, contacts: Contacts, now: Now
+    ) -> list[RegistryEntry] | None:
+        """Store the notice that this machine has a new disk. Return what to write, or None if it is done."""
+        key = f"{NOTICE}/{old}"
+        reported = self._read(NOTICE, old)
+        if reported is None and self._table.holds(KeyVersion(key, replacement.at)):
+            return None
+        last = self._table.get(key)
+        after_ms = replacement.at if last is None else max(replacement.at, last.version + 1)
+        name = reported.name if reported else replacement.name
+        draft = new_disk_notice(old, name, replacement.at, max(now.wall_ms, after_ms))
+        if reported is not None and self._admission.holds(draft.id, now.wall_ms):
+            return None  # An observer has rung since then, which needs an answer of its own.
+        if any(peer.comparing for peer in contacts.peers):
+            self._wake_in(POLL_S)
+            return []
+        return [self._table.tombstone(key, draft.time_stamp)] if self._store(draft, now) else []
 
     def _predecessors(self, name: str) -> list[str]:
         """Return the forgotten members that were reported under this name, as before a reinstallation."""

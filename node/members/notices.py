@@ -44,7 +44,7 @@ def series_names(member_id: str, machine: str) -> tuple[str, str]:
 
 
 def down_notice(member_id: str, absence: Absence) -> Draft:
-    return _draft(member_id, absence, absence.due_at, absence.text, DOWN_ATTRIBUTES, absence.due_at)
+    return _draft(member_id, absence.name, absence.due_at, absence.text, DOWN_ATTRIBUTES, absence.due_at)
 
 
 def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:
@@ -54,12 +54,18 @@ def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:
     if absence.unseen:
         span = f"more than {span}"
     text = f"{absence.name} is back after {span}"
-    return _draft(member_id, absence, absence.due_at + 1, text, {"tags": RECOVERED_TAG}, time_stamp)
+    return _draft(member_id, absence.name, absence.due_at + 1, text, {"tags": RECOVERED_TAG}, time_stamp)
+
+
+def new_disk_notice(old_id: str, name: str, replaced_ms: int, time_stamp: int) -> Draft:
+    """Return the notice that a machine has retired its earlier member. Its id is the same at any time."""
+    text = f"{name} is back, with a new disk"
+    return _draft(f"{old_id} replaced", name, replaced_ms, text, {"tags": RECOVERED_TAG}, time_stamp)
 
 
 def _draft(
-    member_id: str, absence: Absence, id_ms: int, text: str, attributes: dict[str, str], time_stamp: int
+    member_id: str, name: str, id_ms: int, text: str, attributes: dict[str, str], time_stamp: int
 ) -> Draft:
     token = make_id(id_ms, int.from_bytes(sha256(member_id.encode()).digest()))
-    id, series = member(series_name(absence.name), token)
+    id, series = member(series_name(name), token)
     return Draft(id, text, write_label(attributes | {"series": series}), time_stamp)

@@ -48,6 +48,7 @@ class RekeyView(msgspec.Struct):
     `key` is the new key's fingerprint, and `revoked` names tokens. `lines` has an invitation for each node in
     `staying`. `unchanged` names the settings whose secrets still work. After an `invitation`, `linked` names
     the peers that are linked again. `dropped_rules` and `kept_rules` name notification rules.
+    `old_disks` names the machines whose replaced data directories nobody has forgotten.
     """
 
     key: str
@@ -58,6 +59,7 @@ class RekeyView(msgspec.Struct):
     linked: list[str] = []
     dropped_rules: list[str] = []
     kept_rules: list[str] = []
+    old_disks: list[str] = []
 
 
 class TokenView(msgspec.Struct, frozen=True):
@@ -80,13 +82,15 @@ class TokenView(msgspec.Struct, frozen=True):
 
 class ConfirmationView(msgspec.Struct, frozen=True):
     """Names of nodes. The `unable` ones run a release without named tokens, and the `open` ones let clients
-    in without credentials. `saved` is whether a disk has the change."""
+    in without credentials. `saved` is whether a disk has the change. `old_disks` have been given a new data
+    directory, and the old one lacks the change."""
 
     confirmed: list[str]
     unconfirmed: list[str]
     unable: list[str]
     open: list[str]
     saved: bool
+    old_disks: list[str] = []
 
 
 class AddedTokenView(msgspec.Struct, frozen=True):

@@ -79,6 +79,8 @@ class Config:
     tokens_file: Path | None = None
     secret_files: tuple[tuple[str, str], ...] = ()  # a setting's key and its `file:PATH`, to read again
     down_after_s: float | None = None  # None if this machine is not watched
+    member_id: str = ""
+    forget_on_stop: bool = False
 
     @property
     def access(self) -> NodeAccess:

@@ -133,6 +133,11 @@ SETTINGS = (
     Setting("down-after", "off", values.down_after_s, "DURATION",
         "Watch this machine: if it is missing for so long, other watched machines post that it is down. "
         "At least 10s. It needs --data-dir."),
+    Setting("member-id", "", values.name, "TEXT",
+        "With an empty data directory, be the same member as before. Give each machine a text of its own. "
+        "By default, a new data directory makes a new member."),
+    Setting("forget-on-stop", "false", values.flag, "",
+        "Leave the cluster for good at each clean stop, as if by `dayfly forget`. For groups that scale in."),
     Setting("records-max", "1000000", values.positive, "COUNT",
         "Largest number of records on this node. A full node refuses new records."),
     Setting("bytes-max", "512MiB", values.bytes_max, "SIZE",

@@ -1,5 +1,6 @@
-"""The status's warnings about links to other nodes that are missing."""
+"""The status's warnings about missing links to other nodes, and about a missing membership."""
 
+from cluster.registry.machines import MEMBERS_MAX
 from cluster.status import ClusterStatus
 from node.schema.notify import WarningView
 
@@ -15,4 +16,7 @@ def link_warnings(cluster: ClusterStatus, is_cut_off: bool) -> list[WarningView]
     is_anyone_expected = any(peer.down_after_s or not peer.member for peer in cluster.peers)
     if cluster.isolated and is_anyone_expected and not is_cut_off:
         return [WarningView("this node should have peers and has none", "run dayfly doctor")]
+    if cluster.is_beyond_limit:
+        found = f"this machine is not watched: the cluster already has {MEMBERS_MAX} members"
+        return [WarningView(found, "make room: dayfly forget NAME")]
     return []

@@ -107,6 +107,7 @@ def test_both_manifests_run_the_same_container() -> None:
     """The two manifests differ only in the name of a node and in its disk."""
     ours, theirs = (container(f"kubernetes/{kind}.yaml") for kind in ("statefulset", "daemonset"))
     assert ours["env"].pop(0)["name"] == theirs["env"].pop(0)["name"] == "DAYFLY_NAME"
+    assert theirs["env"].pop(0)["name"] == "DAYFLY_MEMBER_ID"  # A claim keeps the id of the other.
     assert ours == theirs
 
 

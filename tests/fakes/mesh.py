@@ -34,6 +34,7 @@ class MeshLink:
         self.host, self.ours, self.theirs, self.address, self.dialled = host, ours, theirs, address, dialled
         self.peer, self.peer_name = theirs.node_id, theirs.name
         self.state = "up"
+        self.heard_bye = False
         self.outbox = Outbox(host.replica, host.mesh.page_bytes)
         self.peer_end: MeshLink
 
@@ -55,6 +56,7 @@ class MeshLink:
 
     def close(self, code: str, reason: str) -> None:
         self.state = "over"
+        self.peer_end.heard_bye = True
         self._deliver(partial(self.peer_end.host.link_down, self.peer_end, reason))
 
     def _deliver(self, action: Callable[[], None]) -> None:

@@ -33,6 +33,9 @@ def nodes() -> Iterator[Cluster]:
         yield made
 
 
+FACT = '{"address":"127.0.0.1:1","name":"a","http":"","life_s":60,"v":2}'
+
+
 def every_message(rng: Random) -> list[m.Message]:
     """Return one valid message of each kind except `Hello`. Their records are valid and new."""
     member = m.Member(rng.randbytes(16), "127.0.0.1:1")
@@ -77,6 +80,7 @@ def every_message(rng: Random) -> list[m.Message]:
         tm.RegistryWant(rng.randbytes(tm.BUCKETS * tm.HASH_BYTES)),
         tm.RegistryPoll(id, 1, [tm.KeyVersion("member/a", now_ms)]),
         tm.RegistryAnswer(id, 1, id, "name", "saved", 0),
+        m.MemberStates([m.MemberState(m.WireRecord(f"\0member/{id.hex()}", FACT, "", now_ms), 1, 1_000)]),
     ]
 
 

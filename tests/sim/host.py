@@ -254,7 +254,9 @@ class Host(StoreReplica):
         if self.links.get(endpoint.peer) is endpoint:
             del self.links[endpoint.peer]
             self.world.note(f"{self} down {endpoint.peer.hex()[:4]}: {reason}")
-            self.feed(io.LinkDown(endpoint.peer, reason, stopped=reason == LEAVING))
+            self.feed(
+                io.LinkDown(endpoint.peer, reason, stopped=reason == LEAVING, silent=not endpoint.heard_bye)
+            )
 
     def receive(self, endpoint: Endpoint, message: Message) -> None:
         self.world.note(f"{self.name} < {endpoint.peer_name} {type(message).__name__}")

@@ -167,7 +167,7 @@ class Studio(Host):
     def _poll(self) -> None:
         self._poll_due = False
         if self.engine.ready:
-            members = [*self.links, *(member.node_id for member in self.engine.hyparview.others)]
+            members = [*self.links, *(member.node_id for member in self.engine.liveness.listed)]
             self.scheduler.poll({member.hex() for member in members}, self.now())
 
     def _poll_every_second(self) -> None:

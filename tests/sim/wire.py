@@ -97,6 +97,7 @@ class Endpoint:
         self.theirs: Hello | None = None
         self.outbox = Outbox(host.replica, PAGE_BYTES)
         self.spoilt = False
+        self.heard_bye = False
         self.peer_end: Endpoint
         self.peer_name = ""
         self._full = False  # writing waits for the peer to read
@@ -164,6 +165,7 @@ class Endpoint:
             return
         bye = next((m for m in messages if isinstance(m, Bye)), None)
         if was_up and bye is not None:
+            self.heard_bye = True
             self.end(bye.reason)
             return
         if was_up and not messages:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from cluster.keys.invitation import INVITATION_S_MAX
+from dayfly.cli.peer_words import old_disk_warning
 from dayfly.cli.reload import OTHER_USERS, choose
 from node.client.request import BadOption
 from node.http_client.errors import NodeUnreachable
@@ -139,6 +140,8 @@ def report_key(node: "LocalNode", view: RekeyView) -> None:
             f"Kept destinations: {', '.join(view.kept_rules)}. A removed machine knows their URLs, so change "
             "them soon. It could also have replaced one; see that a test reaches you: dayfly notify test NAME"
         )
+    for name in view.old_disks:
+        hint(old_disk_warning(name, "has the old key, tokens and destinations"))
     if view.unchanged:
         flags = ", ".join(f"--{key.replace('_', '-')}" for key in view.unchanged)
         hint(f"Still valid here: {flags}. Replace what a removed machine knows.")

@@ -15,7 +15,7 @@ from cluster.tokens.entry import Entry, is_token, key_of, new_token
 from dayfly.cli.clock import now_ms
 from dayfly.cli.connect.local import admin_response
 from dayfly.cli.options import Command, json_option, text_to_send, wants_json
-from dayfly.cli.peer_words import FORGET_HINT
+from dayfly.cli.peer_words import FORGET_HINT, old_disk_warning
 from dayfly.cli.reload import choose, own_node_option
 from dayfly.cli.table import print_table, wrapped
 from node.client.request import BadOption, secret_option
@@ -167,6 +167,8 @@ def revoke(name: str, wanted: str, as_json: bool) -> None:
     _name(confirmation.unconfirmed, "not confirmed by {}; the token may work there until they have linked")
     if confirmation.unconfirmed:
         _say(FORGET_HINT)
+    for machine in confirmation.old_disks:
+        _say(old_disk_warning(machine, "accepts the token if it is started out of reach of the cluster"))
     _name(confirmation.unable, "unable to check tokens, because the release is too old: {}; upgrade")
     _name(confirmation.open, "open to clients without a token: {}; use --private there")
     if not confirmation.saved:

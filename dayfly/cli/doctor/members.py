@@ -42,9 +42,6 @@ def _watched(node: NodeState, watched: Sequence[Peer]) -> Finding:
             "the log has the reason; repair the data directory and restart the node, or make room in a full"
             " cluster with `dayfly forget`"
         )
-    elif node.tier != "mesh":
-        why = "the cluster is above --mesh-max"
-        fix = "raise --mesh-max on all nodes, or use Prometheus"
     elif observers := [peer.name for peer in watched if not peer.departed]:
         found = f"if this machine is missing for {node.down_after_s:.10g} s, a notice comes from"
         return Finding("watched", "good", f"{found} {listed(observers)}")

@@ -177,6 +177,7 @@ class Members:
             secrets_left.append("tokens_file")
         view = RekeyView(cluster.security.fingerprint, sorted(set(revoked)), unchanged=secrets_left)
         view.dropped_rules = sorted(dropped)
+        view.old_disks = sorted(cluster.registry.machines.old_disks().values())
         view.kept_rules = sorted(split_names(cluster.registry.table, kept.rules)[1])
         return view
 

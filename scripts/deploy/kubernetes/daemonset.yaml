@@ -30,6 +30,10 @@ spec:
             - name: DAYFLY_NAME
               valueFrom:
                 fieldRef: {fieldPath: spec.nodeName}
+            # A new pod has an empty folder and another address. With this, it is still the same member.
+            - name: DAYFLY_MEMBER_ID
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
             - {name: DAYFLY_MULTICAST, value: "off"}
             - {name: DAYFLY_JOIN, value: "dayfly-peers:7946"}
             - {name: DAYFLY_KEY_FILE, value: /run/secrets/dayfly/cluster.key}

@@ -126,7 +126,9 @@ def test_an_unknown_frame_is_skipped_unless_it_is_critical() -> None:
         list(FrameReader().feed(frame(200, b"whatever", flags=1)))
 
 
-@pytest.mark.parametrize("message", [m.Confirm(bytes(16), 1, b"", 1), m.Held(bytes(16), 1, [])])
+@pytest.mark.parametrize(
+    "message", [m.Confirm(bytes(16), 1, b"", 1), m.Held(bytes(16), 1, []), m.MemberStates([])]
+)
 def test_a_node_that_does_not_know_confirmations_keeps_its_link(message: m.Message) -> None:
     """An older node does not know these messages. They are not marked as critical, so it ignores them."""
     assert encode(message)[5] == 0
@@ -139,7 +141,9 @@ def test_every_message_keeps_its_number() -> None:
     then = "ForwardJoin Shuffle Shuffled Ack Confirm Held Have OpenLine AskChunk ChunkAnswer Alive Gone Links"
     tokens = "TokenEntries TokenHash TokenWant TokenPoll TokenAnswer"
     registry = tokens.replace("Token", "Registry")
-    assert f"{first} {then} {tokens} {registry}".split() == [kind.__name__ for kind in get_args(m.Message)]
+    assert f"{first} {then} {tokens} {registry} MemberStates".split() == [
+        kind.__name__ for kind in get_args(m.Message)
+    ]
 
 
 def test_unknown_fields_at_the_end_are_ignored() -> None:

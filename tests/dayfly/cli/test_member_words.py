@@ -91,7 +91,6 @@ def test_an_optional_join_address_need_not_answer(shown):
         ({}, [], "dayfly invite"),
         ({}, [DESK | UNWATCHED], "--down-after"),
         ({}, [DESK | {"state": "stopped", "left_s": 5}], "start desk"),
-        ({"tier": "partial"}, [DESK], "--mesh-max"),
         ({"member": ""}, [DESK], "log"),
         ({}, [DESK | {"name": "pi"}], "--name"),
         ({}, [DESK, NAS | {"name": "desk", "state": "stopped", "left_s": 5}], "dayfly forget desk"),

@@ -66,6 +66,8 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "files": ("all", "off", "on-demand", "on-demand"),
     "files_max": ("1GiB", "2GB", "3TiB", 3 << 40),
     "file_rate": ("1MB", "2MiB", "3MB/s", 3_000_000),
+    "member_id": ("ash", "birch", "cedar", "cedar"),
+    "forget_on_stop": ("false", "false", "true", True),
     "down_after": ("10s", "off", "2m", 120),
     "attachment_max": ("1MB", "off", "3MiB", 3 << 20),
     "target": ("http://a", "http://b", "http://c", (parse_target("http://c"),)),

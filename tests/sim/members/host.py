@@ -32,6 +32,7 @@ class Box:
     down_after_s: int
     disk: Disk
     released: bool = False
+    forget_on_stop: bool = False
     host: object = None  # the latest, which may have ended
 
     def __str__(self):
@@ -59,7 +60,8 @@ class MemberHost(RegistryHost):
     def _new_engine(self, config):
         if self.released:
             return super()._new_engine(config)
-        enrolment = Enrolment(self.box.disk.id, self.box.name, self.box.down_after_s * 1000)
+        box = self.box
+        enrolment = Enrolment(box.disk.id, box.name, box.down_after_s * 1000, box.forget_on_stop)
         engine = super()._new_engine(replace(config, enrolment=enrolment))
         engine.registry.restore(self.box.disk.entries)
         return engine
@@ -104,7 +106,7 @@ class MemberHost(RegistryHost):
 
     def _drive(self, now):
         self.ticks += 1
-        inputs = self.monitor.tick(self.engine.contacts(now), now, ready=self.engine.ready, partial=False)
+        inputs = self.monitor.tick(self.engine.contacts(now), now, ready=self.engine.ready)
         self._keep_in(self.monitor.wait_s + self.world.rng.uniform(0, TIMER_LATE_S_MAX))
         for event in inputs:
             self.world.note(f"{self} feeds {event}")

@@ -26,9 +26,11 @@ class House:
         assert self.world.run_until(lambda: not checks.unlinked(self.world), 60, every_s=0.5)
         self.run(5)
 
-    def add(self, name, wait_s=10, offset_ms=0, disk=None):
+    def add(self, name, wait_s=10, offset_ms=0, disk=None, **settings):
         machine = Machine(f"10.0.0.{len(self.boxes) + 1}:7946", offset_ms)
-        self.boxes.append(box := Box(machine, name, wait_s, disk or Disk(self.world.rng.randbytes(8).hex())))
+        self.boxes.append(
+            box := Box(machine, name, wait_s, disk or Disk(self.world.rng.randbytes(8).hex()), **settings)
+        )
         self.promises.offsets_ms.append(offset_ms)
         self.start(box)
         return box

@@ -21,7 +21,7 @@ WAKING_S = 62.0
 
 
 def is_down(record):
-    return " is back after " not in record.raw
+    return " is back" not in record.raw
 
 
 @dataclass

@@ -1,0 +1,118 @@
+"""What a member writes about itself: it enrols, takes the place of its earlier disk, and leaves.
+
+- The machine corrects whatever else it finds in its entry. So a forgotten machine that returns is a member
+  again, and an old disk undoes nothing for long.
+- Two nodes with copies of one data directory overwrite each other's entry, and each lists the node that it
+  replaced. A node that finds itself in that list has a running twin. The later one takes a new id.
+- A node enrols before it has the registry. If that turns out to be full, the last to enrol withdraw.
+- Only a disk that has never been in a cluster retires another. So two disks that take turns both stay.
+"""
+
+from cluster.membership.peers import Membership
+from cluster.membership.roster import OVERLAP_S
+from cluster.protocol.engine_io import Now
+from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.machines import (
+    MEMBER,
+    MEMBERS_MAX,
+    REPLACED,
+    Enrolment,
+    Machine,
+    Machines,
+    MemberValue,
+    Replacement,
+)
+from cluster.registry.table import RegistryTable
+
+# How many earlier nodes and optional `--join` values an entry keeps.
+EARLIER_MAX, JOINS_MAX = 4, 16
+
+
+class OwnEntry:
+    """The owner sets `is_leaving` when the node stops."""
+
+    def __init__(
+        self, table: RegistryTable, enrolment: Enrolment | None, machines: Machines, membership: Membership
+    ) -> None:
+        self.is_leaving = False
+        self._table = table
+        self._enrolment = enrolment
+        self._machines = machines
+        self._candidates = membership.candidates
+        self._node = membership.node_id.hex()
+        self._started_ms: int | None = None
+        self._is_new = False  # No node had linked from this disk before this one.
+        self._retired: list[str] = []
+
+    def changes(self, own_address: str, now: Now, *, is_informed: bool) -> list[RegistryEntry]:
+        """Return what this node must write. `is_informed`: it knows which members run."""
+        if self._enrolment is None:
+            return []
+        machines = self._machines
+        held = machines.own
+        if self._started_ms is None:
+            self._started_ms = now.wall_ms
+            self._is_new = held is None or not held.address
+        if self.is_leaving and self._enrolment.forget_on_stop:
+            return machines.removal(machines.own_id, now)
+        if held and self._node in held.earlier and (held.started, held.node) < (self._started_ms, self._node):
+            # A twin that started earlier runs with a copy of this data directory.
+            machines.own_id = self._node[:16]
+            held = None
+        value = self._value(self._enrolment, held, own_address, self._started_ms)
+        replaced = [m for m in machines.others() if self._replaces(value, m)]
+        if replaced and is_informed:
+            entries = self._retire(replaced, value, now)
+        elif replaced or self._has_room(held):
+            entries = []
+        else:
+            return machines.removal(machines.own_id, now)
+        if value != held:
+            entries.append(self._table.edit(f"{MEMBER}/{machines.own_id}", value, now.wall_ms))
+        return entries
+
+    def _value(
+        self, enrolment: Enrolment, held: MemberValue | None, own_address: str, started: int
+    ) -> MemberValue:
+        """Return what this node's entry should say."""
+        earlier: tuple[str, ...] = ()
+        if held is not None:
+            earlier = tuple(node for node in (*held.earlier, held.node) if node != self._node)
+            self._candidates.make_optional((), held.optional_joins)
+        return MemberValue(
+            enrolment.name,
+            self._node,
+            started,
+            own_address or (held.address if held else ""),
+            enrolment.down_after_ms,
+            earlier[-EARLIER_MAX:],
+            tuple(sorted(self._candidates.optional))[:JOINS_MAX],
+            held.enrolled if held and held.address else started,
+        )
+
+    def _has_room(self, held: MemberValue | None) -> bool:
+        """Whether this machine is within the limit of members. One from an earlier release always is."""
+        others = self._machines.others()
+        if len(others) < MEMBERS_MAX:
+            return True
+        if held is None:
+            return False
+        rank = (held.enrolled, self._machines.own_id)
+        return not held.enrolled or sum((m.value.enrolled, m.id) < rank for m in others) < MEMBERS_MAX
+
+    def _replaces(self, own: MemberValue, other: Machine) -> bool:
+        """Whether this disk has taken the place of another member's."""
+        if not self._is_new or not own.address or other.is_present or other.id in self._retired:
+            return False
+        if (other.value.name, other.value.address) != (own.name, own.address):
+            return False
+        if other.value.down_after_ms and not own.down_after_ms:  # The watch would end unnoticed.
+            return False
+        # Behind one NAT, two machines can have one address. If both have run at once, they are two.
+        return other.known is None or other.known.left_s - other.known.arrived_s < OVERLAP_S
+
+    def _retire(self, replaced: list[Machine], own: MemberValue, now: Now) -> list[RegistryEntry]:
+        self._retired += [machine.id for machine in replaced]
+        value = Replacement(own.name, tuple(self._retired[-EARLIER_MAX:]), now.wall_ms)
+        entries = [self._table.edit(f"{REPLACED}/{self._machines.own_id}", value, now.wall_ms)]
+        return entries + [entry for machine in replaced for entry in self._machines.removal(machine.id, now)]

@@ -1,0 +1,100 @@
+"""Machines that get a new disk, leave for good, or find the cluster full."""
+
+import pytest
+
+from tests.sim.members.host import Disk
+from tests.sim.members.house import House
+from tests.sim.members.test_stories import ends_with
+
+NEW_DISK = "nas is back, with a new disk"
+
+
+def replace_disk(house, box, away_s, id="0" * 16, how="power"):
+    house.stop(box, how=how)
+    house.run(away_s)
+    box.disk = Disk(id)
+    house.start(box)
+    house.run(15)
+
+
+@pytest.mark.parametrize(("away_s", "before"), [(1, []), (30, ["nas is down"])])
+def test_a_new_disk_retires_the_old_member_and_says_so(away_s, before):
+    house = House()
+    nas, pi, _ = house.boxes
+    replace_disk(house, nas, away_s)
+    house.run(30)
+    assert pi.host.members() == ["desk", "nas"]
+    assert pi.host.machines.old_disks() == {"0" * 16: "nas"}
+    assert not pi.host.table.of_kind("notice")
+    ends_with(house, *before, NEW_DISK)
+    house.forget(nas, at=pi)
+    house.run(1)
+    assert nas.host.machines.old_disks() == {}
+    assert pi.host.members() == ["desk", "nas"]
+
+
+def test_many_new_disks_leave_one_member_and_one_warning():
+    house = House()
+    nas, pi, _ = house.boxes
+    for number in range(3):
+        replace_disk(house, nas, 1, f"{number:016}", how="leave")
+    assert len(pi.host.table.of_kind("member")) == 3
+    assert len(pi.host.table.of_kind("replaced")) == 1
+    ends_with(house, NEW_DISK, NEW_DISK, NEW_DISK)
+
+
+def test_two_disks_that_take_turns_both_stay():
+    house = House()
+    nas, pi, _ = house.boxes
+    other = house.backup(nas)
+    replace_disk(house, nas, 1, how="leave")
+    for _ in range(3):
+        house.stop(nas, how="leave")
+        nas.disk, other = other, nas.disk
+        house.start(nas)
+        house.run(5)
+        assert pi.host.members() == ["desk", "nas", "nas"]
+    assert pi.host.machines.old_disks() == {}
+    assert house.said() == [NEW_DISK]
+
+
+def test_a_machine_that_is_not_watched_does_not_end_the_watch_on_its_predecessor():
+    house = House()
+    nas, pi, _ = house.boxes
+    nas.down_after_s = 0
+    replace_disk(house, nas, 1, how="leave")
+    assert pi.host.members() == ["desk", "nas", "nas"]
+
+
+def test_a_node_can_leave_for_good():
+    house = House()
+    pi = house.boxes[1]
+    web = house.add("web", forget_on_stop=True)
+    house.run(5)
+    assert "web" in pi.host.members()
+    house.stop(web, how="leave")
+    house.run(1)
+    assert pi.host.members() == ["desk", "nas"]
+    assert not pi.host.engine.roster.departed
+    house.start(web)
+    house.run(5)
+    house.stop(web)
+    house.run(25)
+    ends_with(house, "web is down")
+
+
+def test_the_limit_of_members_holds_until_there_is_room(monkeypatch):
+    for module in ("machines", "own_entry"):
+        monkeypatch.setattr(f"cluster.registry.{module}.MEMBERS_MAX", 4)
+    house = House()
+    nas, pi, _ = house.boxes
+    late = [house.add(name) for name in ("a", "b", "c")]
+    house.world.run(5)
+    assert len(pi.host.table.of_kind("member")) == 4
+    assert sum(box.host.machines.is_beyond_limit for box in late) == 2
+    house.stop(nas, how="leave")
+    house.world.run(1)
+    house.forget(nas, at=pi)
+    house.world.run(5)
+    assert len(pi.host.table.of_kind("member")) == 4
+    assert sum(box.host.machines.is_beyond_limit for box in late) == 1
