@@ -39,6 +39,7 @@ from node.files.targets.queues import Targets
 from node.files.uploads import UPLOAD_KIND, Uploads
 from node.loop_lag import LoopLag
 from node.media.videos import Videos
+from node.members.disks import own_disk_entries
 from node.members.driver import enrolment_of, run_monitor
 from node.members.monitor import Monitor
 from node.new_name import new_name
@@ -262,6 +263,7 @@ class Node(StoreReplica):
         while True:
             if self._durability is not None and self.clock_watch.is_in_doubt():
                 self._durability.doubt_clock()
+            self._tell_of_disk()
             expired = self._store.expire(self.clock_watch.check().wall_ms, SWEEP_RECORDS)
             self.bus.publish(*(RecordExpired(record) for record in expired if not is_hidden(record)))
             self.expired_total += len(expired)
@@ -271,6 +273,14 @@ class Node(StoreReplica):
             end_ms = self._store.statistics().next_end_ms
             wait_s = SWEEP_S_MAX if end_ms is None else (end_ms - self.wall_ms()) / 1000
             await trio.sleep(min(max(wait_s, 0.01), SWEEP_S_MAX))
+
+    def _tell_of_disk(self) -> None:
+        registry = self.cluster.registry
+        is_failing = self._durability is not None and bool(self._durability.writer.trouble)
+        member_id = registry.machines.own_id
+        entries = own_disk_entries(registry.table, member_id, self.id.hex(), is_failing, self.wall_ms())
+        if entries:
+            registry.write(entries)
 
     def rekey(self) -> None:
         """Reload the cluster keys, and close links whose key was removed.

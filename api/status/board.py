@@ -16,6 +16,7 @@ from cluster.status import PeerView
 from node.capacity import is_store_full
 from node.checks import state as check_state
 from node.json_lines import encode_line
+from node.members.disks import with_failing_disk
 from node.members.notices import Absence, series_name
 from node.node import Node
 from node.schema.notify import RuleView, WarningView
@@ -115,10 +116,12 @@ class Board:
         store = node.store_statistics()
         if is_store_full(store.records, store.records_max, store.bytes, store.bytes_max):
             refusal = refusal or "the store is full"
+        registry = node.cluster.registry
+        disks = with_failing_disk(registry.table, registry.machines)
         condition = Condition(
-            node.name, node.ready, bool(refusal), is_cut_off, node.cluster.registry.has_lost_entries
+            node.name, node.ready, bool(refusal), is_cut_off, registry.has_lost_entries, disks
         )
-        found = link_warnings(cluster, is_cut_off) + room_warnings(node.cluster.registry.table)
+        found = link_warnings(cluster, is_cut_off) + room_warnings(registry.table)
         found += clock_warnings(node.cluster.clock_disputes.disputing_members(node.now()))
         return _Facts(condition, refusal, found, machines, rule_views(node))
 

@@ -46,6 +46,7 @@ SHARES: Final = {
     "absence": Share(256, 128 * _KIB),
     "notice": Share(256, 128 * _KIB),
     "replaced": Share(256, 96 * _KIB),
+    "disk": Share(256, 24 * _KIB),
     "rule": Share(64, 544 * _KIB),
     "check": Share(
         CHECKS_MAX, CHECK_BYTES_MAX, "checks", "retract some checks: dayfly retract PREFIX/ --checks", 512
@@ -53,7 +54,7 @@ SHARES: Final = {
     "report": Share(CHECKS_MAX, 18 * _MIB),
     "rung": Share(CHECKS_MAX, 1280 * _KIB),
     "pause": Share(PAUSES_MAX, PAUSE_BYTES_MAX, "pauses", "resume some, or pause a prefix"),
-    "held": Share(2_000, 256 * _KIB, "paused failures", "resume or mend the checks that have failed"),
+    "held": Share(1_700, 256 * _KIB, "paused failures", "resume or mend the checks that have failed"),
     "told": Share(4_064, _MIB, "open alerts", "mend or retract the checks that are late or failed"),
     "output": Share(2_000, 2 * _MIB, "kept outputs", "state some checks without --keep-output"),
 }

@@ -16,6 +16,7 @@ class Condition(NamedTuple):
     Attributes:
         is_cut_off: it has lost all watched machines, or has never reached its cluster.
         has_lost_entries: its saved registry was damaged, so rows may be missing.
+        failing_disks: the other machines that cannot write to their disks.
     """
 
     name: str
@@ -23,6 +24,7 @@ class Condition(NamedTuple):
     refuses_posts: bool = False
     is_cut_off: bool = False
     has_lost_entries: bool = False
+    failing_disks: Sequence[str] = ()
 
 
 def summarize(
@@ -45,6 +47,11 @@ def summarize(
         wrong.append(f"{_named(starting, 'destination')} not sending yet")
     if node.refuses_posts:
         wrong.append(f"{node.name} refuses posts")
+    # A client hears only of the machines that it may read, and a pause holds for a disk too.
+    up = {machine.name for machine in machines if machine.state == "up"}
+    failing_disks = [name for name in node.failing_disks if name in up]
+    if failing_disks:
+        wrong.append(f"{_named(failing_disks, 'machine')} cannot write to disk")
     if node.has_lost_entries:
         wrong.append(f"{node.name} has a damaged registry")
     if node.is_cut_off and len(down) != 1:  # of two machines, the other is the likelier cause

@@ -1,6 +1,7 @@
 """How real nodes save the registry, and what they do when its files are damaged."""
 
 import json
+import resource
 
 import pytest
 
@@ -110,6 +111,20 @@ def test_a_lone_node_reports_damage_until_the_user_dismisses_it(nodes, tmp_path)
     node.kill()
     node.start().wait_ready()
     assert dayfly("status", "--node", node.url).code == 0
+
+
+def test_the_other_machines_tell_of_a_disk_that_cannot_be_written(nodes, tmp_path):
+    nodes.constants["node.node.SWEEP_S_MAX"] = 0.1
+    pi, nas = (add(nodes, name, tmp_path) for name in ("pi", "nas"))
+    nodes.wait_linked()
+    define(nas, "jobs/gone")
+    resource.prlimit(nas.pid, resource.RLIMIT_FSIZE, (0, resource.RLIM_INFINITY))
+    assert nas.ask("PUT", "/v1/records/a", "text").status == 507
+    wait_until(lambda: Client(pi.url).status().summary == "nas cannot write to disk", "the pi tells", 15)
+    assert nas.ask("DELETE", "/v1/series/jobs/gone").status == 507
+    assert list(schedules(nas)) == ["jobs/gone"]
+    resource.prlimit(nas.pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
+    wait_until(lambda: Client(pi.url).status().ok, "the disk works again")
 
 
 def test_a_data_directory_goes_forward_back_and_forward_again(nodes, tmp_path):

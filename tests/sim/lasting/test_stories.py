@@ -313,3 +313,21 @@ def test_a_failure_from_before_a_pause_gets_its_recovery():
         cluster.run(1)
         a.plans.report(NAME, check, failure)
     assert [value.raw for value in a.values.history(NAME)] == [check.back, "broken"]
+
+
+def test_a_flood_of_resumed_pauses_brings_back_no_retracted_check(monkeypatch):
+    monkeypatch.setattr("cluster.registry.tombstones.TOMBSTONES_MAX", 8)
+    cluster = CheckCluster((0, 0))
+    ash, birch = cluster.first
+    cluster.define(ash, NAME, every(HOUR_S))
+    cluster.run(10)
+    cluster.stop(birch, "leave")
+    cluster.end(ash, NAME)
+    for number in range(20):
+        cluster.run(0.1)
+        cluster.hold(ash, f"a/{number}/", 60)
+        cluster.release(ash, f"a/{number}/")
+    birch = cluster.start(birch.machine)
+    cluster.run(30)
+    assert states(cluster) == {None}
+    assert ash.engine.registry_table.hashes == birch.engine.registry_table.hashes
