@@ -27,6 +27,7 @@ Every node runs these stages for each rule:
                     jobs               which of them go into the next request; `message` has the words
     what was sent   notification_log   tickets and receipts
                     told               the last message about each check and machine
+                    crossings          the messages of two senders whose order is unknown
 
 `RuleSender._decide` in `sender` puts them in order. It returns a job, or one of the `reasons` not to send.
 `forwarder` runs the senders of all rules. Only `driver` and `destinations` do I/O.

@@ -75,7 +75,7 @@ async def run_forwarder(
         wakeup.notify()
 
     bus.listen(on_events)
-    cluster.registry.listeners += [follow, forwarder.note_entries]
+    cluster.registry.listeners.append(follow)
     follow()
     async with trio.open_nursery() as nursery:
         while True:

@@ -9,7 +9,6 @@ from typing import Final
 
 from cluster.engine.contacts import Contacts
 from cluster.protocol.engine_io import Now, Probe
-from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import read_value
 from node.notify.context import ClusterState, NodeContext
 from node.notify.daily_limit import DailyLimit
@@ -17,7 +16,7 @@ from node.notify.jobs import Job
 from node.notify.reasons import Reason
 from node.notify.rule import DEFAULT_PREFIX, RULE, Rule
 from node.notify.sender import RuleSender
-from node.notify.told import TOLD, forget_removed_rules
+from node.notify.told import forget_removed_rules
 from node.notify.troubles import Troubles
 from node.plans import firing
 from validator import FUTURE_MS_MAX, Record
@@ -84,14 +83,6 @@ class Forwarder:
             self._expired = ()
         prefixes = {prefix for sender in senders.values() for prefix in sender.rule.prefixes}
         self._prefixes = (NOTIFY_PREFIX, DEFAULT_PREFIX, *prefixes)
-
-    def note_entries(self, entries: Sequence[RegistryEntry]) -> None:
-        """Pass on the changes of what each rule has told."""
-        for entry in entries:
-            kind, _, rest = entry.key.partition("/")
-            key, _, name = rest.partition("/")
-            if kind == TOLD and key in self.senders:
-                self.senders[key].open_alerts.note_entry(name)
 
     def is_news(self, record: Record) -> bool:
         """Return whether a record is worth a tick. The others are read at the next one."""

@@ -8,7 +8,7 @@ from cluster.protocol.engine_io import Now
 from node.notify.backlog import Backlog, Item
 from node.notify.context import NodeContext
 from node.notify.message import Message, own_message, summary
-from node.notify.notification_log import RECEIPT_ALARMS_MAX, RECEIPT_KEYS_MAX, Delivered
+from node.notify.notification_log import RECEIPT_ALARMS_MAX, RECEIPT_KEYS_MAX, Delivered, Word
 from node.notify.rate_limit import BURST, OTHERS, LeakyBucket
 from node.notify.rule import MACHINE_DOWN_PRIORITY, Rule
 
@@ -92,7 +92,9 @@ def _heartbeat(context: NodeContext, id: str) -> Message:
     return Message(f"heartbeat-{id}", "", f"no word from {context.cluster}", priority=MACHINE_DOWN_PRIORITY)
 
 
-def receipts_for(job: Job, node_id: str, bucket: LeakyBucket) -> Iterator[tuple[Delivered, int]]:
+def receipts_for(
+    job: Job, node_id: str, bucket: LeakyBucket, words: tuple[Word, ...]
+) -> Iterator[tuple[Delivered, int]]:
     """Yield the receipts for a job that was accepted, each with the latest time stamp among its items."""
     for start in range(0, max(len(job.items), 1), RECEIPT_KEYS_MAX):
         items = job.items[start : start + RECEIPT_KEYS_MAX]
@@ -107,6 +109,7 @@ def receipts_for(job: Job, node_id: str, bucket: LeakyBucket) -> Iterator[tuple[
             bucket.level,
             job.test,
             is_remembered=True,
+            words=words if start == 0 else (),
         )
         yield receipt, max((item.time_stamp for item in items), default=0)
 

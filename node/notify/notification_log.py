@@ -21,10 +21,11 @@ from validator import FUTURE_MS_MAX, Record
 from validator.series import NOTIFY_PREFIX
 from validator.stored_time import is_from_the_future
 
-# A receipt has so many bytes of each digest, at most so many digests, and at most so many alarms.
+# A receipt has so many bytes of each digest, and at most so many digests, alarms and words.
 KEY_BYTES: Final = 12
 RECEIPT_KEYS_MAX: Final = 2_000
 RECEIPT_ALARMS_MAX: Final = 1_000
+RECEIPT_WORDS_MAX: Final = 500
 
 _PAGE_RECORDS: Final = 1_000
 
@@ -59,6 +60,15 @@ class Ticket(Struct, frozen=True, omit_defaults=True, tag="ticket"):
     item_refusals: int = 0
 
 
+class Word(Struct, frozen=True, array_like=True):
+    """What a message has said of a check or a machine, and the ids of the last words that its sender knew."""
+
+    name: str
+    state: str
+    id: str
+    follows: tuple[str, ...]
+
+
 class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
     """The receipt for a request that the service has accepted.
 
@@ -69,6 +79,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
         category, level: the `LeakyBucket` after this request; empty if no rate limit counts it.
         test: the id of the `TestRequest` that this success answers.
         is_remembered: its node has written the entries of `told`. Earlier releases do not.
+        words: for `crossings`.
     """
 
     node: str
@@ -79,6 +90,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
     level: float = field(default=0.0, name="heat")
     test: str = ""
     is_remembered: bool = field(default=False, name="told")
+    words: tuple[Word, ...] = ()
 
 
 class TestRequest(Struct, frozen=True, tag="ask"):

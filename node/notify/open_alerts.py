@@ -25,10 +25,11 @@ from node.delivery.failure import Failure
 from node.inputs.duration import rough_duration_text
 from node.notify.backlog import LATE_MS, Backlog, Item
 from node.notify.context import NodeContext, reaches_no_watched
+from node.notify.crossings import Crossings
 from node.notify.message import Message, message_of, with_note
-from node.notify.notification_log import KEY_BYTES, Delivered
+from node.notify.notification_log import KEY_BYTES, Delivered, Word
 from node.notify.rule import Rule
-from node.notify.told import ToldEntries
+from node.notify.told import Heard, ToldEntries
 from node.notify.troubles import News, State, Troubles, Truth, takes
 from validator import Record, write_label
 from validator.series import REMINDER_TAG, is_planned, member, tags_in
@@ -55,6 +56,7 @@ class OpenAlerts:
         self._troubles = troubles
         self._backlog = backlog
         self._told = ToldEntries(key, context)
+        self._crossings = Crossings()
         self._scans = 0  # `Troubles.scans` at the last comparison
         self._differs_since_s: dict[str, float] = {}
         self._disproved = set[str]()  # the machines whose last "down" was left out
@@ -70,7 +72,6 @@ class OpenAlerts:
             return
         self._scans = self._troubles.scans
         self._note_earlier_releases(now)
-        self._told.doubt_overwritten(now.wall_ms)
         differing: dict[str, Truth] = {}
         if not is_away and not self._context.admission.clock_error(now.wall_ms):
             differing = self._differences(now)
@@ -82,13 +83,16 @@ class OpenAlerts:
             if name not in self._backlog.corrections and now.s >= self._differs_since_s[name] + GRACE_S:
                 self._backlog.add_correction(self._correction(name, truth, now), now)
 
-    def note_entry(self, name: str) -> None:
-        self._told.note_change(name)
+    def prune(self, wall_ms: int) -> None:
+        self._crossings.prune(wall_ms - self._context.ttl_ms)
+
+    def _heard(self, name: str) -> Heard:
+        return "maybe" if self._crossings.has_crossed(name) else self._told.heard(name)
 
     def _differences(self, now: Now) -> dict[str, Truth]:
         """Return the truth for each name that needs a message, and for which none waits."""
         truths = dict(self._troubles.found)
-        for name in self._told.names():
+        for name in (*self._told.names(), *self._crossings.names()):
             if name not in truths:
                 truths[name] = self._troubles.truth_of(name, now.wall_ms)
         waiting = self._names_that_wait()
@@ -99,7 +103,7 @@ class OpenAlerts:
         }
 
     def _needs_message(self, name: str, truth: Truth, now: Now) -> bool:
-        heard = self._told.heard(name)
+        heard = self._heard(name)
         if truth.is_pending or heard == truth.state:
             return False
         if truth.state == "up":
@@ -150,7 +154,7 @@ class OpenAlerts:
                 self._disproved.add(name)
                 found.append(item)
         for item, (name, state) in notices:
-            if state == "up" and name in self._disproved and self._told.heard(name) == "up":
+            if state == "up" and name in self._disproved and self._heard(name) == "up":
                 found.append(item)
         self._disproved -= {item.name for item in found if item.news == (item.name, "up")}
         return found
@@ -197,10 +201,14 @@ class OpenAlerts:
         self._disproved -= states.keys()
         self._told.begin(states)
 
-    def succeed(self, items: Iterable[Item], now: Now) -> None:
-        self._told.confirm(self._states_in(items, now), now.wall_ms)
+    def succeed(self, items: Iterable[Item], now: Now) -> tuple[Word, ...]:
+        """Note that the service has accepted the request. Return the words for its receipt."""
+        states = self._states_in(items, now)
+        self._told.confirm(states, now.wall_ms)
+        return self._crossings.words_for(states, self._context.node_id, now.wall_ms)
 
     def fail(self, failure: Failure, now: Now) -> None:
+        """Note that the request has failed, and whether it may have arrived all the same."""
         if failure.unconnected or 0 < failure.status < 500 or failure.status == _UNAVAILABLE:
             self._told.undo()
         else:
@@ -212,14 +220,18 @@ class OpenAlerts:
         return {name: state for name, state in states.items() if self._is_tracked(name, now)}
 
     def _is_tracked(self, name: str, now: Now) -> bool:
-        return self._told.heard(name) != "up" or self._troubles.was_watched(name, now.wall_ms)
+        return self._heard(name) != "up" or self._troubles.was_watched(name, now.wall_ms)
+
+    def apply_receipt(self, receipt: Delivered, time_stamp: int) -> None:
+        """Note what some node has sent. The backlog must get the receipt after this."""
+        self._crossings.apply_receipt(receipt, time_stamp)
+        if not receipt.is_remembered:
+            self._infer_from(receipt, time_stamp)
 
     # --- earlier releases -------------------------------------------------------------------------------
 
-    def apply_receipt(self, receipt: Delivered, time_stamp: int) -> None:
-        """Note what a sender that writes no entries has sent. The backlog must get the receipt later."""
-        if receipt.is_remembered:
-            return
+    def _infer_from(self, receipt: Delivered, time_stamp: int) -> None:
+        """Note what a sender that writes no entries has sent."""
         sent = [News(name, "up") for name, key in self._earlier_corrections.items() if key in receipt.keys]
         for _, name, planned in receipt.alarms:  # This node may have refused the record as a false alarm.
             sent.append(News(name, "late"))

@@ -77,7 +77,7 @@ class RuleSender:
         self.is_busy = False
         self.is_behind = True
         self.backlog = Backlog(rule, context.store, context.checks, context.ttl_ms)
-        self.open_alerts = OpenAlerts(key, rule, context, troubles, self.backlog)
+        self._open_alerts = OpenAlerts(key, rule, context, troubles, self.backlog)
         self.daily_count = DailyCount(rule)
         self.daily_limit = DailyLimit.of((), 0)
         self._election = Election(context)
@@ -104,9 +104,10 @@ class RuleSender:
         if is_caught_up and now.s >= self._pruned_s + PRUNE_S:
             self._pruned_s = now.s
             self.backlog.prune(now.wall_ms)
+            self._open_alerts.prune(now.wall_ms)
             self._election.prune(now.wall_ms)
         if is_caught_up and not self.rule.every_ms:
-            self.open_alerts.compare(now, is_away=cluster.is_away)
+            self._open_alerts.compare(now, is_away=cluster.is_away)
         self._stand_in_line(cluster, now, is_caught_up=is_caught_up)
         decision = self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
         if isinstance(decision, Reason):
@@ -114,7 +115,7 @@ class RuleSender:
             return None
         self.reason = Reason.SENDING
         self.is_busy = True
-        self.open_alerts.begin(decision.items, now)
+        self._open_alerts.begin(decision.items, now)
         return decision
 
     def _decide(self, cluster: ClusterState, now: Now, *, is_caught_up: bool, may_beat: bool) -> Job | Reason:
@@ -188,10 +189,10 @@ class RuleSender:
 
     def _drop_untrue(self, now: Now) -> bool:
         """Remove from the backlog what the state has overtaken. Return whether there was any."""
-        disproved = self.open_alerts.disproved(now)
+        disproved = self._open_alerts.disproved(now)
         for receipt, newest_ms in jobs.receipts_without_request(disproved, self._context.node_id):
             self._log.append(receipt, now, outlives_ms=newest_ms)
-        return self.open_alerts.drop_needless_corrections(now) or bool(disproved)
+        return self._open_alerts.drop_needless_corrections(now) or bool(disproved)
 
     def _allowed(self, category: str, now: Now) -> int:
         """Return how many requests of this category may go now."""
@@ -209,7 +210,7 @@ class RuleSender:
         connect_s = jobs.CONNECT_S if may_give_way else jobs.PATIENT_CONNECT_S
         if self.rule.every_ms:
             return jobs.for_heartbeat(self._context, self._retry.last_success_ms, connect_s)
-        message_of = self.open_alerts.message_of
+        message_of = self._open_alerts.message_of
         if self.rule.is_webhook:
             return jobs.for_webhook(self.backlog, due, message_of, connect_s, now)
         allowed = self._allowed(due[0].category, now)
@@ -238,18 +239,18 @@ class RuleSender:
             self._record_success(job, now)
 
     def _record_success(self, job: Job, now: Now) -> None:
-        self.open_alerts.succeed(job.items, now)
+        words = self._open_alerts.succeed(job.items, now)
         self._retry.reset_backoff()
         at = self._retry.success_time_ms(now)
         bucket = self._rate_limit.after_request(job.category, at) if job.category else LeakyBucket("", at)
-        for receipt, newest_ms in jobs.receipts_for(job, self._context.node_id, bucket):
+        for receipt, newest_ms in jobs.receipts_for(job, self._context.node_id, bucket, words):
             self._log.append(receipt, now, outlives_ms=newest_ms)
         own = self._election.own_ticket
         if own is not None and own.error:  # tell the others that this node can send again
             self._renew_ticket(own, now)
 
     def _record_failure(self, job: Job, failure: Failure, now: Now) -> None:
-        self.open_alerts.fail(failure, now)
+        self._open_alerts.fail(failure, now)
         election, retry = self._election, self._retry
         ticket = replace(election.new_ticket(now), test=job.test)
         ticket = retry.with_failure(ticket, failure, self.failing_since(), now)
@@ -345,6 +346,7 @@ class RuleSender:
             case Ticket() if is_from_the_future(max(entry.issued, entry.failed_at), now.wall_ms):
                 pass
             case Delivered() if is_from_the_future(entry.at, now.wall_ms):
+                self._open_alerts.apply_receipt(entry, time_stamp)
                 self.backlog.apply_receipt(entry, time_stamp, now)
             case TestRequest() if is_from_the_future(time_stamp, now.wall_ms):
                 pass
@@ -354,7 +356,7 @@ class RuleSender:
                 self.backlog.apply_refusals(entry.item, entry.item_refusals)
                 self._tests.apply_result(entry.test, entry.node, entry.error)
             case Delivered():
-                self.open_alerts.apply_receipt(entry, time_stamp)
+                self._open_alerts.apply_receipt(entry, time_stamp)
                 self.backlog.apply_receipt(entry, time_stamp, now)
                 if entry.node != self._context.node_id:
                     self._relinking.reset()

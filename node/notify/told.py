@@ -2,7 +2,7 @@
 
     no entry              it has heard of no trouble, or of its end
     late, failed, down    the service has accepted a message that says so
-    maybe                 a request is open, or its answer was lost, or two senders wrote at once
+    maybe                 a request is open, or its answer was lost
 
 `maybe` differs from every state, so the state is sent once more. An entry holds no text.
 
@@ -12,25 +12,20 @@ Otherwise a side that cannot reach the service would erase what the other side h
 """
 
 from collections.abc import Mapping
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal
 
 from msgspec import Struct
 
 from cluster.protocol.table_messages import RegistryEntry
-from cluster.registry.shares import SHARES
 from cluster.registry.table import read_value
 from node.notify.context import NodeContext
 from node.notify.rule import RULE
 from node.notify.troubles import State
-from validator import FUTURE_MS_MAX
-from validator.stored_time import is_from_the_future
 
 TOLD: Final = "told"
 
 Heard = State | Literal["maybe"]
 
-# Two clocks that nodes tolerate can differ by this much.
-_SKEW_MS_MAX: Final = 2 * FUTURE_MS_MAX
 _LEAST: Final = 0
 _VALUE_BYTES_MAX: Final = len('{"state":"failed"}')
 # The room is checked again after so many entries.
@@ -43,11 +38,6 @@ class Told(Struct, frozen=True):
     state: Heard
 
 
-class _Written(NamedTuple):
-    state: Heard
-    version: int
-
-
 class ToldEntries:
     """The entries of one rule."""
 
@@ -56,7 +46,6 @@ class ToldEntries:
         self._table = context.table
         self._write = context.write
         self._before: dict[str, Heard] = {}  # what the open request has replaced with `maybe`
-        self._own: dict[str, _Written] = {}  # what this node has sent, until another node's entry replaces it
 
     def heard(self, name: str) -> Heard:
         told = read_value(self._entry(name), Told)
@@ -95,30 +84,6 @@ class ToldEntries:
     def confirm(self, states: Mapping[str, State], wall_ms: int) -> None:
         """Note that the service has accepted the request."""
         self._set(states, wall_ms)
-        for name, state in states.items():
-            self._own.pop(name, None)
-            self._own[name] = _Written(state, self.version(name))
-        for name in list(self._own)[: -SHARES[TOLD].entries]:
-            del self._own[name]
-
-    def note_change(self, name: str) -> None:
-        """Note a changed entry. A node that writes the version after this one's has heard of this one's."""
-        own = self._own.get(name)
-        if own is not None and self.version(name) == own.version + 1 and self.heard(name) == "maybe":
-            del self._own[name]
-
-    def doubt_overwritten(self, wall_ms: int) -> None:
-        """Write `maybe` where another node has said something else, and no clock can tell who was last."""
-        unsure: dict[str, Heard] = {}
-        for name, own in list(self._own.items()):
-            version = self.version(name)
-            heard = self.heard(name)
-            if heard == "maybe" or heard == own.state:
-                continue
-            del self._own[name]
-            if version <= own.version + _SKEW_MS_MAX or is_from_the_future(version, wall_ms):
-                unsure[name] = "maybe"
-        self._set(unsure, _LEAST)
 
     # --- what was sent without entries ------------------------------------------------------------------
 

@@ -16,6 +16,8 @@ NTFY, WEBHOOK = "ntfy+https://ntfy.example/topic", "https://hook.example/"
 class NotifyCluster(CheckCluster):
     """It starts with the rule `phone`. `laptops` and the keys of `limits` are numbers of machines."""
 
+    forwarding_type = NotifyHost
+
     def __init__(self, offsets_ms=(0, 0, 0), url=NTFY, laptops=(), limits=None, **options):
         self.receiver, self.posts = Receiver(), []
         self._laptops, self._limits = laptops, limits or {}
@@ -28,7 +30,7 @@ class NotifyCluster(CheckCluster):
 
     def start(self, machine):
         laptops = [self.machines[n] for n in self._laptops]
-        self.host_type = partial(NotifyHost, self.receiver, laptops, self._registries)
+        self.host_type = partial(self.forwarding_type, self.receiver, laptops, self._registries)
         return super().start(machine)
 
     def add_rule(self, name, url=NTFY, **fields):

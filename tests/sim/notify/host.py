@@ -48,7 +48,6 @@ class NotifyHost(CheckHost):
     def _changed(self, entries):
         super()._changed(entries)
         if self.forwarder is not None:
-            self.forwarder.note_entries(entries)
             self._follow()
 
     def _follow(self):

@@ -27,6 +27,7 @@ class Receiver:
     refusals: by rule, the answer in place of a success.
     refusals_of: the same by machine.
     banned: texts that it refuses.
+    on_accept: is called with the sender of each accepted message.
     """
 
     def __init__(self):
@@ -34,6 +35,7 @@ class Receiver:
         self.is_away = self.loses_answers = False
         self.unreachable, self.refusals, self.banned = set(), {}, set()
         self.refusals_of = {}
+        self.on_accept = lambda host: None
 
     def texts(self, rule="phone"):
         return [each.message.text for each in self.got[rule]]
@@ -63,6 +65,7 @@ class Receiver:
             if refusal is None:
                 world.note(f"{rule} gets {job.message.text!r} from {host}")
                 self.got[rule].append(Delivery(world.now_s, host, job.message, [i.record for i in job.items]))
+                self.on_accept(host)
             if self.loses_answers or host.address in world.dark:
                 answer(ANSWER_S, Failure("no answer", away=True))
             else:

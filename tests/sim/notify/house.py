@@ -1,0 +1,119 @@
+"""Nodes that watch checks and each other, and what the phone's last word on each of them is."""
+
+from collections import Counter
+from functools import partial
+from math import inf
+
+from cluster.protocol import engine_io as io
+from node.admission import PostedRecord
+from node.checks.messages import alarm_text, back_text
+from node.members.monitor import Monitor
+from node.notify.reasons import Reason
+from tests.sim.lasting.promises import CheckPromises
+from tests.sim.notify.cluster import NotifyCluster
+from tests.sim.notify.host import NotifyHost
+from validator.series import name_of, rank_of, tags_in
+
+WORDS = {"report-missing": "late", "command-failed": "failed", "node-down": "down"}
+
+
+class HouseHost(NotifyHost):
+    """It also stands in for node/members/driver.py."""
+
+    def __init__(self, *arguments):
+        self.monitor = self._watch_s = None
+        super().__init__(*arguments)
+        self.monitor = Monitor(self.engine.registry_table, self.engine.machines, self.admission, self.ttl_ms)
+        self._watch_in(0.0)
+
+    def _changed(self, entries):
+        super()._changed(entries)
+        if self.monitor is not None:
+            self._watch_in(0.0)
+
+    def resume(self, *, timer_first):
+        super().resume(timer_first=timer_first)
+        self._watch_in(0.0)
+
+    def _watch_in(self, wait_s):
+        at_s = self.world.now_s + wait_s + 0.001
+        if wait_s != inf and (self._watch_s is None or at_s < self._watch_s):
+            self._watch_s = at_s
+            self.world.at(at_s, partial(self.do, partial(self._watch, at_s)))
+
+    def _watch(self, at_s):
+        if at_s != self._watch_s:
+            return
+        self._watch_s = None
+        now = self.now()
+        for event in self.monitor.tick(
+            self.engine.contacts(now), now, ready=self.engine.ready, partial=False
+        ):
+            self.feed(event)
+        self._watch_in(self.monitor.wait_s)
+
+
+class NoPromises(CheckPromises):
+    """Those of checks assume right clocks, and one machine for all definitions."""
+
+    def stored(self, host, record, *, own):
+        pass
+
+
+class House(NotifyCluster):
+    """A machine's name is its address. `names` replaces it in what the phone shows."""
+
+    forwarding_type = HouseHost
+    promises_type = NoPromises
+    names = ("nas", "pi", "vps", "shed")
+
+    def watch(self, host, name, schedule):
+        """Define a check with the texts that `dayfly expect` gives it."""
+        alarm = PostedRecord(alarm_text(name, schedule.within_ms))
+        due_ms = schedule.due_ms(host.wall_ms())
+        host.plans.schedule(name, alarm, due_ms, back_text(name), check_schedule=schedule)
+        host.save()
+
+    def report(self, host, name, failure=""):
+        """Unlike `ping`, this may be refused, as by a node that knows no such check."""
+        if status := host.status(name):
+            host.plans.report(name, status.check, failure and f"{name} failed\n{failure}")
+
+    def retract_check(self, host, name):
+        host.plans.end_check(name)
+        host.plans.cancel(name)
+        host.save()
+
+    def forget(self, host, machine):
+        host.feed(io.Forget(machine.address))
+
+    def shown(self, text):
+        for machine, name in zip(self.machines, self.names, strict=False):
+            text = text.replace(machine.address, name)
+        return text
+
+    def phone(self, rule="phone"):
+        return [self.shown(text) for text in self.receiver.texts(rule)]
+
+    def last_words(self):
+        """Return the last word on each name with the number of its message, and the needless messages."""
+        words, seen, needless = {}, set(), Counter()
+        for number, delivery in enumerate(self.receiver.got["phone"]):
+            for record in sorted(delivery.records, key=lambda each: (rank_of(each)[0], each.time_stamp)):
+                tags = tags_in(record.attributes)
+                word = next((WORDS[tag] for tag in WORDS if tag in tags), "up")
+                name = name_of(record)
+                is_correction = record.digest not in self.world.posted
+                if record.digest in seen:
+                    needless["repeated records"] += 1
+                elif is_correction and word == words.get(name, ("up",))[0]:
+                    needless["needless corrections"] += 1
+                seen.add(record.digest)
+                words[name] = word, number
+        return words, needless
+
+    def rate_limited(self):
+        """Return the names whose next message only waits for the rate limit."""
+        senders = [host.sender() for host in self.world.living() if "phone" in host.forwarder.senders]
+        limited = [sender for sender in senders if sender.reason is Reason.RATE_LIMITED]
+        return {item.news.name for sender in limited for item in sender.backlog if item.news}

@@ -1,0 +1,257 @@
+"""One random run for each seed: after each round of faults, the phone's last word must be the truth.
+
+The truth is the state that `dayfly status` shows: that of each check, and whether each machine runs.
+"""
+
+from functools import partial
+from random import Random
+
+from node.delivery.failure import Failure
+from tests.sim import checks
+from tests.sim.lasting.cluster import DAY_S, every
+from tests.sim.notify.cluster import NTFY, WEBHOOK
+from tests.sim.notify.house import House
+from tests.sim.world import Violation
+
+ROUNDS = 3
+STEPS = 10
+STEP_S = 5
+PROMISED_S = 120
+# The notice about a machine that nobody saw go is due after ten times its wait.
+NOTICE_DUE_S = 100
+# A quiet period ends early when all has agreed for so long.
+STEADY_S = 25
+
+TTL_S = 300
+OUTAGES_S = (5, 200, 400, DAY_S, 7 * DAY_S)
+CLOCK_ERRORS_S = (50, 600, 2 * 3_600, 30 * DAY_S)
+SCHEDULES = {"jobs/poll": every(22), "jobs/daily": every(DAY_S + 3_600), "weekly": every(8 * DAY_S)}
+ACTIONS = {
+    "wait": 8,
+    "succeed": 4,
+    "fail": 3,
+    "poll": 1,
+    "pause": 1.5,
+    "resume": 1,
+    "retract": 1,
+    "define": 2,
+}
+FAULTS = ("cut", "line", "power", "kill", "old disk", "clock", "away", "503", "answers", "blackout", "forget")
+
+
+class LastWordRun:
+    faults_per_step = 0.3
+
+    def __init__(self, seed, watch=None):
+        self.rng = rng = Random(f"last word {seed}")
+        skew_ms = rng.choice((0, 300, 5_000, 20_000))
+        offsets_ms = [rng.randint(-skew_ms, skew_ms) for _ in range(rng.choice((1, 2, 3, 3)))]
+        self.house = House(offsets_ms, rng.choice((NTFY, WEBHOOK)), seed=seed, ttl_s=TTL_S, watch=watch)
+        self.world, self.receiver = self.house.world, self.house.receiver
+        self._is_polling = True
+        self._ends = []  # of the faults that last
+        self._backups = {host.machine: [(self.house.backup(host), 0)] for host in self.house.first}
+        self._knowers = []  # for each message, the machines that can know of it
+        self.receiver.on_accept = self._note_message
+        for name, schedule in SCHEDULES.items():
+            self.house.watch(self.house.first[0], name, schedule)
+
+    def run(self):
+        """Raises `Violation`. Returns the totals."""
+        self._poll()
+        for _ in range(ROUNDS):
+            for _ in range(STEPS):
+                self._act()
+                self.house.run(self.rng.choice((0.02, 0.1, 1)))
+                if self.rng.random() < self.faults_per_step:
+                    self._strike()
+                self.house.run(STEP_S)
+            self._mend()
+            self._wait_for_agreement()
+        _, needless = self.house.last_words()
+        self.world.totals.update(needless, messages=len(self.receiver.got["phone"]))
+        return self.world.totals
+
+    # --- people and jobs ----------------------------------------------------------------------------------
+
+    def _poll(self):
+        self.world.at(self.world.now_s + 10, self._poll)
+        if self._is_polling and self.world.living():
+            self.house.report(self.rng.choice(self.world.living()), "jobs/poll")
+
+    def _act(self):
+        rng, house = self.rng, self.house
+        if not self.world.living():
+            return
+        host, name = rng.choice(self.world.living()), rng.choice(list(SCHEDULES))
+        (action,) = rng.choices(list(ACTIONS), list(ACTIONS.values()))
+        self.world.note(f"client: {action} {name} at {host}")
+        if action in ("succeed", "fail"):
+            house.report(host, name, "exit 1" if action == "fail" else "")
+        elif action == "poll":
+            self._is_polling = not self._is_polling
+        elif action == "pause":
+            house.hold(host, rng.choice((name, "jobs/", "nodes/")), rng.choice((12, 40, 2 * DAY_S)))
+        elif action == "resume":
+            house.release(host, rng.choice((name, "jobs/", "nodes/")))
+        elif action == "retract":
+            house.retract_check(host, name)
+        elif action == "define":
+            house.watch(host, name, SCHEDULES[name])
+
+    # --- faults -------------------------------------------------------------------------------------------
+
+    def _strike(self):
+        rng, house, receiver = self.rng, self.house, self.receiver
+        if self._ends and rng.random() < 0.3:
+            self._ends.pop(rng.randrange(len(self._ends)))()
+        if not self.world.living():
+            return
+        host, fault = rng.choice(self.world.living()), rng.choice(FAULTS)
+        self.world.note(f"fault: {fault} {host}")
+        self.world.totals[fault] += 1
+        self._backups[host.machine].append((house.backup(host), len(self._knowers)))
+        if fault in ("cut", "line"):
+            house.cut(host)
+            if fault == "line":
+                receiver.unreachable |= set(house.machines) - {host.machine}
+            self._ends.append(self._heal)
+        elif fault in ("power", "kill", "old disk"):
+            house.stop(host, "kill" if fault == "kill" else "power")
+            if fault == "old disk":
+                self._restore(host.machine)
+            self._ends.append(partial(self._start, host.machine))
+        elif fault == "clock":
+            error_ms = rng.choice((-1000, 1000)) * rng.choice(CLOCK_ERRORS_S)
+            self._move_clock(host.machine, error_ms)
+            self._ends.append(partial(self._move_clock, host.machine, -error_ms))
+        elif fault == "blackout":
+            self._blackout(rng.choice(OUTAGES_S))
+        elif fault == "forget":
+            house.forget(host, rng.choice(house.machines))
+        else:
+            self._fail_service(fault)
+
+    def _fail_service(self, fault):
+        receiver = self.receiver
+        if fault == "503":
+            receiver.refusals["phone"] = Failure("503", away=True, status=503)
+            self._ends.append(receiver.refusals.clear)
+        else:
+            flag = "is_away" if fault == "away" else "loses_answers"
+            setattr(receiver, flag, True)
+            self._ends.append(partial(setattr, receiver, flag, False))
+
+    def _heal(self):
+        self.house.heal()
+        self.receiver.unreachable.clear()
+
+    def _start(self, machine):
+        if self.world.host_at(machine.address) is None:
+            self.house.start(machine)
+
+    def _restore(self, machine):
+        backup, messages = self.rng.choice(self._backups[machine])
+        self.house.restore(machine, backup)
+        for knowers in self._knowers[max(messages - 1, 0) :]:
+            knowers.discard(machine)
+
+    def _move_clock(self, machine, by_ms):
+        self.world.steps_ms[machine.address] += by_ms
+
+    def _blackout(self, seconds):
+        hosts = self.world.living()
+        for host in hosts:
+            self.house.stop(host, "power")
+        self.house.skip(seconds)
+        for host in hosts:
+            self.house.start(host.machine)
+
+    def _mend(self):
+        """End all faults, sometimes after all records have expired. Some machines may stay off."""
+        rng = self.rng
+        if self._ends and rng.random() < 0.3:
+            self.world.note("fault: all lasts")
+            self._blackout(rng.choice(OUTAGES_S[2:]))
+            self.house.run(rng.choice((10, 70)))
+        stays_off = rng.random() < 0.4
+        for end in self._ends:
+            if not (stays_off and getattr(end, "func", None) == self._start):
+                end()
+        self._ends = []
+        for machine in self.house.machines:
+            if not self.world.living() or not stays_off:
+                self._start(machine)
+
+    # --- the promise --------------------------------------------------------------------------------------
+
+    def _note_message(self, host):
+        links = [link.peer_end.host for link in host.links.values() if link.peer_end]
+        linked = {
+            each.machine for each in links if each.alive and self.world.passes(host.address, each.address)
+        }
+        self._knowers.append({host.machine, *linked})
+
+    def _wait_for_agreement(self):
+        world = self.world
+        assert world.run_until(lambda: not checks.unlinked(world), 200, every_s=1.0), "no links"
+        world.note("quiet")
+        wrong_since_s, steady_s = {}, world.now_s + STEADY_S
+        while world.now_s < steady_s:
+            self.house.run(2)
+            wrong = self._disagreements()
+            wrong_since_s = {key: wrong_since_s.get(key, world.now_s) for key in wrong}
+            for (name, word, state), since_s in wrong_since_s.items():
+                steady_s = world.now_s + STEADY_S
+                if world.now_s > since_s + PROMISED_S + (NOTICE_DUE_S if state == "down" else 0):
+                    raise Violation(f"wrong last word: {name} is {state}, but the phone says {word}")
+        world.totals["quiet periods"] += 1
+        running = {host.machine for host in world.living()}
+        for knowers in self._knowers:
+            if knowers & running:
+                knowers |= running
+
+    def _disagreements(self):
+        """Return the name, the phone's word and the state of all that is wrong."""
+        words, _ = self.house.last_words()
+        running = {host.machine for host in self.world.living()}
+        limited = self.house.rate_limited()
+        wrong = set()
+        for host in self.world.living():
+            for name, state in self._states(host, words).items():
+                word, number = words.get(name, ("up", None))
+                if word == state or name in limited:
+                    continue
+                if state != "up" and host.checks.pauses.until(name, host.wall_ms()):
+                    continue
+                if number is not None and not self._knowers[number] & running:
+                    continue  # Only a machine that is off, or a lost disk, knows of that message.
+                wrong.add((name, word, state))
+        return wrong
+
+    def _states(self, host, words):
+        states = {name: (host.status(name) and host.status(name).trouble) or "up" for name in SCHEDULES}
+        members = {machine.value.name for machine in host.engine.machines.others()}
+        for machine in self.house.machines:
+            is_down = machine.address in members and self.world.host_at(machine.address) is None
+            states[f"nodes/{machine.address}"] = "down" if is_down else "up"
+        own = f"nodes/{host.address}"
+        if self.world.living() == [host] and own in words and words[own][0] == "down":
+            last = self.receiver.got["phone"][words[own][1]].records
+            if any("has lost contact" in record.raw for record in last):  # That stands for all the others.
+                return {name: states[name] for name in SCHEDULES}
+        return states
+
+
+class CalmLastWordRun(LastWordRun):
+    """Without faults no message is needless, and the only correction is the end of a retracted check."""
+
+    faults_per_step = 0.0
+
+    def run(self):
+        totals = super().run()
+        corrections = [record for record in self.receiver.records() if record.digest not in self.world.posted]
+        unexpected = [record.raw for record in corrections if "no longer watched" not in record.raw]
+        if unexpected or self.house.last_words()[1]:
+            raise Violation(f"needless: {unexpected} in {self.house.phone()}")
+        return totals

@@ -1,0 +1,216 @@
+"""The phone's last word is the truth. `LAST_WORD_SEEDS=500` runs more; `LastWordRun(seed, print)` traces."""
+
+import os
+
+import pytest
+
+from cluster.registry.shares import SHARES
+from node.delivery.failure import Failure
+from node.notify.rule import RULE
+from tests.sim.lasting.cluster import DAY_S, every
+from tests.sim.notify.cluster import WEBHOOK
+from tests.sim.notify.house import House
+from tests.sim.notify.last_word import CalmLastWordRun, LastWordRun
+
+COUNT = int(os.environ.get("LAST_WORD_SEEDS", "12"))
+SEEDS = [0, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(1, COUNT))]
+WEEKLY = every(8 * DAY_S)
+
+
+@pytest.fixture(autouse=True)
+def _poll_rarely(monkeypatch):
+    monkeypatch.setattr("node.notify.forwarder.POLL_S", 0.5)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_last_word_agrees_with_the_status(seed):
+    LastWordRun(seed).run()
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_without_faults_no_message_is_needless(seed):
+    CalmLastWordRun(seed).run()
+
+
+def house_with(name, schedule=WEEKLY, offsets_ms=(0, 0), **options):
+    house = House(offsets_ms, **options)
+    house.watch(house.first[0], name, schedule)
+    house.run(1)
+    return house, *house.first
+
+
+def told(host):
+    return sorted(key for key in host.engine.registry_table.of_kind("told") if not key.endswith("/"))
+
+
+def test_trouble_whose_records_have_expired_is_sent_by_a_node_that_is_alone():
+    house, nas, pi = house_with("weekly")
+    house.watch(nas, "poll", every(20))
+    house.receiver.is_away = True
+    house.stop(pi, "power")
+    house.report(nas, "weekly", "secret output")
+    house.run(30)
+    house.stop(nas)
+    house.skip(2 * DAY_S + 60)
+    house.receiver.is_away = False
+    house.start(nas.machine)
+    house.run(120)
+    assert sorted(house.phone()) == [
+        "pi is down, or nas is cut off (delayed; down for 2 days)",
+        "poll has not reported for 20 s (delayed; late for 2 days, or nas is cut off)",
+        "weekly failed (delayed; failing for 2 days)",
+    ]
+
+
+@pytest.mark.parametrize("url", ["ntfy+https://ntfy.example/topic", WEBHOOK])
+def test_a_failure_that_a_success_beyond_a_cut_has_ended_gets_its_end(url):
+    house, nas, pi = house_with("weekly", url=url)
+    house.cut(pi)
+    house.report(pi, "weekly", "exit 1")
+    house.run(8)
+    house.report(nas, "weekly")
+    house.heal()
+    house.run(60)
+    assert [text for text in house.phone() if "weekly" in text][-1] == "weekly reports again"
+    assert "weekly reports again" not in [record.raw for record in nas.listing()]
+    assert told(nas) == []
+
+
+def test_messages_that_cross_are_followed_by_the_state_whatever_the_clocks_say():
+    """The end is sent first, but by the clock that is ahead."""
+    house, nas, pi = house_with("weekly", offsets_ms=(40_000, 0))
+    house.hold(nas, "nodes/", 600)
+    house.report(nas, "weekly", "first")
+    house.run(45)
+    house.cut(pi)
+    house.run(10)
+    house.report(nas, "weekly")
+    house.run(2)
+    house.report(pi, "weekly", "second")
+    house.run(2)
+    house.heal()
+    house.blackout(0, "leave")
+    house.run(60)
+    assert house.world.living()[0].state("weekly") == "up"
+    assert house.phone()[-2:] == ["weekly failed\nsecond", "weekly reports again"]
+
+
+def test_the_end_of_a_retracted_check_and_a_forgotten_machine_is_sent_during_a_pause():
+    house, nas, pi = house_with("jobs/weekly")
+    house.report(nas, "jobs/weekly", "exit 1")
+    house.run(1)
+    house.stop(pi, "power")
+    house.run(25)
+    house.hold(nas, "jobs/", 600)
+    house.hold(nas, "nodes/", 600)
+    house.retract_check(nas, "jobs/weekly")
+    house.forget(nas, pi.machine)
+    house.run(30)
+    assert sorted(house.phone()[2:]) == ["jobs/weekly is no longer watched", "pi is no longer watched"]
+
+
+@pytest.mark.parametrize(
+    ("failure", "ends"),
+    [
+        (Failure("no answer", away=True), ["weekly is no longer watched"]),
+        (Failure("503", away=True, status=503), []),
+        (Failure("cannot connect", away=True, unconnected=True), []),
+    ],
+)
+def test_only_trouble_that_may_have_arrived_gets_its_end(failure, ends):
+    house, nas = house_with("weekly", offsets_ms=(0,))
+    house.receiver.refusals["phone"] = failure
+    house.report(nas, "weekly", "exit 1")
+    house.run(2)
+    house.retract_check(nas, "weekly")
+    house.receiver.refusals.clear()
+    house.blackout(DAY_S, "leave")
+    house.run(30)
+    assert house.phone() == ends
+
+
+def test_a_new_destination_and_a_filter_get_nothing_old_and_a_removed_one_is_forgotten():
+    house, nas = house_with("weekly", offsets_ms=(0,))
+    house.add_rule("pager", min_priority=4)
+    house.report(nas, "weekly", "exit 1")
+    house.run(1)
+    house.add_rule("chat")
+    house.run(30)
+    assert house.phone("chat") == []
+    assert house.phone("pager") == []
+    assert nas.forwarder.troubles.count_for(nas.sender("chat").rule, nas.wall_ms()) == 1
+    assert told(nas) == ["phone/weekly"]
+    nas.write([nas.engine.registry_table.tombstone(f"{RULE}/phone", nas.wall_ms())])
+    house.run(10)
+    assert told(nas) == []
+
+
+def test_an_upgrade_sends_nothing_old_but_its_end():
+    house, nas = house_with("weekly", offsets_ms=(0,))
+    house.report(nas, "weekly", "exit 1")
+    house.run(1)
+    house.stop(nas, "leave")
+    journal, entries = house.backup(nas)
+    house.restore(nas.machine, (journal, tuple(each for each in entries if not each.key.startswith("told/"))))
+    house.skip(2 * DAY_S)
+    nas = house.start(nas.machine)
+    house.run(40)
+    house.retract_check(nas, "weekly")
+    house.run(30)
+    assert house.phone() == ["weekly failed\nexit 1", "weekly is no longer watched"]
+
+
+def test_beyond_its_share_of_the_registry_nothing_is_repeated(monkeypatch):
+    monkeypatch.setitem(SHARES, "told", SHARES["told"]._replace(entries=3))
+    house = House((0,))
+    (nas,) = house.first
+    for number in range(5):
+        house.watch(nas, f"job{number}", every(10))
+    house.run(90)
+    assert len(house.phone()) == 5
+    assert len(told(nas)) == 2
+
+
+def test_a_laptop_that_is_away_corrects_nothing():
+    house, nas, laptop = house_with("weekly", laptops=[1])
+    house.report(nas, "weekly", "exit 1")
+    house.run(2)
+    house.cut(laptop)
+    house.retract_check(laptop, "weekly")
+    house.run(60)
+    assert house.phone() == ["weekly failed\nexit 1"]
+
+
+def test_a_late_message_says_so_but_a_webhook_gets_the_record():
+    house, nas = house_with("weekly", offsets_ms=(0,), ttl_s=DAY_S)
+    house.add_rule("hook", WEBHOOK)
+    house.receiver.is_away = True
+    house.report(nas, "weekly", "exit 1")
+    house.run(1)
+    house.post(nas, "UPS on battery")
+    house.run(1)
+    house.receiver.is_away = False
+    house.blackout(3 * 3_600 + 60)
+    house.run(20)
+    assert house.phone() == [
+        "weekly failed (delayed by 3 h; failing for 3 h)\nexit 1",
+        "UPS on battery (delayed by 3 h)",
+    ]
+    assert house.phone("hook") == ["weekly failed\nexit 1", "UPS on battery"]
+
+
+@pytest.mark.parametrize("cut_s", [45, 85])
+def test_when_the_line_returns_the_phone_hears_nothing_that_the_links_disprove(cut_s):
+    house, nas, pi, vps = house_with("vps/poll", every(15), offsets_ms=(0, 0, 0))
+    house.cut(vps)
+    house.receiver.unreachable = {nas.machine, pi.machine}
+    for second in range(0, cut_s + 100, 5):
+        if second == cut_s:
+            house.receiver.unreachable.clear()
+        if second == cut_s + 5:
+            house.heal()
+        house.report(vps, "vps/poll")
+        house.run(5)
+    first, second = house.phone()
+    assert first == "vps has lost contact with all other machines"
+    assert second.startswith("vps is back after")
