@@ -46,9 +46,7 @@ class HouseHost(NotifyHost):
             return
         self._watch_s = None
         now = self.now()
-        for event in self.monitor.tick(
-            self.engine.contacts(now), now, ready=self.engine.ready, partial=False
-        ):
+        for event in self.monitor.tick(self.engine.contacts(now), now, ready=self.engine.ready):
             self.feed(event)
         self._watch_in(self.monitor.wait_s)
 
