@@ -62,10 +62,11 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
         raise Problem(
             "cannot-notify", f"a destination's URL is a secret, and this node has no cluster key; {fix}"
         )
-    _same_rule(node, rule)
+    is_known = bool(_same_rule(node, rule))
+    is_tested = new.test and not (new.if_missing and is_known)
     if error := secret_error(rule.secret) or await check_url(rule.url):
         raise Problem("bad-request", error)
-    if new.test:
+    if is_tested:
         await _send_test(node, rule)
     key = _same_rule(node, rule)  # again, because the table may have changed during the test
     is_new = not key
@@ -85,7 +86,7 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
     away = away_among(node, done.unconfirmed)
     in_trouble = node.forwarder.troubles.count_for(rule, node.wall_ms()) if is_new else 0
     return AddedRuleView(
-        view, is_new, new.test, list(done.unconfirmed), list(done.unable), found, away, in_trouble
+        view, is_new, is_tested, list(done.unconfirmed), list(done.unable), found, away, in_trouble
     )
 
 

@@ -2,6 +2,7 @@
 
 import secrets
 from collections.abc import Awaitable
+from typing import TypeVar
 
 import msgspec
 from quart import Blueprint, Response
@@ -24,11 +25,14 @@ _PATH = f"{ADMIN_PATHS_PREFIX}tokens"
 _HEADERS = {"content-type": JSON, "cache-control": "no-store"}
 _NAME = Parameter("name", "path", "The name of the token.", TEXT)
 
+_Result = TypeVar("_Result")
+
 
 class NewToken(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A prefix ends with `/` or `*`. `encode` lets ffmpeg read its uploads. `expires_in` is seconds, or a
     duration such as `90d`. With `anonymous`, the rights belong to clients without a token.
-    `unifiedpush` lets those send small messages to the topics of UnifiedPush, and takes no other right."""
+    `unifiedpush` lets those send small messages to the topics of UnifiedPush, and takes no other right.
+    With `if_missing`, a valid token of this name stays the only one, and other rights are refused."""
 
     name: str
     read: list[str] = []
@@ -38,6 +42,7 @@ class NewToken(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     expires_in: str | int | None = None
     anonymous: bool = False
     unifiedpush: bool = False
+    if_missing: bool = False
 
 
 _DECODER = msgspec.json.Decoder(NewToken)
@@ -121,12 +126,35 @@ async def _add(node: Node, new: NewToken) -> Response:
         )
     except ValueError as error:
         raise Problem("bad-request", str(error)) from None
+    held = await _equal_entry(node, entry) if new.if_missing else None
     namesakes = len(node.tokens.named(entry.name))
+    if held is not None:
+        confirmation = _confirmation_view(await _changed(node.tokens.add(held)))  # this only asks the peers
+        found = AddedTokenView(None, _token_view(held, node), confirmation, namesakes - 1, new=False)
+        return json_response(found, _HEADERS)
     confirmation = _confirmation_view(await _changed(node.tokens.add(entry)))
     view = AddedTokenView(
         None if entry.anonymous else token, _token_view(entry, node), confirmation, namesakes
     )
     return json_response(view, warned(_HEADERS, comma_warning(entry)))
+
+
+async def _equal_entry(node: Node, wanted: Entry) -> Entry | None:
+    """Return the valid entry of this name, if there is one. Raises Problem if it has other rights."""
+    named = await _changed(node.tokens.named_in_table(wanted.name))
+    valid = [entry for entry in named if entry.is_valid(node.wall_ms())]
+    equal = next((entry for entry in valid if _terms(entry) == _terms(wanted)), None)
+    if valid and equal is None:
+        fix = "choose another name, or first end it with dayfly token revoke"
+        detail = f"the token {wanted.name!r} exists with other rights or another expiry; {fix}"
+        raise Problem("cannot-change-tokens", detail)
+    return equal
+
+
+def _terms(entry: Entry) -> tuple[object, ...]:
+    """Return what two requests for one token share. The time of expiry moves with that of the request."""
+    prefixes = (set(entry.read), set(entry.post), set(entry.retract))
+    return (*prefixes, entry.encode, entry.anonymous, entry.expires_ms is None)
 
 
 async def _revoke(node: Node, name: str) -> RevokedView:
@@ -146,7 +174,7 @@ async def _revoke(node: Node, name: str) -> RevokedView:
     return RevokedView(confirmation.count, _confirmation_view(confirmation))
 
 
-async def _changed(change: Awaitable[Confirmation]) -> Confirmation:
+async def _changed(change: Awaitable[_Result]) -> _Result:
     try:
         return await change
     except TableError as error:

@@ -126,6 +126,12 @@ class Tokens(TableService[Entry]):
         self._feed(io.ChangeTable(TOKENS_FEATURE, [entry]))
         return await self._confirm_keys([entry.key], revoked=False, count=1)
 
+    async def named_in_table(self, name: str) -> list[Entry]:
+        """Return the table's entries of this name that are not revoked, once peers have brought theirs."""
+        self._require_table()
+        await self._wait_until_ready()
+        return [entry for entry in self._table if entry.name == name and not entry.revoked]
+
     async def revoke(self, name: str) -> Confirmation:
         """Revoke all entries of this name. Repeating it asks for confirmations again. Raises TableError."""
         self._require_table()

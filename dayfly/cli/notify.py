@@ -79,6 +79,7 @@ def notify() -> None:
 )
 @click.option("--secret", metavar="SECRET", help="Sign a webhook's requests. file:PATH reads it from a file.")
 @click.option("--no-test", is_flag=True, help="Send no test, and so notice no wrong URL and no loop.")
+@click.option("--if-missing", is_flag=True, help="Send no test if the destination exists like this.")
 @allow_away_option
 @own_node_option
 @json_option

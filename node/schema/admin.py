@@ -95,12 +95,14 @@ class ConfirmationView(msgspec.Struct, frozen=True):
 
 class AddedTokenView(msgspec.Struct, frozen=True):
     """`token` is shown only here, and is null for an anonymous entry. `namesakes` counts the other entries
-    of this name that are not revoked."""
+    of this name that are not revoked. If `new` is false, `if_missing` has found `entry`, and `token` is
+    null."""
 
     token: str | None
     entry: TokenView
     confirmation: ConfirmationView
     namesakes: int
+    new: bool = True
 
 
 class TokensView(msgspec.Struct, frozen=True):

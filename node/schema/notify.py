@@ -18,11 +18,11 @@ def name_error(name: str) -> str:
     return "a destination's name has 1 to 64 letters, digits, dots, dashes or underscores, such as phone"
 
 
-class NewRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class NewRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A destination to add. Without `prefixes`, it gets alarms, notices and the topic `alerts`. With `every`,
     in seconds or as a duration such as `5m`, it gets only heartbeats. `secret` signs the requests of a
     webhook. With `test`, the node first sends a message, and refuses a URL that fails or leads back into the
-    cluster."""
+    cluster. With `if_missing`, it sends none if the destination exists with these settings."""
 
     url: str
     prefixes: list[str] = []
@@ -30,6 +30,7 @@ class NewRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     every: int | str | None = None
     secret: str = ""
     test: bool = True
+    if_missing: bool = False
 
 
 class SenderView(msgspec.Struct, frozen=True):

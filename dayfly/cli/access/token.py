@@ -79,6 +79,7 @@ def _entry(key: bytes, name: str, expires: str | None, **given: Any) -> Entry:
 
 @token.command()
 @_entry_options
+@click.option("--if-missing", is_flag=True, help="Make none if a valid token has this name and these rights.")
 @own_node_option
 @click.option("--json", "as_json", is_flag=True, help="Print the node's whole answer as JSON.")
 def add(name: str, expires: str | None, wanted: str, as_json: bool, **given: Any) -> None:
@@ -88,13 +89,15 @@ def add(name: str, expires: str | None, wanted: str, as_json: bool, **given: Any
     (umask 077; dayfly token add backup --post backups/ > token.txt)
     dayfly token add phone --read '*'
     dayfly token add push --unifiedpush
+    dayfly token add router --post router/ --if-missing >> router.token
 
     In a pipe, only the token is printed. Warnings go to standard error.
     """
     _entry(key_of(""), name, expires, **given)  # a mistake is a usage error, also without a node
     body = {"name": name, "expires_in": expires, **given}
-    if not given["unifiedpush"]:  # a node of an earlier release refuses the field
-        del body["unifiedpush"]
+    for field in ("unifiedpush", "if_missing"):
+        if not given[field]:  # a node of an earlier release refuses the field
+            del body[field]
     response = admin_response(choose(wanted), "POST", _PATH, body)
     added = response.decode(AddedTokenView)
     confirmation = added.confirmation
@@ -103,10 +106,8 @@ def add(name: str, expires: str | None, wanted: str, as_json: bool, **given: Any
     elif added.token:
         click.echo(added.token)
     if not as_json and (sys.stdout.isatty() or not added.token):
-        who = name if added.token else "anybody"
-        once = " Keep the token now: it is not shown again." if added.token else ""
-        _say(f"{who} may {_rights(added.entry)}.{once}")
-    if added.namesakes:
+        _say(_added_text(added))
+    if added.new and added.namesakes:
         _say(f"warning: {name!r} already has a token, which stays; `dayfly token revoke` ends all of a name")
     _name(confirmation.unconfirmed, "not confirmed by {}; the token works there once they have linked")
     _name(confirmation.unable, "unable to check tokens, because the release is too old: {}; upgrade")
@@ -201,6 +202,18 @@ def hash_token(name: str, expires: str | None, secret: str | None, **given: Any)
     click.echo(format_line(_entry(key_of(text), name, expires, **given)))
     if secret is None and not public:
         click.echo(f"the token, shown this once: {text}", err=True)
+
+
+def _added_text(added: AddedTokenView) -> str:
+    entry = added.entry
+    if not added.new:
+        return f"{entry.name}  unchanged: it may {_rights(entry)}"
+    if added.token:
+        return f"{entry.name} may {_rights(entry)}. Keep the token now: it is not shown again."
+    text = f"anybody may {_rights(entry)}. This holds on every node, also on one with a public port."
+    if entry.read:
+        text += " To read a check includes the output of its failures."
+    return text
 
 
 def _rights(entry: TokenView) -> str:

@@ -169,3 +169,12 @@ def test_a_receiver_that_hangs_delays_no_post_and_no_other_rule(notify, key, rec
         assert hangs["reason"] == "sending"
         receiver.released.set()
         wait_until(lambda: receiver.count("hangs", "second"), "the receiver gets the rest")
+
+
+def test_if_missing_tests_only_a_new_destination(notify, key, receiver):
+    add = ("add", "outside", receiver.url("good"), "--every", "1h", "--if-missing")
+    with lone_node("--key-file", key) as node:
+        node.wait_ready()
+        assert notify(*add).lines[0]["tested"]
+        assert not notify(*add).lines[0]["tested"]
+        assert receiver.count("good", "This is a test") == 1

@@ -209,3 +209,22 @@ def test_without_a_node_the_error_names_the_container_and_the_system_unit(run):
     done = run("token", "list")
     assert done.code == 3
     assert all(word in done.err for word in ("docker exec", "sudo -u dayfly env XDG_STATE_HOME")), done.err
+
+
+@pytest.mark.heavy
+def test_if_missing_adds_a_token_once_and_refuses_other_rights(run, key):
+    add = ("token", "add", "router", "--if-missing", "--post", "router/")
+    with lone_node("--private", "--key-file", key) as node:
+        token = run(*add).out.strip()
+        again = run(*add)
+        assert again.code == 0
+        assert again.out == ""
+        assert "unchanged" in again.err
+        other = run(*add, "--read", "*")
+        assert other.code == 1
+        assert "other rights" in other.err
+        assert len(run("token", "list").lines) == 1
+        assert status(node, token, "PUT", "/v1/records/router/a", "up") == 201
+        run("token", "revoke", "router")
+        assert is_token(run(*add).out.strip())
+        assert "on every node" in run("token", "add", "page", "--read", "a/", "--anonymous").err
