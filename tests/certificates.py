@@ -10,8 +10,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 
-def make_certificate(folder: Path, name: str = "server") -> tuple[Path, Path]:
-    """Write a self-signed certificate for localhost and 127.0.0.1.
+def make_certificate(folder: Path, name: str = "server", hosts: tuple[str, ...] = ()) -> tuple[Path, Path]:
+    """Write a self-signed certificate for localhost, 127.0.0.1 and `hosts`.
 
     Return the paths of certificate and key.
     """
@@ -19,6 +19,7 @@ def make_certificate(folder: Path, name: str = "server") -> tuple[Path, Path]:
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "localhost")])
     began = datetime.datetime.now(datetime.UTC) - datetime.timedelta(hours=1)
     names = [x509.DNSName("localhost"), x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]
+    names += [x509.DNSName(host) for host in hosts]
     certificate = (
         x509.CertificateBuilder()
         .subject_name(subject)

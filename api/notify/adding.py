@@ -17,8 +17,9 @@ from node.checks.schedule import SPAN_MS_MAX
 from node.inputs.duration import duration_s
 from node.inputs.priority import required_level
 from node.node import Node
+from node.notify import advice
 from node.notify.driver import url_error
-from node.notify.message import own_message
+from node.notify.message import own_message, priority_in
 from node.notify.rule import HIGHEST_PRIORITY, RULE, RULES_MAX, Rule
 from node.schema.notify import AddedRuleView, NewRule
 from validator.series import is_notice, name_of
@@ -65,9 +66,8 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
     is_known = bool(_same_rule(node, rule))
     is_tested = new.test and not (new.if_missing and is_known)
     if error := secret_error(rule.secret) or await check_url(rule.url):
-        raise Problem("bad-request", error)
-    if is_tested:
-        await _send_test(node, rule)
+        raise _bad_url(rule, error)
+    answer = await _send_test(node, rule) if is_tested else b""
     key = _same_rule(node, rule)  # again, because the table may have changed during the test
     is_new = not key
     if is_new:
@@ -79,7 +79,10 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
     await wait_for_registry(node)
     done = await registry.confirm([f"{RULE}/{key}"])
     await wait_until(lambda: len(rule_view(node, key, rule).nodes) >= len(done.confirmed), JOIN_S)
-    found = [str(warning) for warning in warnings(node, rule_views(node))]
+    checks = list(node.checks.under("", "", node.wall_ms()))
+    alarms = [(status.name, priority_in(status.check.attributes)) for status in checks]
+    found = list(advice.warnings(rule, alarms, answers_as_ntfy=advice.is_ntfy_answer(answer)))
+    found += [str(warning) for warning in warnings(node, rule_views(node), checks)]
     if not done.saved:
         found.append("no disk has saved the destination, so it ends with the last node; use --data-dir")
     view = rule_view(node, key, rule)
@@ -88,6 +91,24 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
     return AddedRuleView(
         view, is_new, is_tested, list(done.unconfirmed), list(done.unable), found, away, in_trouble
     )
+
+
+async def end_heartbeat(node: Node, rule: Rule) -> str:
+    """Cancel the alarm of a removed rule, if its service allows that. Return a warning if it will ring."""
+    error = ""
+    if advice.has_alarm_at_ntfy(rule):
+        from node.notify.destinations import cancel_alarm
+
+        error = await cancel_alarm(
+            rule, cluster=node.config.cluster, wall_ms=node.wall_ms, connect_s=_CONNECT_S
+        )
+    return advice.alarm_warning(rule, error)
+
+
+def _bad_url(rule: Rule, error: str) -> Problem:
+    if fix := advice.encoding_fix(rule.url):
+        return Problem("bad-request", f"{error.partition('; ')[0]}; {fix}")
+    return Problem("bad-request", error)
 
 
 def _parse(name: str, new: NewRule) -> Rule:
@@ -108,7 +129,7 @@ def _parse(name: str, new: NewRule) -> Rule:
         raise Problem("bad-request", f"the prefix {wrong[:80]!r} has a * or a control character; {fix}")
     rule = Rule(name, new.url.strip(), 0, prefixes, level, round(every_s * 1000), new.secret)
     if reason := url_error(rule.url):
-        raise Problem("bad-request", reason)
+        raise _bad_url(rule, reason)
     if rule.secret and not rule.is_webhook:
         raise Problem("bad-request", "--secret signs webhooks only; put a login into the URL instead")
     if len(msgspec.json.encode(rule)) + len(str(2**63)) > VALUE_BYTES_MAX:  # `created` is still 0
@@ -127,13 +148,17 @@ def _same_rule(node: Node, rule: Rule) -> str:
     return min(named, default="")
 
 
-async def _send_test(node: Node, rule: Rule) -> None:
-    """Send a test with a random word. Raises Problem if it fails, or comes back into the cluster."""
+async def _send_test(node: Node, rule: Rule) -> bytes:
+    """Send a test with a random word, and return the start of the response, if it is known.
+
+    Raises Problem if the test fails, or comes back into the cluster.
+    """
     from node.notify.destinations import send
 
     word = secrets.token_hex(6)
     seq = node.store_statistics().seq
     text = f"This is a test of the destination {rule.name}, from {node.name} ({word})."
+    answer = bytearray()
     failure = await send(
         rule,
         own_message(f"test-{word}", text, "Dayfly"),
@@ -141,16 +166,20 @@ async def _send_test(node: Node, rule: Rule) -> None:
         ttl_ms=node.config.ttl_ms,
         wall_ms=node.wall_ms,
         connect_s=_CONNECT_S,
+        on_body=answer.extend,
     )
     if failure is not None:
-        fix = "check the URL, or add it anyway with --no-test"
-        raise Problem("test-failed", f"the test failed, so no destination was added: {failure.reason}; {fix}")
+        found = "the test failed for one of several recipients" if failure.partial else "the test failed"
+        fix = advice.native_url_fix(rule) or advice.encoding_fix(rule.url)
+        fix = fix or "check the URL, or add it anyway with --no-test"
+        raise Problem("test-failed", f"{found}, so no destination was added: {failure.reason}; {fix}")
     if rule.every_ms:  # it takes no records, so it cannot loop
-        return
+        return bytes(answer)
     if id := await _echo_of(node, rule, word, seq):
         found = f"the test came back into this cluster as {id[:80]!r}"
         fix = "use a service outside of the cluster"
         raise Problem("test-failed", f"{found}, so the destination would loop and was not added; {fix}")
+    return bytes(answer)
 
 
 async def _echo_of(node: Node, rule: Rule, word: str, seq: int) -> str:

@@ -11,7 +11,7 @@ from api.away import away_among
 from api.errors import Problem
 from api.http.params import parse_json
 from api.http.reply import json_response
-from api.notify.adding import add_rule, rules_named, wait_until
+from api.notify.adding import add_rule, end_heartbeat, rules_named, wait_until
 from api.notify.views import rule_views, shown_to, warnings
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
 from api.publish import wait_for_registry
@@ -105,14 +105,20 @@ def _add_changes(routes: Blueprint, node: Node) -> None:
         parameters=(_NAME,),
     )
     async def delete_rule(name: str) -> Response:
-        """Remove a destination. Needs the administrator's token."""
-        keys = [f"{RULE}/{key}" for key in await _existing(node, name)]
+        """Remove a destination. Needs the administrator's token.
+
+        The alarm that its heartbeats have scheduled at ntfy is cancelled.
+        """
+        rules = await _existing(node, name)
+        keys = [f"{RULE}/{key}" for key in rules]
         registry = node.cluster.registry
         registry.write([registry.table.tombstone(key, node.wall_ms()) for key in keys])
         await wait_for_registry(node)
         unconfirmed = (await registry.confirm(keys)).unconfirmed
+        found = [await end_heartbeat(node, rule) for rule in rules.values()]
+        away = away_among(node, unconfirmed)
         return json_response(
-            RemovedRuleView(name, list(unconfirmed), away_among(node, unconfirmed)), _HEADERS
+            RemovedRuleView(name, list(unconfirmed), away, list(filter(None, found))), _HEADERS
         )
 
 

@@ -34,6 +34,7 @@ def rule_view(node: Node, key: str, rule: Rule) -> RuleView:
         reason=status.reason.code,
         reason_text=status.reason.text,
         expired=status.expired,
+        recipient_error=status.missed,
     )
 
 
@@ -58,7 +59,13 @@ def _without_url(view: RuleView) -> RuleView:
 
     nodes = [SenderView(each.name, masked(each.error)) for each in view.nodes]
     scheme = view.url.partition("://")[0]  # a warning depends on it
-    return replace(view, url=scheme, nodes=nodes, last_error=masked(view.last_error))
+    return replace(
+        view,
+        url=scheme,
+        nodes=nodes,
+        last_error=masked(view.last_error),
+        recipient_error=masked(view.recipient_error),
+    )
 
 
 def warnings(
@@ -78,6 +85,9 @@ def _of_rule(view: RuleView) -> Iterator[WarningView]:
     able = [each.name for each in view.nodes if not each.error]
     errors = "; ".join(f"{each.name}: {each.error}" for each in view.nodes if each.error)
     test = f"try it with: dayfly notify test {view.name}"
+    if view.recipient_error:
+        found = f"a recipient of the destination {view.name} gets no alerts ({view.recipient_error})"
+        yield WarningView(found, f"mend it or take it out of the URL, and {test}")
     if is_starting(view):
         fix = f"wait; a node that has started or woken waits up to {WAKING_S:g} s for machines that are away"
         yield WarningView(f"no node serves the destination {view.name} yet", fix)

@@ -19,6 +19,7 @@ from node.client.request import BadOption, NodeResponse, secret_option
 from node.client.series import OLD_NODE, is_from_old_node
 from node.http_client.errors import NodeRefused
 from node.inputs.duration import duration_text
+from node.inputs.names import plain
 from node.inputs.priority import PRIORITIES
 from node.schema.notify import (
     AddedRuleView,
@@ -182,6 +183,8 @@ def test_rule(name: str, wanted: str, as_json: bool) -> None:
 def remove(name: str, allow_away: bool, wanted: str, as_json: bool) -> None:
     """Remove a destination from every node.
 
+    If it is a heartbeat, the alarm that ntfy holds is cancelled. Any other service rings unless you stop it.
+
     The exit code is 4 if a node has not confirmed.
     """
     response = _ask(wanted, "DELETE", f"/{name}")
@@ -246,8 +249,12 @@ def _print(response: NodeResponse, as_json: bool, lines: Sequence[str]) -> None:
 
 
 def _warn(warnings: Sequence[str]) -> None:
+    """Print each warning. Its further lines are commands, which must not be wrapped."""
     for warning in warnings:
-        _tell(f"warning: {warning}")
+        sentence, *commands = warning.split("\n")
+        _tell(f"warning: {sentence}")
+        for command in commands:
+            click.echo(f"    {plain(command)}", err=True)
 
 
 def _tell(sentence: str) -> None:

@@ -6,12 +6,12 @@ import ssl
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from typing import NamedTuple
-from urllib.parse import quote, urlsplit
+from urllib.parse import SplitResult, quote, urlsplit
 
 import trio
 
 from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
-from node.http_client.connection import http_connection, url_auth
+from node.http_client.connection import authority_of, http_connection, proxy_auth, proxy_connection, url_auth
 from node.http_client.retry_after import asked_pause_s
 from node.version import VERSION
 
@@ -19,11 +19,15 @@ _STATUSES = StatusTable(retry={429, *SERVER_ERRORS})
 
 
 class Answer(NamedTuple):
-    """A response: its status, the delay that `Retry-After` asks for, and the start of its body."""
+    """A response: its status, the delay that `Retry-After` asks for, and the start of its body.
+
+    With `is_from_proxy`, it may be the proxy's own.
+    """
 
     status: int
     pause_s: float
     body: bytes
+    is_from_proxy: bool = False
 
     @property
     def is_success(self) -> bool:
@@ -48,6 +52,7 @@ class Endpoint:
         threads: how many requests may be open. An abandoned one counts until it ends.
         wall_ms: the clock for a `Retry-After` that is a date, if the answer has no `Date`.
         context: without one, each request reads the system's certificates.
+        proxy: an `http://` proxy for all requests. HTTPS passes it in a tunnel.
 
     Attributes:
         headers: sent with each request.
@@ -61,6 +66,7 @@ class Endpoint:
         threads: int = 4,
         wall_ms: Callable[[], int] = lambda: 0,
         context: ssl.SSLContext | None = None,
+        proxy: SplitResult | None = None,
     ) -> None:
         parts = urlsplit(url)
         if not parts.hostname or parts.scheme not in ("http", "https"):
@@ -68,6 +74,7 @@ class Endpoint:
         _ = parts.port  # raises if it is invalid
         self._context = context
         self._url = parts
+        self._proxy = proxy
         target = parts.path or "/"
         if parts.query:
             target += f"?{parts.query}"
@@ -79,6 +86,9 @@ class Endpoint:
         self.headers = {"user-agent": f"dayfly/{VERSION}"}
         if parts.username or parts.password:
             self.headers |= url_auth(parts)
+        if proxy is not None and parts.scheme == "http":
+            self._target = f"http://{authority_of(parts)}{self._target}"
+            self.headers |= proxy_auth(proxy)
 
     async def post(
         self,
@@ -86,14 +96,16 @@ class Endpoint:
         headers: Mapping[str, str],
         *,
         path: str = "",
+        method: str = "POST",
         read_bytes: int = 0,
+        refusal_bytes: int = 0,
         connect_s: float = math.inf,
-        is_probe: bool = False,
     ) -> Answer:
         """Post `body`, and return the answer. Raises OSError or HTTPException if there is none.
 
         `path` replaces that of the URL, and `read_bytes` says how much of the answer's body to read.
-        With `is_probe` nothing is sent, and a connection counts as the answer 204.
+        `refusal_bytes` does that for a refusal alone. With an empty `method` nothing is sent, and a
+        connection counts as the answer 204.
 
         `connect_s` limits resolving, connecting and the TLS handshake together. A connection that comes about
         later stays unused, because the caller may have let somebody else send by then.
@@ -106,19 +118,34 @@ class Endpoint:
             return not connecting.cancel_called
 
         def ask() -> Answer:
-            with closing(http_connection(self._url, self._timeout_s, self._context)) as connection:
+            with closing(self._connection()) as connection:
                 connection.connect()
                 if connect_s < math.inf and not trio.from_thread.run_sync(is_in_time):
                     raise TimeoutError
                 self.has_connected = True
-                if is_probe:
+                if not method:
                     return Answer(http.client.NO_CONTENT, 0.0, b"")
                 with suppress(ConnectionError):  # the receiver may refuse a large body before it has read all
-                    connection.request("POST", path or self._target, body, {**self.headers, **headers})
+                    connection.request(method, path or self._target, body, {**self.headers, **headers})
                 with connection.getresponse() as response:
-                    start = response.read(read_bytes) if read_bytes else b""
+                    start = _start_of(response, read_bytes, refusal_bytes)
                     return Answer(response.status, asked_pause_s(response, wall_ms), start)
 
         with connecting:
             return await trio.to_thread.run_sync(ask, abandon_on_cancel=True, limiter=self._threads)
         raise TimeoutError(f"no connection within {connect_s:g} s")
+
+    def _connection(self) -> http.client.HTTPConnection:
+        if self._proxy is None:
+            return http_connection(self._url, self._timeout_s, self._context)
+        return proxy_connection(self._proxy, self._url, self._timeout_s, self._context)
+
+
+def _start_of(response: http.client.HTTPResponse, read_bytes: int, refusal_bytes: int) -> bytes:
+    """Return the start of the body. The status of a refusal counts even if its body breaks off."""
+    if response.status >= 300 and refusal_bytes:
+        try:
+            return response.read(refusal_bytes)
+        except (OSError, http.client.HTTPException):
+            return b""
+    return response.read(read_bytes) if read_bytes else b""

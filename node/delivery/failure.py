@@ -22,6 +22,7 @@ class Failure(Exception):
         pause_s: the delay that the receiver asked for.
         status: the HTTP status that the receiver gave, or that stands for the failure; 0 if there is none.
         unconnected: no connection was made, so nothing can have arrived.
+        partial: other recipients of the same URL have taken the item, so it must not be sent again.
     """
 
     reason: str
@@ -30,6 +31,7 @@ class Failure(Exception):
     pause_s: float = 0.0
     status: int = 0
     unconnected: bool = False
+    partial: bool = False
 
     def __str__(self) -> str:
         return self.reason

@@ -27,6 +27,36 @@ def http_connection(
     return _HttpConnection(host, url.port or 80, timeout=timeout_s)
 
 
+def proxy_connection(
+    proxy: SplitResult, url: SplitResult, timeout_s: float, context: ssl.SSLContext | None
+) -> http.client.HTTPConnection:
+    """Return an unopened connection to an `http://` proxy.
+
+    For an `https` URL, it opens a tunnel. For any other, a request must name the whole URL.
+    """
+    if url.scheme != "https":
+        return http_connection(proxy, timeout_s)
+    address = proxy.hostname or "", proxy.port or 80
+    connection = http.client.HTTPSConnection(*address, timeout=timeout_s, context=context)
+    host = (url.hostname or "").encode("idna").decode()
+    connection.set_tunnel(host, url.port or 443, {"Host": authority_of(url), **proxy_auth(proxy)})
+    return connection
+
+
+def authority_of(url: SplitResult) -> str:
+    """Return the host and the port as a request names them: in ASCII, and without the login."""
+    host = (url.hostname or "").encode("idna").decode()
+    if ":" in host:
+        host = f"[{host}]"
+    return f"{host}:{url.port}" if url.port else host
+
+
+def proxy_auth(proxy: SplitResult) -> dict[str, str]:
+    if proxy.username is None:
+        return {}
+    return {"Proxy-Authorization": url_auth(proxy)["authorization"]}
+
+
 class _HttpConnection(http.client.HTTPConnection):
     """A connection that soon passes over a silent address of its host."""
 

@@ -38,6 +38,13 @@ def last_bytes(text: str, bytes_max: int) -> str:
     return CUT + data[len(data) - room :].decode(errors="ignore")
 
 
+def shorten(text: str, chars_max: int, *, keeps_end: bool = False) -> str:
+    """Leave out the end of a text that is too long, or with `keeps_end` its middle."""
+    if keeps_end:
+        return shorten_failure(text, chars_max)
+    return text if len(text) <= chars_max else text[: chars_max - 1] + CUT
+
+
 def shorten_failure(text: str, chars_max: int) -> str:
     """Return the first line, which names the job, and as much of the end as fits into `chars_max`.
 

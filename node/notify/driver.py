@@ -13,7 +13,7 @@ from node.delivery.failure import Failure
 from node.notify.context import ClusterState, NodeContext, is_away
 from node.notify.forwarder import Forwarder
 from node.notify.jobs import Job
-from node.notify.message import Message, name_only
+from node.notify.message import Message, stand_ins
 from node.notify.reasons import Reason
 from node.notify.rule import Rule
 from node.notify.sender import RuleSender
@@ -67,8 +67,10 @@ async def run_forwarder(
         # A program would take the name alone for the record, so a webhook's record goes on waiting.
         if failure is not None and failure.final and not rule.is_webhook:
             log.text_refused(rule, job.message, failure, clock())
-            message = name_only(job.message)
-            failure = await _send(forwarder.context, rule, message, job.connect_s, clock().wall_ms)
+            for message in stand_ins(job.message):
+                failure = await _send(forwarder.context, rule, message, job.connect_s, clock().wall_ms)
+                if failure is None or not failure.final:
+                    break
         if failure is not None:
             log.failed(rule, failure, clock())
         sender.done(job, failure, clock())
@@ -132,8 +134,9 @@ class _ForwardingLog:
             _log.warning("a text was refused", rule=rule.name, id=message.id, why=failure.reason)
 
     def failed(self, rule: Rule, failure: Failure, now: Now) -> None:
-        if self._limit.allows(now.s, (rule, "failed")):
-            _log.warning("cannot forward alerts", rule=rule.name, reason=failure.reason)
+        what = "a recipient gets no alerts" if failure.partial else "cannot forward alerts"
+        if self._limit.allows(now.s, (rule, what)):
+            _log.warning(what, rule=rule.name, reason=failure.reason)
 
     def after_tick(self, senders: Mapping[str, RuleSender], now: Now) -> None:
         """Log each reason that has changed, and the records that have expired unsent."""

@@ -6,16 +6,20 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.inputs.output import CUT, shorten_failure
+from node.inputs.output import shorten
 from node.inputs.priority import priority_level
 from validator import Record
 from validator.manifest import manifest_of
-from validator.series import FAILED_TAG, name_of, tags_in
+from validator.series import DOWN_TAG, FAILED_TAG, MISSING_TAG, NOTICE_TAGS, RECOVERED_TAG, name_of, tags_in
 
 TEXT_CHARS_MAX: Final = 1_000
 TITLE_CHARS_MAX: Final = 200
 DEFAULT_PRIORITY: Final = 3
 _LINE_CHARS_MAX: Final = 100
+_RECOVERY_PRIORITY_MAX: Final = 4
+
+# What a notice says of its check or machine, by its tag.
+_TROUBLES: Final = {MISSING_TAG: "is late", FAILED_TAG: "failed", DOWN_TAG: "is down"}
 
 
 class Message(Struct, frozen=True):
@@ -27,6 +31,7 @@ class Message(Struct, frozen=True):
         sequence: a later message with the same one replaces this one, where the service can do that.
         record: None for a summary, a test, a correction or a heartbeat.
         is_probe: the destination is only connected to, and nothing is sent.
+        stands_for: of a summary, the tag that says whether it has trouble or only recoveries.
     """
 
     id: str
@@ -38,6 +43,22 @@ class Message(Struct, frozen=True):
     sequence: str = ""
     record: Record | None = None
     is_probe: bool = False
+    stands_for: str = ""
+
+    @property
+    def is_trouble(self) -> bool:
+        return any(tag in _TROUBLES for tag in (*self.tags, self.stands_for))
+
+    @property
+    def is_recovery(self) -> bool:
+        return RECOVERED_TAG in (*self.tags, self.stands_for) and not self.is_trouble
+
+    @property
+    def loudness(self) -> int:
+        """The priority for a person, to whom a recovery is never an emergency."""
+        if self.is_recovery:
+            return min(self.priority, _RECOVERY_PRIORITY_MAX)
+        return self.priority
 
 
 def own_message(id: str, text: str, title: str = "") -> Message:
@@ -57,11 +78,11 @@ def message_of(record: Record) -> Message:
     manifest = manifest_of(record)
     text = record.raw
     if manifest is not None:
-        text = f"{manifest.message}\n{name_of(record)} ({manifest.size:,} bytes)".lstrip("\n")
+        text = f"{manifest.message}\n{manifest.name} ({manifest.size:,} bytes)".lstrip("\n")
     tags = tuple(tags_in(attributes))
     return Message(
         record.id,
-        _cut(attributes.get("title", ""), TITLE_CHARS_MAX),
+        shorten(attributes.get("title", ""), TITLE_CHARS_MAX),
         _shorten(text, TEXT_CHARS_MAX, tags),
         priority_in(attributes),
         tags,
@@ -83,10 +104,22 @@ def with_note(message: Message, note: str) -> Message:
     return replace(message, text=_shorten(text, TEXT_CHARS_MAX, message.tags))
 
 
-def name_only(message: Message) -> Message:
-    """Return what stands for a message that the service has refused."""
-    text = f"{message.sequence or message.id} (its text was refused)"
-    return Message(f"{message.id}~refused", "", text, message.priority, sequence=message.sequence)
+def stand_ins(message: Message) -> list[Message]:
+    """Return what to try in turn for a message that the service has refused.
+
+    The first has the title and the first line. The second has no word that a user chose but the name.
+    """
+    tags = tuple(tag for tag in message.tags if tag in NOTICE_TAGS)
+    first_line = shorten(message.text.strip().partition("\n")[0], _LINE_CHARS_MAX)
+    words = [message.sequence or message.id]
+    words += [_TROUBLES[tag] for tag in tags if tag in _TROUBLES]
+    if message.is_recovery:
+        words.append("is up again")
+    bare = replace(message, id=f"{message.id}~refused", tags=tags, click="", record=None)
+    return [
+        replace(bare, text=f"{first_line} (the rest was refused)"),
+        replace(bare, title="", text=f"{' '.join(words)} (its text was refused)"),
+    ]
 
 
 def summary(id: str, messages: Sequence[Message], count: int) -> Message:
@@ -106,7 +139,12 @@ def summary(id: str, messages: Sequence[Message], count: int) -> Message:
     if count > len(lines):
         lines.append(f"and {count - len(lines):,} more")
     priority = max(message.priority for message in messages)
-    return Message(id, f"{count:,} messages", "\n".join(lines), priority, sequence=id)
+    stands_for = ""
+    if any(message.is_trouble for message in messages):
+        stands_for = FAILED_TAG
+    elif all(message.is_recovery for message in messages):
+        stands_for = RECOVERED_TAG
+    return Message(id, f"{count:,} messages", "\n".join(lines), priority, sequence=id, stands_for=stands_for)
 
 
 def _one_line(text: str, tags: Sequence[str]) -> str:
@@ -117,10 +155,4 @@ def _one_line(text: str, tags: Sequence[str]) -> str:
 
 def _shorten(text: str, chars_max: int, tags: Sequence[str]) -> str:
     """Leave out the middle of a failure, and the end of any other text."""
-    if FAILED_TAG in tags:
-        return shorten_failure(text, chars_max)
-    return _cut(text, chars_max)
-
-
-def _cut(text: str, chars_max: int) -> str:
-    return text if len(text) <= chars_max else text[: chars_max - 1] + CUT
+    return shorten(text, chars_max, keeps_end=FAILED_TAG in tags)

@@ -80,6 +80,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
         test: the id of the `TestRequest` that this success answers.
         is_remembered: its node has written the entries of `told`. Earlier releases do not.
         words: for `crossings`.
+        missed: why some recipient of the URL has not got the message; empty if all have.
     """
 
     node: str
@@ -91,6 +92,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
     test: str = ""
     is_remembered: bool = field(default=False, name="told")
     words: tuple[Word, ...] = ()
+    missed: str = ""
 
 
 class TestRequest(Struct, frozen=True, tag="ask"):

@@ -43,12 +43,14 @@ class RetryState:
     Attributes:
         last_success_ms: of any node; 0 if there was none.
         last_failure: the ticket with the latest failure of any node.
+        missed: why a recipient has not got the last message that others took, or "".
         own_failures: how many requests of this node have failed in a row.
     """
 
     def __init__(self) -> None:
         self.last_success_ms = 0
         self.last_failure: Ticket | None = None
+        self.missed = ""
         self.own_failures = 0
         self._retry_after_ms = 0  # until when the service wants no request from any node
         self._last_refusal: Ticket | None = None
@@ -67,7 +69,9 @@ class RetryState:
         self._retry_after_ms = max(self._retry_after_ms, ticket.retry_at)
 
     def apply_receipt(self, receipt: Delivered) -> None:
-        self.last_success_ms = max(self.last_success_ms, receipt.at)
+        if receipt.at >= self.last_success_ms:
+            self.last_success_ms = receipt.at
+            self.missed = receipt.missed
 
     def is_refused(self, ticket: Ticket | None) -> bool:
         """Return whether the ticket's node was refused at its last try, and no node has succeeded since."""

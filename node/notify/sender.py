@@ -55,6 +55,7 @@ class SenderStatus(NamedTuple):
     last_error_at: int | None
     reason: Reason
     expired: int
+    missed: str
 
 
 class RuleSender:
@@ -233,18 +234,21 @@ class RuleSender:
         """Record the result of a job: receipts after a success, and a new ticket after a failure."""
         self.is_busy = False
         self._relinking.note_result(failure, now, is_probe=job.message.is_probe)
-        if failure is not None:
+        if failure is None:
+            if not job.message.is_probe:
+                self._record_success(job, now)
+        elif failure.partial:  # another try would repeat it to all who have it
+            self._record_success(job, now, missed=failure.reason)
+        else:
             self._record_failure(job, failure, now)
-        elif not job.message.is_probe:
-            self._record_success(job, now)
 
-    def _record_success(self, job: Job, now: Now) -> None:
+    def _record_success(self, job: Job, now: Now, missed: str = "") -> None:
         words = self._open_alerts.succeed(job.items, now)
         self._retry.reset_backoff()
         at = self._retry.success_time_ms(now)
         bucket = self._rate_limit.after_request(job.category, at) if job.category else LeakyBucket("", at)
         for receipt, newest_ms in jobs.receipts_for(job, self._context.node_id, bucket, words):
-            self._log.append(receipt, now, outlives_ms=newest_ms)
+            self._log.append(replace(receipt, missed=missed), now, outlives_ms=newest_ms)
         own = self._election.own_ticket
         if own is not None and own.error:  # tell the others that this node can send again
             self._renew_ticket(own, now)
@@ -364,7 +368,7 @@ class RuleSender:
                 self._rate_limit.apply_receipt(entry)
                 self.daily_count.apply_receipt(entry, now.wall_ms)
                 self._retry.apply_receipt(entry)
-                self._tests.apply_result(entry.test, entry.node, "")
+                self._tests.apply_result(entry.test, entry.node, entry.missed)
             case TestRequest():
                 self._tests.apply_request(entry, time_stamp, now)
 
@@ -405,6 +409,7 @@ class RuleSender:
             last_error_at=failure.failed_at if failure else None,
             reason=self.reason,
             expired=self.backlog.expired,
+            missed=self._retry.missed,
         )
 
     def request_test(self, now: Now) -> str:

@@ -45,7 +45,8 @@ class RuleView(msgspec.Struct, frozen=True):
     first of the `nodes` in line, and `waiting` counts the records that are not sent yet. `reason` says why
     the node that answers starts no request now, such as `idle`, `not-sender` or `rate-limited`, and
     `reason_text` says it in words. `expired` counts the records that have expired unsent, as far as that
-    node has seen since its start."""
+    node has seen since its start. `recipient_error` says why one of several recipients has not got the last
+    message."""
 
     name: str
     url: str
@@ -62,6 +63,7 @@ class RuleView(msgspec.Struct, frozen=True):
     reason: str = ""
     reason_text: str = ""
     expired: int = 0
+    recipient_error: str = ""
 
 
 class RulesView(msgspec.Struct, frozen=True):

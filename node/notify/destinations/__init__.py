@@ -5,38 +5,25 @@ A failure is `final` if the service has refused the text, and `away` if no messa
 A URL is a secret. No text that these functions return has more of it than `Rule.shown_url`.
 """
 
-import http.client
 import re
-import ssl
 from collections.abc import Callable
-from functools import cache
 from urllib.parse import urlsplit
 
 import trio
 
-from node.delivery.endpoint import Answer, Endpoint
-from node.delivery.failure import CLIENT_ERRORS, SERVER_ERRORS, Failure, StatusTable, classify
+from node.delivery.endpoint import Answer
+from node.delivery.failure import Failure
 from node.delivery.signing import signing_key
-from node.notify.destinations import ntfy, through_apprise, webhook
+from node.notify.destinations import ntfy, over_http, through_apprise, webhook
 from node.notify.message import Message
 from node.notify.rule import Rule
 
 SEND_TIMEOUT_S = 30.0
 """For one message as a whole."""
 
-READ_TIMEOUT_S = 15.0
-"""For each step on an open connection."""
-
 _OWN_SCHEMES = ("http", "https", "ntfy+http", "ntfy+https")
 _URL = re.compile(r"([a-z][a-z0-9+.-]{0,31})://[^\x00-\x1f\x7f]*", re.IGNORECASE | re.ASCII)
 _EXAMPLE = "write for example ntfy+https://ntfy.sh/TOPIC"
-
-# The service has refused the text, and may accept another one.
-_TEXT_REFUSED = {400, 413, 422}
-_STATUSES = StatusTable(
-    away={*range(400), 401, 408, 429, 502, 503, 504},
-    retry={*CLIENT_ERRORS, *SERVER_ERRORS} - _TEXT_REFUSED,
-)
 
 
 def url_error(url: str) -> str:
@@ -76,80 +63,75 @@ def secret_error(secret: str) -> str:
 
 
 async def send(
-    rule: Rule, message: Message, *, cluster: str, ttl_ms: int, wall_ms: Callable[[], int], connect_s: float
+    rule: Rule,
+    message: Message,
+    *,
+    cluster: str,
+    ttl_ms: int,
+    wall_ms: Callable[[], int],
+    connect_s: float,
+    on_body: Callable[[bytes], None] | None = None,
 ) -> Failure | None:
-    """Return None if the receiver took the message. Never raises, and ends within `SEND_TIMEOUT_S`."""
+    """Return None if the receiver took the message. Never raises, and ends within `SEND_TIMEOUT_S`.
+
+    `on_body` gets the start of the response with which ntfy or a webhook has taken the message.
+    """
     if reason := url_error(rule.url) or secret_error(rule.secret):
         return Failure(reason, away=True)
     with trio.move_on_after(SEND_TIMEOUT_S):
-        try:
-            if _scheme(rule.url) in _OWN_SCHEMES:
-                return await _post(rule, message, cluster, ttl_ms, wall_ms, connect_s)
-            outcome = await through_apprise.send(rule.url, message, connect_s, READ_TIMEOUT_S, SEND_TIMEOUT_S)
-        except OSError as error:
-            return _no_answer(rule, error, unconnected=False)
-        except (http.client.HTTPException, ValueError) as error:
-            # The text of these can quote the request.
-            return Failure(f"{rule.shown_url} gave no valid answer ({type(error).__name__})", away=True)
-        if isinstance(outcome, Answer):
-            return _failure_of(rule, outcome)
-        if isinstance(outcome, through_apprise.NoConnection):
-            return Failure(f"{rule.shown_url} failed: {outcome.reason}", away=True, unconnected=True)
-        if outcome:
-            return Failure(f"{rule.shown_url} failed: {outcome}")
+        if _scheme(rule.url) not in _OWN_SCHEMES:
+            return await through_apprise.send(rule, message, connect_s, SEND_TIMEOUT_S)
+        body, headers = _body_and_headers(rule, message, cluster, ttl_ms, wall_ms())
+        method = "" if message.is_probe else "POST"
+        reads_body = on_body is not None or not rule.is_webhook
+        request = over_http.Request(method, _http_url(rule), body, headers, reads_body)
+        answer = await over_http.ask(rule, request, wall_ms, connect_s)
+        if isinstance(answer, Failure):
+            return answer
+        if not rule.is_webhook and _is_web_page(answer):
+            return Failure(f"{rule.shown_url} answered with a web page; it is no ntfy server", away=True)
+        if on_body is not None:
+            on_body(answer.body)
         return None
     return Failure(f"{rule.shown_url} does not answer (timed out)", away=True)
 
 
-async def _post(
-    rule: Rule, message: Message, cluster: str, ttl_ms: int, wall_ms: Callable[[], int], connect_s: float
-) -> Failure | None:
-    """Send a message to a URL with one of `_OWN_SCHEMES`."""
+async def cancel_alarm(rule: Rule, *, cluster: str, wall_ms: Callable[[], int], connect_s: float) -> str:
+    """Delete the message that the heartbeats of a rule have scheduled at ntfy. Return why not, or ""."""
+    url, headers = ntfy.cancellation(urlsplit(_http_url(rule)), _series(rule, cluster))
+    with trio.move_on_after(SEND_TIMEOUT_S):
+        answer = await over_http.ask(rule, over_http.Request("DELETE", url, b"", headers), wall_ms, connect_s)
+        return answer.reason if isinstance(answer, Failure) else ""
+    return f"{rule.shown_url} does not answer (timed out)"
+
+
+def _body_and_headers(
+    rule: Rule, message: Message, cluster: str, ttl_ms: int, wall_ms: int
+) -> tuple[bytes, dict[str, str]]:
     # In `ntfy+https://…`, the service is `ntfy`. A webhook has none.
-    scheme = _scheme(rule.url)
-    service, _, protocol = scheme.rpartition("+")
-    url = protocol + rule.url[len(scheme) :]
-    read_bytes = 0
+    service = _scheme(rule.url).rpartition("+")[0]
     if service == "ntfy":
-        # Each heartbeat must replace the one that waits. Two clusters may share a topic.
-        series = f"\n{rule.name}" if rule.every_ms else message.sequence or message.id
-        body, headers = ntfy.request(urlsplit(url), message, f"{cluster}\n{series}")
-        read_bytes = 16  # enough to tell a web page from ntfy's JSON
-    else:
-        body, headers = webhook.request(rule, message, ttl_ms, wall_ms())
-    # Each endpoint has threads of its own, so a receiver that hangs holds up no other.
-    endpoint = Endpoint(url, READ_TIMEOUT_S, 1, wall_ms, _tls() if protocol == "https" else None)
-    try:
-        answer = await endpoint.post(
-            body, headers, read_bytes=read_bytes, connect_s=connect_s, is_probe=message.is_probe
-        )
-    except OSError as error:
-        return _no_answer(rule, error, unconnected=not endpoint.has_connected)
-    if not answer.is_success:
-        return _failure_of(rule, answer)
-    if answer.body.lstrip().startswith(b"<"):
-        return Failure(f"{rule.shown_url} answered with a web page; it is no ntfy server", away=True)
-    return None
+        return ntfy.request(urlsplit(_http_url(rule)), message, _series(rule, cluster, message))
+    return webhook.request(rule, message, ttl_ms, wall_ms)
 
 
-def _no_answer(rule: Rule, error: OSError, *, unconnected: bool) -> Failure:
-    reason = f"{rule.shown_url} does not answer ({error.strerror or error})"
-    return Failure(reason, away=True, unconnected=unconnected)
+def _series(rule: Rule, cluster: str, message: Message | None = None) -> str:
+    """Return what a message replaces on ntfy. Two clusters may share a topic."""
+    if rule.every_ms or message is None:  # each heartbeat must replace the one that waits
+        return f"{cluster}\n\n{rule.name}"
+    return f"{cluster}\n{message.sequence or message.id}"
 
 
-def _failure_of(rule: Rule, answer: Answer) -> Failure:
-    reason = f"{rule.shown_url} answered {answer.words}"
-    if 300 <= answer.status < 400:
-        reason += "; redirects are not followed, so give the final URL"
-    return classify(answer.status, _STATUSES, reason, answer.pause_s)
+def _is_web_page(answer: Answer) -> bool:
+    return answer.body.lstrip().startswith(b"<")
+
+
+def _http_url(rule: Rule) -> str:
+    """Return the URL without the service in its scheme."""
+    scheme = _scheme(rule.url)
+    return scheme.rpartition("+")[2] + rule.url[len(scheme) :]
 
 
 def _scheme(url: str) -> str:
     match = _URL.fullmatch(url)
     return match[1].lower() if match else ""
-
-
-@cache
-def _tls() -> ssl.SSLContext:
-    """Return one context for all requests, since reading the system's certificates costs many requests."""
-    return ssl.create_default_context()

@@ -1,142 +1,262 @@
 """The program that `through_apprise` starts. It reads a job as JSON, and prints the outcome as its last line.
 
-A job without `text` only checks the URL. Apprise reports every failure alike, so this program replaces some
-functions of `requests`, `smtplib` and `socket` to see the cause. Its imports wait until it has the node's
-import path, which the Debian package extends.
+A job without `text` only checks the URL. Apprise reports every failure alike, so `_Watcher` replaces some
+functions of `requests`, `smtplib` and `socket` to see the cause. The imports wait until this program has the
+node's import path, which the Debian package extends.
+
+After an upgrade, a node that still runs starts the new program. So a new field of the job needs a default.
 """
 
 import json
+import logging
 import os
 import re
 import smtplib
 import socket
+import ssl
 import sys
 import threading
-from typing import Any
-from urllib.parse import unquote
+from typing import Any, NoReturn
 
 Json = dict[str, Any]
+
+# The part of the node's time limit after which this program reports what it has seen so far.
+_TIME_SHARE = 0.9
 
 
 def main() -> None:
     job = json.loads(sys.stdin.buffer.read())
-    # The node kills this process in time, unless the node itself was killed.
-    threading.Timer(job["total_s"], os._exit, [1]).start()
     sys.path[:] = job["path"]
+    watcher = _Watcher(job["url"])
+    # This also ends the process if the node was killed.
+    threading.Timer(job["total_s"] * _TIME_SHARE, watcher.time_out).start()
     try:
-        outcome = _work(job)
+        outcome = _work(job, watcher)
     except Exception as error:
-        outcome = {"error": f"Apprise raised {type(error).__name__}"}
+        watcher.failure = {"error": f"Apprise raised {type(error).__name__}"}
+        outcome = watcher.outcome()
     _finish(outcome)
 
 
-def _finish(outcome: Json) -> None:
-    print("\n" + json.dumps(outcome), end="", flush=True)
-    os._exit(0)  # threads must not keep the process
+def _finish(outcome: Json) -> NoReturn:
+    try:
+        print("\n" + json.dumps(outcome), end="", flush=True)
+    finally:
+        os._exit(0)  # threads must not keep the process
 
 
-def _work(job: Json) -> Json:
+def _work(job: Json, watcher: "_Watcher") -> Json:
     import apprise
     from apprise.plugins import N_MGR
 
+    from node.notify import services
+    from node.notify.refusals import masked
+
     url = job["url"]
     scheme = url.partition(":")[0].lower()
+    quirks = services.service_of(url)
     # Without an asset of our own, messages would carry Apprise's name and pictures from its web site.
     asset = apprise.AppriseAsset(app_id="Dayfly", app_desc="Dayfly", image_url_mask="", image_url_logo="")
     if scheme not in N_MGR:
         known = "ntfy+https://, https:// or a scheme of Apprise, such as tgram:// or mailtos://"
         return {"error": f"the scheme {scheme}:// is unknown; use {known}"}
     try:
-        service = apprise.Apprise.instantiate(url, asset=asset, suppress_exceptions=False)
+        full_url = services.with_options(
+            url, job.get("priority", 3), is_recovery=job.get("kind") == "success"
+        )
+        service: Any = apprise.Apprise.instantiate(full_url, asset=asset, suppress_exceptions=False)
     except Exception as error:
-        return {"error": f"Apprise rejects the {scheme}:// URL: {_without_url(str(error), url)}"}
+        reason = re.sub(r" ?\(.*\)", "", str(error))  # Apprise quotes the wrong part in parentheses
+        return {"error": f"Apprise rejects the {scheme}:// URL: {masked(reason, url)}"}
     if service is None:
         return {"error": f"Apprise rejects the {scheme}:// URL: it is malformed, or needs another package"}
     if "text" not in job:
         return {"error": ""}
-    failure: Json = {"error": "Apprise could not send the message; check the URL"}
-    _watch_http(failure, job["connect_s"], job["read_s"])
-    _watch_mail(failure, job["connect_s"], job["read_s"])
-    connected = _watch_connections(is_probe=job["is_probe"])
-    kind = {4: "warning", 5: "failure"}.get(job["priority"], "info")
-    sent = apprise.Apprise(service, asset=asset).notify(job["text"], job["title"], kind, body_format="text")
-    failure["unconnected"] = failure["error"].startswith("no answer") and not connected.is_set()
-    return {"error": ""} if sent else failure
+
+    content = services.Content(job["title"], job["text"], job.get("link", ""), job.get("keeps_end", False))
+    limits = services.Limits(*_limits_of(service))
+    title, text = services.fitted(content, quirks, limits, is_mail="bcc" in service.template_args)
+    watcher.watch(service, job["connect_s"], job["read_s"], is_probe=job.get("is_probe", False))
+    # Without a format, Apprise leaves the text as it is.
+    body_format = None if quirks.reads_markdown else "text"
+    if apprise.Apprise(service, asset=asset).notify(text, title, job.get("kind", "info"), body_format):
+        return {"error": ""}
+    return watcher.outcome()
 
 
-def _watch_connections(*, is_probe: bool) -> threading.Event:
-    """Return an event that the first connection sets. A probe ends there, before anything is sent."""
-    connected = threading.Event()
-    socket_type: Any = socket.socket
-    connect = socket_type.connect
-
-    def watched(self: socket.socket, address: Any) -> None:
-        connect(self, address)
-        connected.set()
-        if is_probe:
-            _finish({"error": ""})
-
-    socket_type.connect = watched
-    return connected
+def _limits_of(service: Any) -> tuple[int, int, bool]:
+    """Return the fields of `Limits`."""
+    text_chars = service.body_maxlen
+    if service.overflow_mode == "split" or text_chars <= 0:  # the URL asks for several messages
+        text_chars = sys.maxsize
+    if service.title_maxlen <= 0:  # Apprise puts the title before the text
+        return text_chars // 2, text_chars, True
+    if service.overflow_amalgamate_title:
+        return min(service.title_maxlen, text_chars // 2), text_chars, True
+    return service.title_maxlen, text_chars, False
 
 
-def _without_url(text: str, url: str) -> str:
-    """Return an error of Apprise without the parts of the URL that it quotes, mostly in parentheses."""
-    values = re.sub(r"[?&]\w+=", " ", url)  # the names of parameters are no secret
-    secret = f"{values} {unquote(values)}".lower()
-    words = set(re.findall(r"[^\W_]+", secret))
+class _Watcher(logging.Handler):
+    """Learns why Apprise fails, and whether some recipient has the message all the same.
 
-    def hidden(match: re.Match[str]) -> str:
-        word = match[0].lower()
-        return "..." if word in words or (len(word) > 3 and word in secret) else match[0]
+    Attributes:
+        failure: the fields of the outcome, from the last request that failed.
+    """
 
-    return re.sub(r"[^\W_]+", hidden, re.sub(r" ?\(.*\)", "", text))[:200]
+    def __init__(self, url: str) -> None:
+        super().__init__()
+        self.failure: Json = {}
+        self._url = url
+        self._is_connected = False
+        self._is_delivered = False  # to at least one recipient
+        self._refusal_in_success: Json = {}  # Slack answers a bot with 200 and an error
+        self._logged = ""
+
+    def watch(self, service: Any, connect_s: float, read_s: float, *, is_probe: bool) -> None:
+        logger = logging.getLogger("apprise")
+        logger.setLevel(logging.DEBUG)
+        logger.addHandler(self)
+        self._watch_recipients(service)
+        self._watch_sockets(is_probe=is_probe)
+        self._watch_http(connect_s, read_s)
+        self._watch_mail(connect_s, read_s)
+
+    def outcome(self) -> Json:
+        """Return the outcome of a failure."""
+        unknown: Json = {"error": self._logged or "Apprise could not send the message"}
+        failure = self.failure or self._refusal_in_success or unknown
+        unconnected = failure.get("is_silent", False) and not self._is_connected
+        return {**failure, "partial": self._is_delivered, "unconnected": unconnected}
+
+    def time_out(self) -> None:
+        self._note_silence("timed out")
+        _finish(self.outcome())
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Keep the last cause that Apprise logs. It has that of a connection only in a line for debugging."""
+        text = record.getMessage()
+        cause = text.removeprefix("Socket Exception: ")
+        if cause != text or record.levelno >= logging.WARNING:
+            self._logged = self._masked(cause)
+
+    def _masked(self, text: str) -> str:
+        from node.notify.refusals import masked
+
+        return masked(text, self._url)
+
+    def _note_silence(self, cause: str) -> None:
+        self.failure = {"error": cause, "is_silent": True}
+
+    def _watch_recipients(self, service: Any) -> None:
+        """Apprise's plugins call `mark_delivered` for each recipient that has taken the message."""
+        mark_delivered = service.mark_delivered
+
+        def watched(key: Any, per_message: bool = False) -> None:
+            if not per_message:  # that is an extra, such as a picture
+                self._is_delivered = True
+            mark_delivered(key, per_message)
+
+        service.mark_delivered = watched
+
+    def _watch_sockets(self, *, is_probe: bool) -> None:
+        """Note the first connection. A probe ends there, before anything is sent."""
+        socket_type: Any = socket.socket
+        connect = socket_type.connect
+
+        def watched(sock: socket.socket, address: Any) -> None:
+            connect(sock, address)
+            self._is_connected = True
+            if is_probe:
+                _finish({"error": ""})
+
+        socket_type.connect = watched
+
+    def _watch_http(self, connect_s: float, read_s: float) -> None:
+        import requests
+
+        from node.http_client.retry_after import asked_pause_s
+        from node.notify.refusals import reason_in
+
+        session_type: Any = requests.Session
+        send = session_type.send
+
+        def watched(session: Any, request: Any, **options: Any) -> Any:
+            options["timeout"] = (connect_s, read_s)  # after Apprise's 4 s, a slow service would get repeats
+            if request.method != "GET":
+                options["allow_redirects"] = False  # a redirect can drop the body, and still end in 200
+            if options.get("verify", True) and request.url.startswith("https:"):
+                session.mount("https://", _adapter_with_system_authorities())
+            try:
+                response = send(session, request, **options)
+            except requests.RequestException as error:
+                self._note_silence(self._masked(_cause_of(error)))
+                raise
+            reason = reason_in(response.content, self._url)
+            if response.status_code < 300:
+                if reason:
+                    self._refusal_in_success = {"error": reason, "status": response.status_code}
+                return response
+            self.failure = {
+                "error": reason,
+                "status": response.status_code,
+                "pause_s": asked_pause_s(response),
+            }
+            if response.status_code == 429 and not self._is_delivered:
+                _finish(self.outcome())  # some plugins would sleep here, but the pause binds all nodes
+            return response
+
+        session_type.send = watched
+
+    def _watch_mail(self, connect_s: float, read_s: float) -> None:
+        smtp_type: Any = smtplib.SMTP
+        create_connection = socket.create_connection
+        getreply = smtp_type.getreply
+        sendmail = smtp_type.sendmail
+
+        def connect(address: Any, timeout: Any = None, *more: Any, **options: Any) -> socket.socket:
+            try:
+                connection = create_connection(address, connect_s, *more, **options)
+            except OSError as error:
+                self._note_silence(error.strerror or "timed out")
+                raise
+            connection.settimeout(read_s)
+            return connection
+
+        def reply(smtp: smtplib.SMTP) -> tuple[int, bytes]:
+            code, text = getreply(smtp)
+            if code >= 400:
+                self.failure = {"error": self._masked(text.decode(errors="replace")), "mail_status": code}
+            return code, text
+
+        def send(smtp: smtplib.SMTP, *arguments: Any, **options: Any) -> Any:
+            refused = sendmail(smtp, *arguments, **options)
+            self._is_delivered = True  # it raises unless some address, also of a copy, has taken the mail
+            return refused
+
+        socket.create_connection = connect
+        smtp_type.getreply = reply
+        smtp_type.sendmail = send
 
 
-def _watch_http(failure: Json, connect_s: float, read_s: float) -> None:
-    import requests
+def _adapter_with_system_authorities() -> Any:
+    """Return an adapter that trusts what the node trusts. `requests` adds its own authorities to these."""
+    from requests.adapters import HTTPAdapter
 
-    session: Any = requests.Session
-    send = session.send
+    class Adapter(HTTPAdapter):
+        def build_connection_pool_key_attributes(self, *arguments: Any, **options: Any) -> Any:
+            host, pool = super().build_connection_pool_key_attributes(*arguments, **options)
+            return host, {**pool, "ssl_context": ssl.create_default_context()}
 
-    def watched(self: Any, request: Any, **options: Any) -> Any:
-        options["timeout"] = (connect_s, read_s)  # after Apprise's 4 s, a slow service would get repeats
-        if request.method != "GET":
-            options["allow_redirects"] = False  # a redirect can drop the body, and still end in 200
-        try:
-            response = send(self, request, **options)
-        except requests.RequestException as error:
-            failure.update(error=f"no answer ({type(error).__name__})", status=0)
-            raise
-        if response.status_code >= 300:
-            from node.http_client.retry_after import asked_pause_s
-
-            failure.update(status=response.status_code, pause_s=asked_pause_s(response))
-        return response
-
-    session.send = watched
+    return Adapter()
 
 
-def _watch_mail(failure: Json, connect_s: float, read_s: float) -> None:
-    create_connection, getreply = socket.create_connection, smtplib.SMTP.getreply
-
-    def connect(address: Any, timeout: Any = None, *more: Any, **options: Any) -> socket.socket:
-        try:
-            connection = create_connection(address, connect_s, *more, **options)
-        except OSError as error:
-            failure["error"] = f"no answer ({error.strerror or 'timed out'})"
-            raise
-        connection.settimeout(read_s)
-        return connection
-
-    def reply(self: smtplib.SMTP) -> tuple[int, bytes]:
-        code, text = getreply(self)
-        if code >= 400:
-            failure["error"] = f"the mail server answered {code}"
-        return code, text
-
-    socket.create_connection = connect
-    smtplib.SMTP.getreply = reply  # type: ignore[method-assign]
+def _cause_of(error: BaseException) -> str:
+    """Return the words of the error that `requests` has wrapped."""
+    while cause := error.__cause__ or error.__context__:
+        error = cause
+    if isinstance(error, OSError):
+        return error.strerror or str(error)
+    return type(error).__name__
 
 
 if __name__ == "__main__":

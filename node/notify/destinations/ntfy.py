@@ -5,10 +5,13 @@ from hashlib import sha256
 from urllib.parse import SplitResult, parse_qs, quote, unquote
 
 from node.notify.message import DEFAULT_PRIORITY, Message
+from node.notify.services import NTFY, option_in
 
 # ntfy turns a body of 4,096 bytes or more into a file.
 _BODY_BYTES_MAX = 4_000
 _HEADER_BYTES_MAX = 1_000
+
+_PRIORITY_NAMES = ("x-priority", "priority", "prio", "p")
 
 
 def url_error(url: SplitResult) -> str:
@@ -30,12 +33,35 @@ def request(url: SplitResult, message: Message, series: str) -> tuple[bytes, dic
     click = message.click.encode()
     if 0 < len(click) <= _HEADER_BYTES_MAX:  # half a link would mislead
         headers["x-click"] = _encoded(click)
-    if message.priority != DEFAULT_PRIORITY:
-        headers["x-priority"] = str(message.priority)
-    headers["x-sequence-id"] = sha256(series.encode()).hexdigest()[:32]  # ntfy allows few characters
+    is_too_loud = message.is_recovery and option_in(url.geturl(), *_PRIORITY_NAMES).startswith(NTFY.emergency)
+    if message.priority != DEFAULT_PRIORITY or is_too_loud:
+        headers["x-priority"] = str(message.loudness)
+    headers["x-sequence-id"] = _sequence_id(series)
+    return _cut(message.text, _BODY_BYTES_MAX), headers | _token_auth(url)
+
+
+def cancellation(url: SplitResult, series: str) -> tuple[str, dict[str, str]]:
+    """Return the URL and the headers with which DELETE removes the scheduled message of `series`."""
+    path = url.path.rstrip("/")
+    if not has_sequence_id(url):
+        path += f"/{_sequence_id(series)}"
+    return url._replace(path=path).geturl(), _token_auth(url)
+
+
+def has_sequence_id(url: SplitResult) -> bool:
+    """Return whether the path is `/TOPIC/SEQUENCE_ID`."""
+    return "/" in url.path.strip("/")
+
+
+def _sequence_id(series: str) -> str:
+    return sha256(series.encode()).hexdigest()[:32]  # ntfy allows few characters
+
+
+def _token_auth(url: SplitResult) -> dict[str, str]:
+    """Return the header for `TOKEN@HOST`."""
     if url.username and url.password is None:
-        headers["authorization"] = f"Bearer {quote(unquote(url.username), '+/=')}"
-    return _cut(message.text, _BODY_BYTES_MAX), headers
+        return {"authorization": f"Bearer {quote(unquote(url.username), '+/=')}"}
+    return {}
 
 
 def _cut(text: str, bytes_max: int) -> bytes:

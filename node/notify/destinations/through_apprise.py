@@ -4,9 +4,9 @@ Apprise cannot be interrupted, and would keep tens of megabytes in the node. The
 standard input, where no process list shows it.
 """
 
-import re
 import subprocess
 import sys
+from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -14,27 +14,32 @@ import msgspec
 import trio
 
 from node.delivery.endpoint import Answer
+from node.delivery.failure import Failure
+from node.notify.destinations.over_http import READ_TIMEOUT_S, failure_of
 from node.notify.message import Message
+from node.notify.rule import Rule
+from validator.series import FAILED_TAG
 
 _CHILD = str(Path(__file__).with_name("apprise_child.py"))
 
-# Apprise escapes HTML and Markdown, but not a chat's mentions, nor RFC 2047 in the subject of a mail.
-# A space of zero width after their first character keeps them text.
-_MENTION = re.compile(r"(?<!\w)@(?=(?:everyone|here|channel|all|room)\b)|<(?=@[!&]?\d)")
-_NO_WIDTH = "\N{ZERO WIDTH SPACE}"
-
 
 class _Outcome(msgspec.Struct):
-    """What the child prints. `error` is empty after a success, and `status` is that of an HTTP refusal."""
+    """What the child prints. After a success, all fields are empty.
+
+    Attributes:
+        error: the cause, without secrets. A service that gave a status may have named none.
+        status, mail_status: that of a refusal over HTTP, which may be 200, or by a mail server.
+        is_silent: a request got no answer.
+        partial, unconnected: as in `Failure`.
+    """
 
     error: str
     status: int = 0
+    mail_status: int = 0
     pause_s: float = 0.0
+    is_silent: bool = False
+    partial: bool = False
     unconnected: bool = False
-
-
-class NoConnection(msgspec.Struct):
-    reason: str
 
 
 def missing(scheme: str) -> str:
@@ -52,31 +57,48 @@ async def check(url: str, total_s: float) -> str:
     return (await _run(url=url, total_s=total_s)).error
 
 
-async def send(
-    url: str, message: Message, connect_s: float, read_s: float, total_s: float
-) -> Answer | NoConnection | str:
-    """Return "" after a success. Otherwise return the service's answer if it gave one, or else the reason."""
-    text = f"{message.text}\n{message.click}" if message.click else message.text
-    title = " ".join(message.title.split()).replace("=?", f"={_NO_WIDTH}?")
-    title = _without_mentions(title)
-    text = _without_mentions(text)
+async def send(rule: Rule, message: Message, connect_s: float, total_s: float) -> Failure | None:
+    """Return None if each recipient of the URL took the message."""
     outcome = await _run(
-        url=url,
-        title=title,
-        text=text if text.strip() else message.id,  # Apprise refuses an empty text
-        priority=message.priority,
+        url=rule.url,
+        title=message.title,
+        text=message.text if message.text.strip() else message.click or message.id,  # Apprise needs a text
+        link=message.click if message.text.strip() else "",
+        keeps_end=FAILED_TAG in message.tags,
+        priority=message.loudness,
+        kind=_kind_of(message),
         is_probe=message.is_probe,
         connect_s=connect_s,
-        read_s=read_s,
+        read_s=READ_TIMEOUT_S,
         total_s=total_s,
     )
-    if outcome.unconnected:
-        return NoConnection(outcome.error)
-    return Answer(outcome.status, outcome.pause_s, b"") if outcome.status else outcome.error
+    failure = _failure_in(outcome, rule)
+    if failure is not None and outcome.partial:
+        return replace(failure, final=False, partial=True)
+    return failure
 
 
-def _without_mentions(text: str) -> str:
-    return _MENTION.sub(rf"\g<0>{_NO_WIDTH}", text)
+def _kind_of(message: Message) -> str:
+    """Return Apprise's type of notification, from which services take a colour or an icon."""
+    if message.is_recovery:
+        return "success"
+    if message.is_trouble:
+        return "failure"
+    return {4: "warning", 5: "failure"}.get(message.priority, "info")
+
+
+def _failure_in(outcome: _Outcome, rule: Rule) -> Failure | None:
+    if outcome.status >= 300:
+        return failure_of(rule, Answer(outcome.status, outcome.pause_s, b""), outcome.error)
+    if outcome.mail_status:
+        reason = f"{rule.shown_url} failed: the mail server answered {outcome.mail_status} {outcome.error}"
+        return Failure(reason.strip(), status=outcome.mail_status)
+    if outcome.is_silent:
+        reason = f"{rule.shown_url} does not answer ({outcome.error})"
+        return Failure(reason, away=True, unconnected=outcome.unconnected)
+    if outcome.error:
+        return Failure(f"{rule.shown_url} failed: {outcome.error}", status=outcome.status)
+    return None
 
 
 async def _run(**job: object) -> _Outcome:

@@ -20,10 +20,12 @@ _UNLIMITED = (
 
 
 @contextlib.contextmanager
-def ntfy_server(*, attachments: bool = False, host: str = "127.0.0.1") -> Generator[NodeProcess, None, None]:
+def ntfy_server(
+    *options: str, attachments: bool = False, host: str = "127.0.0.1"
+) -> Generator[NodeProcess, None, None]:
     """Messages stay in memory, as in a node without a data directory. Rate limits are lifted."""
     port = free_port()
-    command = ["ntfy", "serve", "--config=server.yml", f"--listen-http={host}:{port}", *_UNLIMITED]
+    command = ["ntfy", "serve", "--config=server.yml", f"--listen-http={host}:{port}", *_UNLIMITED, *options]
     if attachments:
         command += [f"--base-url=http://127.0.0.1:{port}", "--attachment-cache-dir=files"]
     with tempfile.TemporaryDirectory(prefix="dayfly-ntfy-") as folder:

@@ -7,8 +7,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from tests.api.nodes import lone_node
+from tests.certificates import make_certificate
 from tests.dayfly.cli.test_tokens import key, run  # noqa: F401 - fixtures
 from tests.dayfly.commands import dayfly
+from tests.node.notify.mock_services import HOSTS, TOKEN, URLS, mock_services
 from tests.processes import cluster, wait_until
 
 # ruff: noqa: F811
@@ -18,11 +20,15 @@ SECRET = "s3cr3t"
 
 
 class Receiver(ThreadingHTTPServer):
-    """Refuses paths that begin with `/broken`. Those with `/hangs` wait until `released` is set."""
+    """Refuses paths that begin with `/broken`. Those with `/hangs` wait until `released` is set.
+
+    Under `/ntfy`, it answers as ntfy does.
+    """
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Handler)
         self.requests, self.released = [], threading.Event()
+        self.deleted = []
         self.banned = ()  # a body with one of these words gets 413, and is not listed
         self.origin = f"http://127.0.0.1:{self.server_port}"
 
@@ -42,8 +48,15 @@ class Handler(BaseHTTPRequestHandler):
         self.server.requests.append((self.path, body))
         if self.path.startswith("/hangs"):
             self.server.released.wait()
-        self.send_response(503 if self.path.startswith("/broken") else 204)
-        self.send_header("content-length", "0")
+        answer = b'{"id":"a","event":"message"}' if self.path.startswith("/ntfy") else b""
+        self.send_response(503 if self.path.startswith("/broken") else 200)
+        self.send_header("content-length", str(len(answer)))
+        self.end_headers()
+        self.wfile.write(answer)
+
+    def do_DELETE(self):
+        self.server.deleted.append(self.path)
+        self.send_response(204)
         self.end_headers()
 
     def log_message(self, *_):
@@ -178,3 +191,49 @@ def test_if_missing_tests_only_a_new_destination(notify, key, receiver):
         assert notify(*add).lines[0]["tested"]
         assert not notify(*add).lines[0]["tested"]
         assert receiver.count("good", "This is a test") == 1
+
+
+def test_a_dead_recipient_floods_nobody_and_no_refusal_shows_a_secret(
+    run, notify, key, tmp_path, monkeypatch
+):
+    def said():
+        """Return all that the node and its commands say about destinations."""
+        texts = [node.ask("GET", path).body.decode() for path in ("/v1/status", "/v1/warnings", "/metrics")]
+        for done in (notify("list"), notify("test", "chat"), run("status", "--node", node.url)):
+            texts.append(done.out + done.err)
+        return "\n".join([*texts, doctor(run, node), node.log.read_text()])
+
+    with mock_services(*make_certificate(tmp_path, hosts=HOSTS)) as mocks:
+        for name, value in mocks.environment.items():
+            monkeypatch.setenv(name, value)
+        url = f"{URLS['telegram']}/222"
+        with lone_node("--key-file", key) as node:
+            assert notify("add", "chat", url, "--no-test").code == 0
+            for count, text in enumerate(("UPS on battery", "UPS on mains"), 1):
+                assert node.ask("PUT", f"/v1/series/alerts/ups{count}", text).status < 300
+                wait_until(lambda count=count: len(mocks.shown) >= count, "the living chat has it")
+            wait_until(lambda: notify("list").lines[0]["waiting"] == 0, "nothing waits")
+            assert [each["text"] for each in mocks.shown] == ["UPS on battery", "UPS on mains"]
+            assert "a recipient of the destination chat gets no alerts" in notify("list").err
+            assert "bot was blocked" in run("status", "--node", node.url).out
+
+            mocks.refusal = 401, {"description": f"no bot at {url}, /bot123456789:{TOKEN}/sendMessage"}
+            assert "no bot at ..." in notify("test", "chat").out
+            node.wait_logged("no bot at ...")
+            assert TOKEN[:8] not in said()
+
+
+def test_a_wrong_set_up_is_noticed_and_a_removed_heartbeat_says_if_it_rings(notify, key, receiver):
+    with lone_node("--key-file", key):
+        refused = notify("add", "phone", f"ntfy+http://bob:pa#{SECRET}@127.0.0.1:1/topic")
+        assert "percent-encode the password" in refused.err
+
+        added = notify("add", "phone", receiver.url("ntfy"))
+        assert added.code == 0
+        assert f"dayfly notify add phone ntfy+{receiver.origin}/TOPIC" in added.err
+
+        assert "will ring" not in notify("add", "outside", "--every", "5m", receiver.url("ping")).err
+        assert "will ring" in notify("remove", "outside").err
+        notify("add", "house", "--every", "5m", f"ntfy+{receiver.url('dark')}?in=15m")
+        assert "will ring" not in notify("remove", "house").err
+        assert receiver.deleted == [f"/dark/{SECRET}?in=15m"]

@@ -12,7 +12,7 @@ from validator.record import Record
 
 @pytest.mark.parametrize(
     ("posted", "sent"),
-    [("", "alerts/a (3,000 bytes)"), ("Someone rang", "Someone rang\nalerts/a (3,000 bytes)")],
+    [("", "door.jpg (3,000 bytes)"), ("Someone rang", "Someone rang\ndoor.jpg (3,000 bytes)")],
 )
 def test_a_file_goes_out_as_its_message_name_and_size(posted, sent):
     manifest = {"name": "door.jpg", "size": 3000, "type": "image/jpeg", "sha256": "0" * 64, "message": posted}

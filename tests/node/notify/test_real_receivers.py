@@ -85,4 +85,4 @@ def test_a_mail_server_gets_a_readable_mail():
     assert second["subject"].replace("\u200b", "") == TEXTS[2]
     assert mail.get_content().splitlines() == text.splitlines()
     assert mail.get_content_type() == "text/plain"
-    assert "no answer" in trio.run(send, url).reason
+    assert "does not answer" in trio.run(send, url).reason
