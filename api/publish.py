@@ -12,7 +12,7 @@ routes call the functions. A connection that carries many posts has a `Publisher
 """
 
 from collections.abc import Callable, Generator, Iterable, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -23,13 +23,13 @@ from api.access.rules import Access
 from api.errors import Problem, refusal_problem
 from api.http.state import CURRENT_SLOT
 from node.admission import PostedRecord, PostResult, Submission
-from node.checks.entries import Check
+from node.checks.entries import NO_OPTIONS, UNKNOWN_RUN, Check, GivenRun, Options
 from node.checks.schedule import Schedule
 from node.new_id import new_id
 from node.node import Node
 from node.plans.plan import Plan
 from node.reach import Reach
-from node.scheduling.planner import Scheduled
+from node.scheduling.planner import Scheduled, Stated
 from node.waiting import TooManyWaiters, Waiter
 from validator import ID_BYTES_MAX, Record
 from validator.manifest import FILE_TYPE
@@ -162,6 +162,8 @@ async def schedule(
     failure: str = "",
     report_id: str | None = None,
     check_schedule: Schedule | None = None,
+    options: Options = NO_OPTIONS,
+    run: GivenRun = UNKNOWN_RUN,
 ) -> Planned:
     """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
     if (grant := CURRENT_GRANT.get(None)) is not None:
@@ -171,13 +173,20 @@ async def schedule(
         permitted(node, posted)
     return await _plan(
         node,
-        lambda: node.plans.schedule(name, posted, due_ms, back, failure, report_id, check_schedule),
+        lambda: node.plans.schedule(
+            name, posted, due_ms, back, failure, report_id, check_schedule, options=options, run=run
+        ),
         wait,
     )
 
 
 async def report(
-    node: Node, name: str, check: Check, failure: str = "", run: str = "", wait: Wait | None = None
+    node: Node,
+    name: str,
+    check: Check,
+    failure: str = "",
+    run: GivenRun = UNKNOWN_RUN,
+    wait: Wait | None = None,
 ) -> Planned:
     """Report to a defined check (see `Planner.report`). Otherwise it is like `schedule`."""
     if (grant := CURRENT_GRANT.get(None)) is not None:
@@ -185,19 +194,39 @@ async def report(
     return await _plan(node, lambda: node.plans.report(name, check, failure, run), wait)
 
 
-async def create_check(node: Node, name: str, check: Check) -> None:
-    """Define a new check without a report, and return when that may be acknowledged. Raises Problem."""
+async def define_check(
+    node: Node, name: str, alarm: PostedRecord, back: str, check_schedule: Schedule, options: Options
+) -> Stated:
+    """State a check without a report, and return when that may be acknowledged. Raises Problem."""
     grant = CURRENT_GRANT.get(None)
     if grant is not None:
         grant.require_post(name)
-    key = node.plans.create(name, check)
-    if isinstance(key, Submission):
-        accepted(node, key)
+    stated = node.plans.define(name, alarm, back, check_schedule, options)
+    if isinstance(stated, Submission):
+        accepted(node, stated)
         raise AssertionError("a check was refused without a reason; this is a bug")
     await wait_for_registry(node)
-    if node.cluster.has_healthy_peer:
+    if stated.keys and node.cluster.has_healthy_peer:
         with trio.move_on_after(PLAN_COPY_S):
-            await node.cluster.registry.confirm([key])
+            await node.cluster.registry.confirm(stated.keys)
+    return stated
+
+
+async def start_run(node: Node, name: str, run_id: str) -> None:
+    """Note the start of a run, and wait briefly for a peer, which the end may reach.
+
+    It is never refused, because only a run time depends on it.
+    """
+    with suppress(Problem), begin_wait(node, 1, _brief_wait(node)) as waiter:
+        assert waiter is not None
+        record = node.plans.start(name, run_id)
+        if record is not None:
+            waiter.ask([record.digest])
+            await waiter.wait()
+
+
+def _brief_wait(node: Node) -> Wait:
+    return Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
 
 
 async def wait_for_registry(node: Node) -> None:
@@ -208,8 +237,7 @@ async def wait_for_registry(node: Node) -> None:
 
 async def _plan(node: Node, act: Callable[[], Scheduled | Submission], wait: Wait | None) -> Planned:
     """Store a plan by `act`, and wait for the disk and for peers. Raises Problem."""
-    brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
-    with begin_wait(node, 1, wait or brief) as waiter:
+    with begin_wait(node, 1, wait or _brief_wait(node)) as waiter:
         assert waiter is not None
         made = act()
         if isinstance(made, Submission):

@@ -163,11 +163,21 @@ def _plans(node: Node) -> Iterator[Metric]:
     waiting, late = node.plans.counts()
     totals = node.plans.scheduler.totals
     states = dict.fromkeys(get_args(State), 0)
+    succeeded_s: dict[str, float] = {}
+    took_s: dict[str, float] = {}
     for status in node.checks.under("", "", node.wall_ms()):
         states[status.state] += 1
+        history = node.checks.reports.history(status.name)
+        if history.success is not None:
+            succeeded_s[status.name] = history.success.at / 1000
+        if history.runs and history.runs[-1].took is not None:
+            took_s[status.name] = history.runs[-1].took / 1000
     yield metric("dayfly_series_waiting", "Names with a message for later or an expected report.", waiting)
     yield metric("dayfly_series_late", "Checks that are late or have failed.", late)
     yield metric("dayfly_checks", "Checks of the cluster, by their state.", states, "state")
+    help = "When a check last succeeded, in Unix time."
+    yield metric("dayfly_check_last_success_timestamp_seconds", help, succeeded_s, "check")
+    yield metric("dayfly_check_last_run_seconds", "How long a check's last run took.", took_s, "check")
     yield metric("dayfly_planned_total", "Messages for later, by what this node did.", totals, "result")
 
 

@@ -159,8 +159,8 @@ async def _warn_of_ignored(response: Response) -> Response:
 
 
 def _is_series() -> bool:
-    """Return whether the request is for `/v1/series/`. These routes have always refused a misplaced field."""
-    return request.path.startswith("/v1/series/")
+    """Return whether the request is for a series or a check. These routes refuse a misplaced field."""
+    return request.path.startswith(("/v1/series/", "/v1/checks/"))
 
 
 def _in_query(name: str) -> bool:

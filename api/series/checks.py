@@ -13,15 +13,19 @@ from api.openapi.declare import TEXT, Parameter
 from api.publish import publish, report
 from api.series.values import SWITCH, as_value, is_on
 from node.admission import PostedRecord
+from node.checks.entries import UNKNOWN_RUN, GivenRun, Options
 from node.checks.messages import tagged
 from node.checks.schedule import DAY_MS, GRACE_MS_DEFAULT, SPAN_MS_MAX, Schedule
 from node.inputs.duration import duration_s
+from node.inputs.run import exit_of, failures_of
 from node.node import Node
 from validator.series import FAILED_TAG
 
+UUID: Final = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
+
 _GIVEN: Final = {**TEXT, "minLength": 1}
 # A plain value ignores `grace` and `tz`, also if they are empty.
-_SCHEMAS: Final = {"values": SWITCH, "grace": TEXT, "tz": TEXT}
+_SCHEMAS: Final = {"values": SWITCH, "keep_output": SWITCH, "grace": TEXT, "tz": TEXT}
 
 CHECK_PARAMETERS: Final = tuple(
     Parameter(name, "query", text, _SCHEMAS.get(name, _GIVEN))
@@ -33,6 +37,11 @@ CHECK_PARAMETERS: Final = tuple(
         "tz": "With `cron`: its time zone, such as `Europe/Berlin`, by default UTC.",
         "remind": "The time between reminders while the check is late, by default `1d`; or `off`.",
         "values": "`1`: each value of this name is a report too.",
+        "failures": "Post only the failure that makes this many in a row, from 1 to 30, and then remind.",
+        "keep_output": "`1`: keep the last 1,000 bytes of a failure until the next one.",
+        "rid": "A UUID for this run of the job. A report that is repeated with it counts once.",
+        "took": "The run time, such as `12.5s`.",
+        "exit": "With `failure`: the job's exit code, or the name of its signal, such as `TERM`.",
     }.items()
 )
 
@@ -60,6 +69,29 @@ def requested_schedule(query: Query, delay_ms: int | None) -> Schedule:
     cron = " ".join(query["cron"].split())
     grace_ms = span_ms(query, "grace", GRACE_MS_DEFAULT)
     return Schedule(0, cron, grace_ms, query.get("tz", ""), remind_ms, values)
+
+
+def requested_options(query: Query) -> Options:
+    """Return what a query states about failures. Raises Problem."""
+    try:
+        failures = failures_of(query["failures"]) if "failures" in query else 0
+    except ValueError as error:
+        raise Problem("bad-request", f"failures: {error}") from None
+    return Options(failures, is_on(query, "keep_output"))
+
+
+def given_run(rid: str | None, took: str | None, exit: str | None) -> GivenRun:
+    """Return the run that these texts of a request describe. Raises Problem."""
+    if rid is not None and not re.fullmatch(UUID, rid):
+        raise Problem("bad-request", f"rid={rid[:40]!r} is not a UUID with dashes")
+    try:
+        took_ms = None if took is None else round(duration_s(took, SPAN_MS_MAX / 1000) * 1000)
+    except ValueError as error:
+        raise Problem("bad-request", f"took: {error}") from None
+    try:
+        return GivenRun((rid or "").lower(), took_ms, "" if exit is None else exit_of(exit))
+    except ValueError as error:
+        raise Problem("bad-request", f"exit: {error}") from None
 
 
 def period_ms(delay_ms: int) -> int:
@@ -92,7 +124,9 @@ def unheard_warning(name: str, alarm_id: str, reserved: Container[str]) -> str:
     )
 
 
-async def post_failure(node: Node, name: str, failure: str, sent: PostedRecord, refusal: Problem) -> None:
+async def post_failure(
+    node: Node, name: str, failure: str, sent: PostedRecord, refusal: Problem, run: GivenRun = UNKNOWN_RUN
+) -> None:
     """Post the failure of a report whose alarm was refused, and say so in `refusal`.
 
     `sent` has the report's id, which makes a repeat harmless, and its attributes. Either may be the mistake.
@@ -103,8 +137,10 @@ async def post_failure(node: Node, name: str, failure: str, sent: PostedRecord, 
     status = node.checks.status(name, node.wall_ms())
     if status is not None:  # A value would end this check.
         with suppress(Problem):
-            await report(node, name, status.check, failure, sent.id or "")
-            note = "noted, but the check is paused" if status.paused_until else "posted"
+            await report(node, name, status.check, failure, run._replace(id=run.id or sent.id or ""))
+            note = "counted" if status.check.failures else "posted"
+            if status.paused_until:
+                note = "noted, but the check is paused"
             note += ", and the check stays as it was"
     else:
         for id, attributes in ((sent.id, sent.attributes or {}), (sent.id, {}), (None, {})):

@@ -16,10 +16,19 @@ from api.publish import Wait, schedule
 from api.routes.catching_up import await_registry
 from api.routes.misplaced import warned, warning_of
 from api.routes.posting import posted_text, requested_wait
-from api.series.checks import implies_back, post_failure, requested_schedule, unheard_warning
+from api.series.checks import (
+    given_run,
+    implies_back,
+    post_failure,
+    requested_options,
+    requested_schedule,
+    unheard_warning,
+)
 from api.series.values import as_value
 from api.series.views import PlanView, ScheduledView, check_view, plan_view
 from node.admission import PostedRecord
+from node.checks.entries import NO_OPTIONS, UNKNOWN_RUN, GivenRun
+from node.checks.history import short_id
 from node.checks.messages import back_text
 from node.checks.schedule import Schedule
 from node.inputs.json_text import DELAY_NAMES
@@ -55,17 +64,25 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
     query = Query(request.query_string)
     posted = PostedRecord("", request.headers.get("dayfly-id"))
     await await_registry(node)
+    run = UNKNOWN_RUN
     try:
+        if "back" in query or implies_back(query):
+            run = given_run(query.get("rid"), query.get("took"), query.get("exit"))
         posted = posted_text(body)
-        return await _answer(node, name, posted, query)
+        return await _answer(node, name, posted, query, run)
     except Problem as problem:
-        await post_failure(node, name, query.get("failure", ""), posted, problem)
+        await post_failure(node, name, query.get("failure", ""), posted, problem, run)
         raise
 
 
-async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> Response:
+async def _answer(node: Node, name: str, posted: PostedRecord, query: Query, run: GivenRun) -> Response:
     is_report = "back" in query or implies_back(query)
-    due_ms, check_schedule = _timing(query, node.wall_ms(), is_report=is_report)
+    if is_report and "define" in query:  # An earlier release would ignore it, and take a success.
+        raise Problem("bad-request", "this route reports; to only state a check, use PUT /v1/checks/NAME")
+    options = requested_options(query) if is_report else NO_OPTIONS
+    if options.failures and "failure" in query and posted.id and not run.id:
+        run = run._replace(id=posted.id)  # A failure that is not posted leaves no record with it.
+    due_ms, check_schedule = timing(query, node.wall_ms(), is_report=is_report)
     wait = requested_wait()
     back, failure = _report_texts(query, name, is_report=is_report)
     report_id = None
@@ -77,7 +94,13 @@ async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> 
         posted = as_value(name, posted, due_ms)
     repeated_id = report_id if failure else posted.id
     may_repeat = repeated_id is not None and node.get(repeated_id) is not None
-    made = await schedule(node, name, posted, due_ms, back, wait, failure, report_id, check_schedule)
+    if run.id and not may_repeat:
+        may_repeat = (
+            node.checks.reports.history(name).find(short_id(run.id), has_failed=bool(failure)) is not None
+        )
+    made = await schedule(
+        node, name, posted, due_ms, back, wait, failure, report_id, check_schedule, options, run
+    )
     shown = plan_view(made.plan)
     status = node.checks.status(name, node.wall_ms())
     check = check_view(status) if is_report and status else None
@@ -85,7 +108,7 @@ async def _answer(node: Node, name: str, posted: PostedRecord, query: Query) -> 
         if may_repeat:
             shown = _as_requested(node, made.plan, posted, due_ms, report_id if failure else None)
         if check and check_schedule:
-            own = msgspec.structs.asdict(check_schedule)
+            own = msgspec.structs.asdict(check_schedule) | options._asdict() | {"failures_in_a_row": 0}
             check = replace(check, **own, last_report=shown.planned, due_at=shown.due_at, results=[])
     notes = [made.warning]
     if is_report:
@@ -178,7 +201,7 @@ def _delays() -> list[tuple[str, str]]:
     ]
 
 
-def _timing(query: Query, now_ms: int, *, is_report: bool) -> tuple[int, Schedule | None]:
+def timing(query: Query, now_ms: int, *, is_report: bool) -> tuple[int, Schedule | None]:
     """Return the due time, and the schedule that a report defines."""
     delays = _delays()
     if "cron" in query:

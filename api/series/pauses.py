@@ -19,8 +19,9 @@ from api.series.later import refuse_delay
 from api.series.values import FRESH, check_name
 from cluster.protocol.table_messages import VALUE_BYTES_MAX
 from cluster.registry.shares import SHARES
+from cluster.registry.table import PAUSES_EVERYTHING
 from node.checks.entries import PAUSE
-from node.checks.pauses import covers, is_prefix
+from node.checks.pauses import EVERYTHING, covers, is_prefix
 from node.checks.schedule import span_error
 from node.inputs.duration import duration_text
 from node.members.notices import series_name
@@ -38,6 +39,7 @@ class PausedView(msgspec.Struct, frozen=True):
     machines: int
     unconfirmed: list[str]
     away: list[str]
+    everything: bool
 
 
 class ResumedView(msgspec.Struct, frozen=True):
@@ -48,14 +50,17 @@ class ResumedView(msgspec.Struct, frozen=True):
     resumed: int
     unconfirmed: list[str]
     away: list[str]
+    everything: bool
 
 
 class PauseView(msgspec.Struct, frozen=True):
-    """The pause of a name, or of all names under a prefix that ends with a slash."""
+    """The pause of a name, or of all names under a prefix that ends with a slash. With `everything`, the name
+    is `*`, and the pause covers all checks and machines."""
 
     name: str
     since: int
     until: int
+    everything: bool
 
 
 class PausesView(msgspec.Struct, frozen=True):
@@ -64,7 +69,10 @@ class PausesView(msgspec.Struct, frozen=True):
     pauses: list[PauseView]
 
 
-_NAME: Final = ID._replace(name="name", text="A check, `nodes/MACHINE`, or a prefix that ends with a slash.")
+_ALL: Final = "*"
+_NAME: Final = ID._replace(
+    name="name", text="A check, `nodes/MACHINE`, a prefix with its slash, or `*` for all."
+)
 _FOR: Final = Parameter("for", "query", "How long, from `10s` to `1y`.", {**TEXT, "minLength": 1}, True)
 _PROBLEMS: Final = ("bad-id", "not-found", "catching-up", "wrong-clock", "not-durable")
 
@@ -83,6 +91,8 @@ def add_pause_routes(routes: Blueprint, node: Node) -> None:
 
         Reports still count. What is late when the pause ends rings then."""
         await _prepare(node, name)
+        if name == _ALL and not node.checks.is_expected(_ALL):
+            name = _everything()
         return json_response(await _pause(node, name, Query(request.query_string)), FRESH)
 
     @routes.delete("/v1/pauses/<any_id:name>")
@@ -96,6 +106,8 @@ def add_pause_routes(routes: Blueprint, node: Node) -> None:
     async def delete_pause(name: str) -> Response:
         """End the pause of a name, or all pauses under a prefix."""
         await _prepare(node, name)
+        if name == _ALL and _resumes_everything(node):
+            name = _everything()
         return json_response(await _resume(node, name), FRESH)
 
     @routes.get("/v1/pauses", strict_slashes=False)
@@ -111,7 +123,7 @@ def add_pause_routes(routes: Blueprint, node: Node) -> None:
         await require_ready_if_preferred(node)
         grant = current_grant()
         pauses = [
-            PauseView(name, pause.since, pause.until)
+            PauseView(name or _ALL, pause.since, pause.until, name == EVERYTHING)
             for name, pause in sorted(node.checks.pauses.active(node.wall_ms()).items())
             if grant.may_read(name) or any(covers(name, prefix) for prefix in grant.read)
         ]
@@ -128,6 +140,22 @@ async def _prepare(node: Node, name: str) -> None:
         raise Problem("wrong-clock", f"{error}; nothing has changed; set the clock, or use another node")
 
 
+def _everything() -> str:
+    """Return the name of the pause of everything. Raises Problem unless the client may retract everything."""
+    grant = current_grant()
+    if not grant.may_retract(EVERYTHING):
+        raise grant.refusal("retract everything, which the pause of * needs", "retract", grant.retract)
+    return EVERYTHING
+
+
+def _resumes_everything(node: Node) -> bool:
+    """Return whether to resume `*` means all pauses. The pause of a check of that name ends first."""
+    active = node.checks.pauses.active(node.wall_ms())
+    if _ALL in active:
+        return False
+    return EVERYTHING in active or not node.checks.is_expected(_ALL)
+
+
 async def _pause(node: Node, name: str, query: Query) -> PausedView:
     if "for" not in query:
         raise Problem("bad-request", "a pause needs its length; add for example for=2h")
@@ -142,9 +170,11 @@ async def _pause(node: Node, name: str, query: Query) -> PausedView:
         limit = node.cluster.registry.table.limit_met(f"{PAUSE}/{name}", VALUE_BYTES_MAX)
         raise Problem("cannot-pause", f"{limit}; {SHARES[PAUSE].fix}")
     await wait_for_registry(node)
-    confirmation = await node.cluster.registry.confirm(keys)
+    is_everything = name == EVERYTHING
+    confirmation = await node.cluster.registry.confirm(keys, [PAUSES_EVERYTHING] if is_everything else [])
     unconfirmed = sorted((*confirmation.unconfirmed, *confirmation.unable))
-    return PausedView(name, now_ms + length_ms, checks, machines, unconfirmed, away_among(node, unconfirmed))
+    away = away_among(node, unconfirmed)
+    return PausedView(name or _ALL, now_ms + length_ms, checks, machines, unconfirmed, away, is_everything)
 
 
 async def _resume(node: Node, name: str) -> ResumedView:
@@ -155,12 +185,13 @@ async def _resume(node: Node, name: str) -> ResumedView:
         await wait_for_registry(node)
         unconfirmed += (await node.cluster.registry.confirm(keys)).unconfirmed
     for prefix, pause in node.checks.pauses.over(name, now_ms).items():
-        left = f"for {duration_text(pause.until - now_ms)}, by the pause of {prefix!r}"
+        left = f"for {duration_text(pause.until - now_ms)}, by the pause of {prefix or _ALL!r}"
         own = "its own pause has ended, but " if keys else ""
         raise Problem("still-paused", f"{own}{name[:80]!r} stays paused {left}; resume that prefix")
     if not keys:
         _covered(node, name)  # for its refusal of an unknown name
-    return ResumedView(name, len(keys), unconfirmed, away_among(node, unconfirmed))
+    away = away_among(node, unconfirmed)
+    return ResumedView(name or _ALL, len(keys), unconfirmed, away, name == EVERYTHING)
 
 
 def _covered(node: Node, name: str) -> tuple[int, int]:

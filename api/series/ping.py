@@ -18,16 +18,19 @@ from api.access.topics import credentials_in
 from api.errors import Problem
 from api.http.params import Query
 from api.openapi.declare import BYTES, EXTENDED_RECORD, PLAIN, TEXT, Parameter, ResponseDoc, operation
-from api.publish import create_check, report
+from api.publish import define_check, report, start_run
 from api.routes.catching_up import await_registry
 from api.routes.misplaced import warned
 from api.routes.posting import body_bytes
 from api.routes.records import ID
+from api.series.checks import UUID, given_run
 from api.series.values import SWITCHES, check_name, is_on
-from node.checks.entries import Check
+from node.admission import PostedRecord
+from node.checks.entries import NO_OPTIONS, Check, GivenRun
 from node.checks.messages import alarm_text, back_text
 from node.checks.schedule import DAY_MS, GRACE_MS_DEFAULT, Schedule
 from node.inputs.output import last_bytes, readable
+from node.inputs.run import exit_of, failure_heading
 from node.inputs.text import charset_of
 from node.node import Node
 
@@ -38,6 +41,7 @@ BODY_BYTES_KEPT: Final = 10_000
 CREATED_WITHIN_MS: Final = DAY_MS + GRACE_MS_DEFAULT
 
 _SUFFIX: Final = re.compile(r"start|log|fail|-?[0-9]+")
+_NUMBER: Final = re.compile(r"-?[0-9]+")
 _ZERO: Final = re.compile(r"-?0+")
 _EXIT_CODE: Final = re.compile(r"0*([0-9]{1,2}|1[0-9]{2}|2[0-4][0-9]|25[0-5])")
 # The signals that end a process, as systemd names them in `$EXIT_STATUS`.
@@ -47,7 +51,6 @@ _SIGNAL: Final = re.compile(
 )
 # These are suffixes also in the ping that creates a check. Others, such as PWR, may be meant as its name.
 _COMMON_SIGNAL: Final = re.compile(r"(SIG)?(TERM|KILL|ABRT|SEGV)")
-_UUID: Final = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
 
 _HEADERS: Final = {"cache-control": "no-store", "ping-body-limit": str(BODY_BYTES_KEPT)}
 _HEADER_TEXTS: Final = {"Ping-Body-Limit": "How many bytes from the end of the body a failure shows."}
@@ -67,9 +70,11 @@ _ping = operation(
         Parameter(
             "rid",
             "query",
-            "A UUID for this run of the job. A failure that is repeated with it is posted once.",
-            {**TEXT, "pattern": f"^{_UUID}$"},
+            "A UUID for this run of the job. It pairs `/start` with the end, and a repeat counts once.",
+            {**TEXT, "pattern": f"^{UUID}$"},
         ),
+        Parameter("Dayfly-Took", "header", "The run time, such as `12.5s`, in place of a `/start`.", TEXT),
+        Parameter("Dayfly-Exit", "header", "With `/fail`: the exit code, or a signal such as `TERM`.", TEXT),
     ),
     body={"*/*": BYTES},
     optional_body=True,
@@ -96,14 +101,20 @@ def make_blueprint(node: Node) -> Blueprint:
 
         The name alone, or with `/0`, is a success. `/fail` and `/1` to `/255` are failures, and post the end
         of the body. So do other numbers and the names of signals, such as `/TERM`, but they get an error with
-        the subcode `failure-posted`. `/start` and `/log` report nothing. A check that has the whole path as
-        its name wins."""
-        may_create, run = _parameters()
+        the subcode `failure-posted`. `/start` begins the run time. Neither it nor `/log` is a report. A check
+        that has the whole path as its name wins."""
+        may_create, rid = _parameters()
         body = await body_bytes()
         # No other task runs from here until the report is stored, so it cannot undo a retraction.
         target, known = await _find(node, _targets(name), may_create)
         refusal = _suffix_refusal(target, known is not None, may_create)
-        failure = _failure(target, body)
+        try:
+            run = given_run(rid, request.headers.get("dayfly-took"), request.headers.get("dayfly-exit"))
+        except Problem as problem:
+            run = given_run(rid, None, None)
+            refusal = refusal or problem
+        run = _with_exit(run, target.suffix)
+        failure = _failure(target, run, body)
         if refusal is not None and not failure:
             raise refusal
         warning = ""
@@ -111,7 +122,10 @@ def make_blueprint(node: Node) -> Blueprint:
             planned = await report(node, target.name, known or _new_check(target.name), failure, run)
             warning = planned.warning
         elif known is None:
-            await create_check(node, target.name, _new_check(target.name))
+            new = _new_check(target.name)
+            await define_check(node, target.name, PostedRecord(new.raw), new.back, new.schedule, NO_OPTIONS)
+        if target.suffix == "start":
+            await start_run(node, target.name, run.id)
         if refusal is not None:
             refusal.detail += f". The failure of {target.name!r} was recorded all the same"
             refusal.subcode = "failure-posted"
@@ -124,7 +138,7 @@ def make_blueprint(node: Node) -> Blueprint:
     return routes
 
 
-def _parameters() -> tuple[bool, str]:
+def _parameters() -> tuple[bool, str | None]:
     """Return `create` and `rid`, and refuse any other query.
 
     borgmatic makes `NAME?in=1h/fail` of `NAME?in=1h`, which would be a success by its path.
@@ -136,9 +150,8 @@ def _parameters() -> tuple[bool, str]:
             "the query of a ping may have only create, rid and auth, and no slash; put the suffix before it,"
             " give the token as http://x:TOKEN@HOST, and set the period with dayfly expect",
         )
-    if "rid" in query and not re.fullmatch(_UUID, query["rid"]):
-        raise Problem("bad-request", f"rid={query['rid'][:40]!r} is not a UUID with dashes")
-    return is_on(query, "create"), query.get("rid", "").lower()
+    given_run(query.get("rid"), None, None)  # for its refusal
+    return is_on(query, "create"), query.get("rid")
 
 
 def _targets(path: str) -> list[Target]:
@@ -225,18 +238,22 @@ def _new_check(name: str) -> Check:
     return Check(Schedule(CREATED_WITHIN_MS), alarm_text(name, CREATED_WITHIN_MS), back_text(name), {})
 
 
-def _failure(target: Target, body: bytes) -> str:
+def _with_exit(run: GivenRun, suffix: str) -> GivenRun:
+    """Return the run with the exit code or the signal that the suffix names, if it does."""
+    try:
+        return run._replace(exit=exit_of(suffix.lstrip("0")))
+    except ValueError:
+        return run
+
+
+def _failure(target: Target, run: GivenRun, body: bytes) -> str:
     """Return the text of the failure, or an empty one if the suffix means none."""
-    suffix = target.suffix
-    if suffix in ("", "start", "log") or _ZERO.fullmatch(suffix):
+    if target.suffix in ("", "start", "log") or _ZERO.fullmatch(target.suffix):
         return ""
-    if suffix == "fail":
-        reason = ""
-    elif _SIGNAL.fullmatch(suffix):
-        reason = f": signal {suffix.removeprefix('SIG')}"
-    else:
-        reason = f": exit code {suffix.lstrip('0')[:20]}"
-    return f"{target.name} failed{reason}\n{_log(body)}".strip()
+    exit = run.exit
+    if _NUMBER.fullmatch(target.suffix):
+        exit = int(target.suffix.lstrip("0")[:20])  # It may be too long for the history.
+    return f"{failure_heading(target.name, exit)}\n{_log(body)}".strip()
 
 
 def _log(body: bytes) -> str:

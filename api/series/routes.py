@@ -24,6 +24,7 @@ from api.routes.catching_up import PREFER, misses_need_ready, require_ready_if_p
 from api.routes.listing import PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.posting import body_bytes, post_one, posted_text, requested_wait
 from api.routes.records import CACHE_HEADERS, ID, LOCATION, RETRACT_PROBLEMS, STORED, TEXT_BODY
+from api.series.check_routes import add_check_routes
 from api.series.checks import CHECK_PARAMETERS
 from api.series.later import (
     AT,
@@ -172,6 +173,7 @@ def make_blueprint(node: Node) -> Blueprint:
         response.status_code = status
         return response
 
+    add_check_routes(routes, node)
     add_pause_routes(routes, node)
     return routes
 

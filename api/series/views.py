@@ -33,7 +33,8 @@ class CheckView(msgspec.Struct, frozen=True):
     """A name that must report in time. The next report is due at `due_at`: `within_ms` after `last_report`,
     or `grace_ms` after the next match of `cron` in the zone `tz` (UTC if empty). `remind_ms` is 0 without
     reminders. With `values`, each value of the name is a report. `results` has the last ten reports, oldest
-    first. `fault` says what is wrong with the time of its last report, if anything."""
+    first. `fault` says what is wrong with the time of its last report, if anything. The check is failed after
+    `failures` failures in a row, or with 0 after each."""
 
     name: str
     state: State
@@ -48,6 +49,9 @@ class CheckView(msgspec.Struct, frozen=True):
     results: list[ResultView]
     paused_until: int | None
     fault: str
+    failures: int
+    keep_output: bool
+    failures_in_a_row: int
 
 
 class ScheduledView(PlanView, frozen=True, omit_defaults=True):
@@ -112,6 +116,8 @@ def check_view(status: Status) -> CheckView:
         results=[ResultView(*result) for result in status.report.results],
         paused_until=status.paused_until or None,
         fault=status.fault,
+        **status.check.options._asdict(),
+        failures_in_a_row=status.streak.length,
     )
 
 

@@ -22,11 +22,11 @@ from node.node import Node
 from node.schema.notify import RuleView, WarningView
 from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, Status
 from node.status.clocks import clock_warnings
+from node.status.details import failure_text
 from node.status.links import link_warnings
 from node.status.registry import DAMAGE, room_warnings
 from node.status.rows import bad_first, check_row, machine_row
 from node.status.summary import Condition, summarize
-from validator.series import FAILED_TAG, tags_in
 
 # A report from a fast clock stops being a fault at no due time.
 _KEEP_MS: Final = 60_000
@@ -50,6 +50,7 @@ class Board:
         self._version: object = None
         self._valid_ms = range(0)
         self._statuses: list[check_state.Status] = []
+        self._failed: list[check_state.Status] = []
         self._failures: dict[str, str] = {}  # by the name of each failed check
         self._checks: list[CheckStatus] = []
         self._left_ms: dict[str, int] = {}  # by node id
@@ -98,15 +99,15 @@ class Board:
             times = (at for each in self._statuses for at in (each.report.due_at, each.paused_until))
             until_ms = min([wall_ms + _KEEP_MS, *(at for at in times if at > wall_ms)])
             self._version, self._valid_ms = version, range(wall_ms, until_ms)
-        elif all(failure_of(name) == text for name, text in self._failures.items()):
+        elif all(failure_of(each) == self._failures[each.name] for each in self._failed):
             return False
-        self._failures = {s.name: failure_of(s.name) for s in self._statuses if s.state == "failed"}
+        self._failed = [each for each in self._statuses if each.state == "failed"]
+        self._failures = {each.name: failure_of(each) for each in self._failed}
         self._checks = bad_first(check_row(s, self._failures.get(s.name, "")) for s in self._statuses)
         return True
 
-    def _failure_text(self, name: str) -> str:
-        last = self._node.series.last_indexed(name)
-        return last.raw if last and FAILED_TAG in tags_in(last.attributes) else ""
+    def _failure_text(self, status: check_state.Status) -> str:
+        return failure_text(status, self._node.checks, self._node.series)
 
     def _gather(self) -> _Facts:
         node = self._node

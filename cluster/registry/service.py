@@ -75,9 +75,10 @@ class Registry(TableService[RegistryEntry]):
     def write(self, entries: Sequence[RegistryEntry]) -> None:
         self._feed(io.ChangeTable(REGISTRY_FEATURE, entries))
 
-    async def confirm(self, keys: Sequence[str]) -> Confirmation:
-        """Ask all nodes whether they hold what this node holds under these keys."""
+    async def confirm(self, keys: Sequence[str], also: Sequence[KeyVersion] = ()) -> Confirmation:
+        """Ask all nodes whether they hold what this node holds under these keys, and `also`."""
         wanted = [KeyVersion(key, held.version) for key in keys if (held := self.table.get(key)) is not None]
+        wanted += also
         polls = [
             RegistryPoll(*self._new_poll(), wanted[start : start + REGISTRY_ENTRIES_MAX])
             for start in range(0, max(len(wanted), 1), REGISTRY_ENTRIES_MAX)

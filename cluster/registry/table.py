@@ -41,6 +41,9 @@ REPORT = "report"
 # The values of these kinds hold what users have written, which must leave the disk when it is removed.
 _KINDS_WITH_TEXTS = ("check", "member", "output", "rule")
 
+# No entry has this key. A poll that asks for it is answered only by nodes that obey the pause of everything.
+PAUSES_EVERYTHING = KeyVersion("can/pause-everything", 0)
+
 _VERSION_MAX = 2**63 - 1
 
 _Value = TypeVar("_Value", bound=msgspec.Struct)
@@ -177,6 +180,8 @@ class RegistryTable(Table[RegistryEntry]):
         return poll.wanted
 
     def holds(self, wanted: KeyVersion) -> bool:
+        if wanted == PAUSES_EVERYTHING:
+            return True
         held = self.get(wanted.key)
         return held is not None and held.version >= wanted.version
 

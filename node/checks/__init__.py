@@ -3,10 +3,11 @@
 A report is a plan with `expects` (`node.plans`). Plans expire, so the registry holds what must last:
 
     check/NAME   the definition, written only when it changes
-    report/NAME  the newest report and the last results, which each node derives from the plans
+    report/NAME  the newest report and the last runs, which each node derives from the plans
     rung/NAME    the last alert, written by the node that stores it. An alert is an alarm or a reminder.
     held/NAME    the newest report is a failure that a pause has held back
-    pause/NAME   the end of a pause, also for a prefix
+    output/NAME  the end of the last failure's output, if the check asks for that
+    pause/NAME   the end of a pause, also for a prefix or, with an empty name, for everything
 
 These facts race, so each has a key of its own: no report can undo a pause or a retraction. A check that has
 not reported yet has only its definition, and is due as after a report at that entry's version.
@@ -24,6 +25,11 @@ Each question has one module:
 
     state           Is a check paused, late, failed or up?
     alarms          When does an alarm or a reminder fire?
+    failures        When does a failure make a check failed?
+    history         Which runs does a check remember?
+    reports         How does a node derive `report/NAME`?
+    starts          How long did a run take, by its pings?
+    outputs         When is a failure's output kept, and erased?
     held_failures   What becomes of a failure during a pause?
     future_reports  What if the last report is stamped in the future?
     recovery        When is a recovery posted?

@@ -11,7 +11,8 @@ Every node decides for itself, and all make the same record. An alert fires when
 scheduler calls it only while 4 holds. Neither a failure nor any other post brings an alarm forward. A node
 may wait for one more ping to choose the same time stamp as its peers (`AlertSchedule.horizon_needed_ms`).
 
-A failure that a pause has held back is due at the pause's end, and is posted under 3 and 4 as well.
+A failure that a pause has held back is due at the pause's end, and is posted under 3 and 4 as well. So
+is the reminder of a failed check (`failures`).
 
 A node that was cut off from the reports fires all the same, and that alarm is retracted when the proof
 arrives. A report without a definition is not handled here: see `legacy`.
@@ -22,7 +23,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from node.admission import Admission, PostResult
-from node.checks import messages
+from node.checks import failures, messages
 from node.checks.alert_schedule import AlertSchedule
 from node.checks.checks import Checks
 from node.checks.entries import LastAlert, Report
@@ -58,6 +59,9 @@ class Alarms:
         if status.held is not None and status.trouble == "failed":
             return max(status.held.planned, status.paused_until)
         due_ms = self._schedule(status).next_ms
+        reminder_ms = failures.next_reminder_ms(status)
+        if reminder_ms is not None:
+            due_ms = min(reminder_ms, status.report.due_at)
         if status.last_alert is not None and self._is_lost(status, status.last_alert, wall_ms):
             due_ms = status.last_alert.time_stamp
         if due_ms is None:
@@ -95,9 +99,21 @@ class Alarms:
                 if status.paused_until:
                     self.due.set(name, status.paused_until)
                     continue
+                if status.check.failures:  # No reminder is to follow at once.
+                    self._checks.write_last_alerts({name: failures.reminded(horizon_ms)})
                 self.due.set(name, wall_ms + RETRY_MS)  # until the failure's entry moves the timer
                 time_stamp = schedule.keep_alive(status.held.planned, horizon_ms)
                 results.append(self._checks.held_failures.post(status, status.held, time_stamp, wall_ms))
+                continue
+            reminder_ms = failures.next_reminder_ms(status)
+            if reminder_ms is not None and reminder_ms < status.report.due_at:
+                if max(reminder_ms, status.paused_until) > horizon_ms:
+                    self.due.set(name, max(reminder_ms, status.paused_until))
+                    continue
+                time_stamp = schedule.keep_alive(failures.latest_reminder_ms(status, horizon_ms), horizon_ms)
+                results.append(self._remind_of_failure(status, time_stamp, wall_ms))
+                if results[-1] not in (PostResult.FULL, PostResult.REFUSED):
+                    fired[name] = failures.reminded(time_stamp)
                 continue
             needed_ms = schedule.horizon_needed_ms(horizon_ms, wall_ms)
             at_ms = max(status.report.due_at, status.paused_until, needed_ms)
@@ -152,6 +168,12 @@ class Alarms:
         """Store the record of an alert. The timer is set for a retry, until the alert's entry moves it."""
         self.due.set(status.name, wall_ms + RETRY_MS)
         return self._admission.store_own(*self._draft(status, alert), wall_ms).result
+
+    def _remind_of_failure(self, status: Status, time_stamp: int, wall_ms: int) -> PostResult:
+        """Store the reminder of a failed check. The timer is set as in `_fire`."""
+        self.due.set(status.name, wall_ms + RETRY_MS)
+        draft = messages.failure_reminder(status.name, status.check, status.report, status.streak, time_stamp)
+        return self._admission.store_own(*draft, wall_ms).result
 
     def _schedule(self, status: Status) -> AlertSchedule:
         return AlertSchedule(status.check, status.report, status.last_alert, self._ttl_ms)

@@ -17,18 +17,21 @@ from node.checks.entries import (
     CHECK,
     HELD,
     LAST_ALERT,
+    OUTPUT,
     PAUSE,
     Check,
     HeldFailure,
     LastAlert,
     Report,
-    report_of,
 )
 from node.checks.future_reports import FAULT, FutureReports
 from node.checks.held_failures import HeldFailures
 from node.checks.legacy import LegacyPlans
 from node.checks.notice_queue import NoticeQueue
+from node.checks.outputs import Outputs
 from node.checks.pauses import Pauses, is_prefix
+from node.checks.reports import Reports
+from node.checks.starts import Starts
 from node.checks.state import Status, status_of
 from node.plans import order
 from node.plans.index import PlanIndex
@@ -73,7 +76,10 @@ class Checks:
         ttl_ms: int,
     ) -> None:
         self.pauses = Pauses(table)
-        self.held_failures = HeldFailures(table, write, store, admission)
+        self.reports = Reports(table)
+        self.outputs = Outputs(table, write, store, self.reports)
+        self.starts = Starts(store, admission, ttl_ms)
+        self.held_failures = HeldFailures(table, write, store, admission, self.outputs)
         self.legacy = LegacyPlans(table, index, self.pauses, partial(self.define, is_guess=True))
         self.future_reports = FutureReports()
         self.notices = NoticeQueue(admission, ttl_ms)
@@ -131,6 +137,9 @@ class Checks:
         status = status_of(name, check, report, last_alert, self.pauses.until(name, wall_ms), wall_ms)
         if report is not stored:
             status = status._replace(fault=FAULT)
+        if stored.has_failed:
+            streak = self.reports.history(name).streak
+            status = status._replace(streak=streak, alerted_until=self._alerted_until(name, wall_ms))
         held = read_value(self._table.of_kind(HELD).get(name), HeldFailure)
         if held is None or held.planned != stored.planned:
             return status
@@ -178,6 +187,10 @@ class Checks:
         id, series = member(name, messages.token_of(defined_ms, name))
         return Report(defined_ms, defined_ms, 0, check.schedule.due_ms(defined_ms), id, series, [])
 
+    def _alerted_until(self, name: str, wall_ms: int) -> int:
+        alert = read_value(self._table.of_kind(LAST_ALERT).get(name), LastAlert)
+        return 0 if alert is None or is_from_the_future(alert.until, wall_ms) else alert.until
+
     def _follows_report(self, name: str, alert: LastAlert, report: Report, wall_ms: int) -> bool:
         """Return whether the alert came after this report. It may be for a later one that has not arrived."""
         if is_from_the_future(alert.until, wall_ms) or alert.until < report.due_at:
@@ -207,12 +220,16 @@ class Checks:
         check, warning = self.fit(plan.name, check)
         held = self._table.of_kind(CHECK).get(plan.name)
         confirms_guess = not is_guess and held is not None and held.version == _GUESS_VERSION
-        if confirms_guess or check != self.definition(plan.name):
+        if confirms_guess or not self._is_defined_as(plan.name, check):
             version = _GUESS_VERSION if is_guess else plan.planned
             definition = self._table.edit(f"{CHECK}/{plan.name}", check, version)
             report = self._report_entry(plan, wall_ms)
             self._write([definition] if report is None else [report, definition])
         return warning
+
+    def _is_defined_as(self, name: str, check: Check) -> bool:
+        held = self.definition(name)
+        return held is not None and replace(held, stated=0) == check
 
     def fit(self, name: str, check: Check) -> tuple[Check, str]:
         """Return a definition that fits into an entry and into the checks' share, and a warning, if any.
@@ -232,19 +249,34 @@ class Checks:
             return check, warning
         return shorter, f"{limit}, so the check keeps its earlier texts; {SHARES[CHECK].fix}"
 
-    def create(self, name: str, check: Check, at_ms: int) -> str:
-        """Write the definition of a new check, without a report. Return its key.
+    def state(self, name: str, check: Check, at_ms: int, wall_ms: int) -> list[str]:
+        """Write a definition without a report, if it differs. Return the keys that were written.
 
-        The check has no results, and is due as after a report at `at_ms`. Each node derives that from the
-        entry's version (`_report`), so no plan is needed.
+        A new check has no results, and is due as after a report at `at_ms`. Each node derives that from the
+        entry's version (`_report`), so no plan is needed. An existing one keeps its newest report, which gets
+        the due time of the new schedule. That entry is flooded with the definition, because release 0.3.0
+        would not derive it.
         """
-        definition = self._table.edit(f"{CHECK}/{name}", check, at_ms)
-        self._write([definition])
-        return definition.key
+        key = f"{CHECK}/{name}"
+        before = self.status(name, wall_ms)
+        held = self._table.of_kind(CHECK).get(name)
+        if held is not None and held.version != _GUESS_VERSION and self._is_defined_as(name, check):
+            return []
+        entries: list[RegistryEntry] = []
+        if before is not None:
+            is_moved = check.schedule != before.check.schedule
+            check = replace(check, stated=at_ms if is_moved else before.check.stated)
+            report = before.report if self.definition(name) is None else self._report(name, before.check)
+            entries.append(self.reports.as_stated(name, report, check))
+        elif name in self._table.of_kind(REPORT):
+            # A report has crossed the retraction of an earlier check of this name.
+            entries.append(self._table.tombstone(f"{REPORT}/{name}", at_ms))
+        self._write([*entries, self._table.edit(key, check, at_ms)])
+        return [key]
 
     def end(self, name: str, wall_ms: int) -> list[str]:
         """Write the tombstones of a check, and return their keys."""
-        kinds = [REPORT, LAST_ALERT, HELD]
+        kinds = [REPORT, LAST_ALERT, HELD, OUTPUT]
         # Its pause goes too, or that would mute a new check. But a prefix also pauses other checks.
         if not is_prefix(name):
             kinds.append(PAUSE)
@@ -307,12 +339,12 @@ class Checks:
 
     # --- what the node does -----------------------------------------------------------------------------
 
-    def load(self) -> Changed:
+    def load(self, wall_ms: int) -> Changed:
         """Follow all entries of the table, as at the start."""
-        return self.follow(entry.key for entry in self._table)
+        return self.follow([entry.key for entry in self._table], wall_ms)
 
-    def follow(self, keys: Iterable[str]) -> Changed:
-        """Update the list of names after these entries have changed. Return the names that they concern."""
+    def follow(self, keys: Iterable[str], wall_ms: int) -> Changed:
+        """Update what follows from these entries, which have changed. Return the names that they concern."""
         has_reported: dict[str, bool] = {}
         for key in keys:
             kind, _, name = key.partition("/")
@@ -320,18 +352,22 @@ class Checks:
                 has_reported = dict.fromkeys(self.names(name, ""), False) | has_reported
             elif kind in (CHECK, REPORT):
                 has_reported[name] = True
-            elif kind in (LAST_ALERT, HELD, PAUSE):
+            elif kind in (LAST_ALERT, HELD, OUTPUT, PAUSE):
                 has_reported.setdefault(name, False)
         for name in has_reported:
+            if has_reported[name]:
+                self.reports.follow(name)
+            self.outputs.follow(name, wall_ms)
             if self.definition(name) is None:
                 self._names.discard(name)
                 self.future_reports.discard(name)
+                self.starts.discard(name)
             else:
                 self._names.add(name)
         return Changed(list(has_reported), [name for name in has_reported if has_reported[name]])
 
     def merge_report(self, plan: Plan, wall_ms: int) -> bool:
-        """Make the plan the newest report of its check, and return True, unless it is none or an older one.
+        """Add the report in a plan, if it has one, to its check. Return whether that has changed anything.
 
         Every node derives the same entry from the plan, so the entry is not flooded.
         """
@@ -340,7 +376,9 @@ class Checks:
         entry = self._report_entry(plan, wall_ms)
         if entry is None:
             return False
-        self._table.merge(entry, bounded=False)
+        self.reports.merge(entry)
+        if plan.run is None:  # It may be a failure from an earlier release, which leaves the output as it is.
+            self.outputs.follow(plan.name, wall_ms)
         return True
 
     def write_last_alerts(self, alerts: Mapping[str, LastAlert]) -> None:
@@ -350,12 +388,10 @@ class Checks:
         self._write([edit(f"{LAST_ALERT}/{name}", alert, alert.until) for name, alert in stored.items()])
 
     def _report_entry(self, plan: Plan, wall_ms: int) -> RegistryEntry | None:
-        """Return the entry for the report in this plan, or None if the table has that or a later one."""
+        """Return the entry for the report in this plan, or None if that changes nothing."""
         if is_from_the_future(plan.planned, wall_ms):
             return None
         previous = read_value(self._table.of_kind(REPORT).get(plan.name), Report)
-        if previous is not None and not self.future_reports.is_newer(
-            plan.name, plan.planned, previous, wall_ms
-        ):
-            return None
-        return self._table.edit(f"{REPORT}/{plan.name}", report_of(plan, previous), plan.planned)
+        if previous is None or self.future_reports.is_newer(plan.name, plan.planned, previous, wall_ms):
+            return self.reports.with_newest(plan, previous)
+        return self.reports.with_earlier(plan, previous)

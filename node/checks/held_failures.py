@@ -12,6 +12,7 @@ from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
 from node.checks import messages, recovery
 from node.checks.entries import HELD, HeldFailure
+from node.checks.outputs import Outputs
 from node.checks.state import Status
 from node.plans.plan import Plan
 from storage import Store
@@ -29,11 +30,13 @@ class HeldFailures:
         write: Callable[[Sequence[RegistryEntry]], None],
         store: Store,
         admission: Admission,
+        outputs: Outputs,
     ) -> None:
         self._table = table
         self._write = write
         self._store = store
         self._admission = admission
+        self._outputs = outputs
 
     def hold(self, plan: Plan, text: str, before: Status | None, wall_ms: int) -> bool:
         """Keep the failure that `plan` reports, and return True, unless subscribers know that the job fails.
@@ -63,6 +66,7 @@ class HeldFailures:
             text = f"{status.name} failed during a pause" if kept is None else kept.raw
             draft = messages.held_failure(status.name, status.check, status.report, text, time_stamp)
             result = self._admission.store_own(*draft, wall_ms).result
+            self._outputs.note_posted(status.name, draft.id)
         if result not in (PostResult.FULL, PostResult.REFUSED):
             self.release(status.name, wall_ms)
         return result

@@ -86,7 +86,8 @@ class LegacyPlans:
         """Return the plan that earlier releases fire for this report. It may have a text of its own."""
         plan = self._index.get(status.name)
         if plan is not None and plan.raw and plan.expects and plan.planned == status.report.planned:
-            return plan
+            # A definition without a report may have moved the due time.
+            return plan if not status.report.stated else None
         return None
 
     def rank_alert(self, status: Status, time_stamp: int) -> Report:

@@ -4,7 +4,9 @@ from collections.abc import Mapping
 from hashlib import sha256
 
 from node.checks.entries import Check, Report
+from node.checks.history import Streak
 from node.inputs.duration import rough_duration_text
+from node.inputs.run import failure_heading
 from node.plans.plan import Draft, Plan
 from validator.label import join_label
 from validator.series import (
@@ -78,6 +80,17 @@ def held_failure(name: str, check: Check, report: Report, text: str, time_stamp:
     if time_stamp == report.planned:
         return Draft(id, text, join_label(attributes), time_stamp - 1)
     return Draft(id, text, join_label(attributes | {"planned": str(report.planned)}), time_stamp)
+
+
+def failure_reminder(name: str, check: Check, report: Report, streak: Streak, time_stamp: int) -> Draft:
+    """Return the reminder of a failed check. It has no output, and ranks as its report does."""
+    id, series = member(name, token_of(streak.since, time_stamp, name))
+    text = (
+        f"{failure_heading(name, streak.exit)} (failed for {rough_duration_text(time_stamp - streak.since)})"
+    )
+    attributes = tagged(check.attributes, FAILED_TAG, REMINDER_TAG)
+    label = join_label(attributes | {"planned": str(report.planned), "series": series})
+    return Draft(id, text, label, time_stamp)
 
 
 def recovery(name: str, check: Check, time_stamp: int) -> Draft:

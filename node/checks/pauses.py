@@ -1,5 +1,7 @@
 """The pauses of checks and machines. A name that ends with a slash pauses all names that begin with it."""
 
+from typing import Final
+
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import RegistryTable, read_value
 from node.checks.entries import PAUSE, Pause
@@ -7,6 +9,9 @@ from validator.stored_time import is_from_the_future
 
 # Pauses that are over are deleted only beyond this number. To a clock that is ahead, every pause is over.
 ENDED_KEPT_MAX = 100
+
+# The name of the pause of all checks and machines. It is not `*`, which can be the name of a check.
+EVERYTHING: Final = ""
 
 
 class Pauses:
@@ -19,7 +24,7 @@ class Pauses:
         if not entries:
             return {}
         prefixes = [name[: at + 1] for at, char in enumerate(name) if char == "/"]
-        pauses = {each: read_value(entries.get(each), Pause) for each in (*prefixes, name)}
+        pauses = {each: read_value(entries.get(each), Pause) for each in (EVERYTHING, *prefixes, name)}
         return {each: pause for each, pause in pauses.items() if pause and _holds(pause, wall_ms)}
 
     def since(self, name: str, wall_ms: int) -> int | None:
@@ -60,7 +65,7 @@ def _holds(pause: Pause, wall_ms: int) -> bool:
 
 
 def is_prefix(name: str) -> bool:
-    return name.endswith("/")
+    return name == EVERYTHING or name.endswith("/")
 
 
 def covers(paused: str, name: str) -> bool:

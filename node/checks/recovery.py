@@ -55,4 +55,4 @@ def has_open_alert(status: Status) -> bool:
         return True
     if status.held is not None:
         return status.held.follows_alert
-    return status.report.has_failed
+    return status.report.makes_failed

@@ -3,6 +3,7 @@
 from typing import Final, Literal, NamedTuple
 
 from node.checks.entries import Check, HeldFailure, LastAlert, Report
+from node.checks.history import Streak
 from validator.stored_time import is_from_the_future
 
 State = Literal["up", "late", "failed", "paused"]
@@ -19,6 +20,8 @@ class Status(NamedTuple):
         fault: what is wrong with the time of its last report, if anything.
         trouble: "late" or "failed" if that is its state, or would be without a pause.
         held: its newest report is a failure that a pause has held back, and that is not posted yet.
+        streak: its failures since the last success.
+        alerted_until: the time of the last alert of any report, if the last one is a failure; else 0.
     """
 
     name: str
@@ -30,6 +33,8 @@ class Status(NamedTuple):
     fault: str
     trouble: Literal["late", "failed"] | None
     held: HeldFailure | None = None
+    streak: Streak = Streak()
+    alerted_until: int = 0
 
 
 def state_of(report: Report, last_alert: LastAlert | None, paused_until: int, wall_ms: int) -> State:
@@ -41,7 +46,7 @@ def state_of(report: Report, last_alert: LastAlert | None, paused_until: int, wa
     if last_alert is not None:
         # A node whose clock is ahead of this one has fired already.
         return "late"
-    if report.has_failed:
+    if report.makes_failed:
         return "failed"
     if is_from_the_future(report.planned, wall_ms):
         # A legacy plan stays silent until its time, so it must not look healthy.

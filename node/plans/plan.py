@@ -30,6 +30,22 @@ RETRY_MS: Final = 5_000
 _Time = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 
+class RunNote(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What a report says about the run of its job. Releases up to 0.3.0 ignore it.
+
+    Attributes:
+        exit: 0 for a success. For a failure its exit code, the name of its signal, or an empty text.
+        took: the run time in milliseconds, if it was measured.
+        id: a short hash of the id that the client gave the run, if any.
+        is_tolerated: the check stays up after this failure (`node.checks.failures`).
+    """
+
+    exit: int | str
+    took: _Time | None
+    id: str
+    is_tolerated: bool
+
+
 class Plan(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """The state of a name. Without `raw` it is *empty*: it only keeps older plans from firing.
 
@@ -38,6 +54,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         since, gap: from `since` to `planned`, no two posts to the name were more than `gap` ms apart.
         due_at, id, raw, label: the message. An empty plan keeps the first two if the message was sent.
         expects: the message is an alarm for a missing report.
+        run: of a report, unless that is a success of which nothing more is known.
     """
 
     name: str
@@ -49,6 +66,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     raw: str = ""
     label: str = ""
     expects: bool = False
+    run: RunNote | None = None
 
     @property
     def attributes(self) -> dict[str, str]:

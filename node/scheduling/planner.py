@@ -5,18 +5,19 @@ from collections.abc import Callable
 from hashlib import sha256
 from heapq import merge
 from itertools import groupby, islice
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
 from node.admission import Admission, PostedRecord, PostResult, Submission
-from node.checks import recovery
-from node.checks.entries import Check
+from node.checks import failures, recovery
+from node.checks.entries import NO_OPTIONS, UNKNOWN_RUN, Check, GivenRun, Options
+from node.checks.history import short_id
 from node.checks.messages import own_attributes, tagged, token_of
 from node.checks.schedule import Schedule
 from node.checks.state import Status
 from node.plans import order
-from node.plans.plan import Plan
+from node.plans.plan import LIFE_MS_MIN, Plan, RunNote
 from node.scheduling import plan_errors
 from node.scheduling.scheduler import Scheduler
 from node.series.values import Values
@@ -45,6 +46,34 @@ class Scheduled(NamedTuple):
     plan: Plan
     records: tuple[Record, ...]
     failure_refused: Verdict | None = None
+
+
+class _Request(NamedTuple):
+    """The arguments of `Planner.schedule`."""
+
+    name: str
+    posted: PostedRecord
+    due_ms: int
+    back: str
+    failure: str
+    report_id: str | None
+    schedule: Schedule | None
+    options: Options
+    run: GivenRun
+    is_guess: bool
+
+
+# What becomes of a failure. It `continues` a trouble that was posted, and is not posted itself.
+_Fate = Literal["tolerated", "continues", "paused", "posted"]
+
+
+class Stated(NamedTuple):
+    """A definition without a report. Acknowledge it only when the entries of `keys` are saved."""
+
+    result: Literal["created", "changed", "unchanged"]
+    keys: list[str]
+    alarm_id: str
+    warning: str
 
 
 class Planner:
@@ -114,6 +143,8 @@ class Planner:
         report_id: str | None = None,
         check_schedule: Schedule | None = None,
         *,
+        options: Options = NO_OPTIONS,
+        run: GivenRun = UNKNOWN_RUN,
         is_guess: bool = False,
     ) -> Scheduled | Submission:
         """Replace the plan of `name`, or return the refusal. With the same ids, a repeat posts nothing twice.
@@ -124,6 +155,8 @@ class Planner:
             failure: posted first in place of `back`, with the attributes of the message.
             report_id: the id for `back` or `failure`. It must belong to `name`, with the message's `series`.
             check_schedule: with `back`, defines the check. `due_ms` must follow from it.
+            options: the rest of that definition.
+            run: what a report says about its run. One with the id and the outcome of a known run is a repeat.
             is_guess: the client has not stated that definition (see `Checks.define`).
         """
         wall_ms = self._wall_ms()
@@ -137,16 +170,44 @@ class Planner:
         if verdict is not None:
             return self._admission.refuse(verdict)
         repeated = self._repeated(name, posted, report_id, failure, wall_ms)
+        repeated = repeated or self._repeated_run(status, run, failure, wall_ms)
         if repeated is not None:
             return repeated
+        if self._checks.limit_met(name):
+            options = NO_OPTIONS  # Without a definition, nothing counts the failures.
+        fate = self._fate_of(name, status, options, run, wall_ms) if failure else None
+        request = _Request(
+            name, posted, due_ms, back, failure, report_id, check_schedule, options, run, is_guess
+        )
+        return self._carry_out(request, status, fate, wall_ms)
 
+    def _fate_of(
+        self, name: str, before: Status | None, options: Options, run: GivenRun, wall_ms: int
+    ) -> _Fate:
+        """Return what becomes of a failure."""
+        if failures.is_tolerated(before, options.failures):
+            return "tolerated"
+        # A known run gets here only if its failure is still to be posted.
+        if not failures.is_news(before, options.failures) and not self._is_known_run(
+            name, run, has_failed=True
+        ):
+            return "continues"
+        return "paused" if self._checks.pauses.until(name, wall_ms) else "posted"
+
+    def _carry_out(
+        self, request: _Request, before: Status | None, fate: _Fate | None, wall_ms: int
+    ) -> Scheduled | Submission:
+        """Store the plan, then write the check's entries, and then store the recovery or the failure.
+
+        In this order a refused plan changes nothing, and never announces a recovery.
+        """
+        name, posted = request.name, request.posted
         planned = self._rank(name, wall_ms)
-        is_failure_paused = bool(failure and self._checks.pauses.until(name, wall_ms))
         notice = None
-        if failure and not is_failure_paused:
-            notice = _failure_notice(posted, report_id, failure)
-        elif back and not failure and self._is_recovery_due(name, status, planned):
-            notice = _recovery_notice(posted, report_id, back)
+        if fate == "posted":
+            notice = _failure_notice(posted, request.report_id, request.failure)
+        elif request.back and fate is None and self._is_recovery_due(name, before, planned):
+            notice = _recovery_notice(posted, request.report_id, request.back)
         notice_record: Record | None = None
         if notice is not None:
             checked = self._admission.dry_run(_as_member(name, notice, planned), wall_ms)
@@ -155,91 +216,147 @@ class Planner:
             notice_record = checked
             planned += 1  # The plan ranks after the notice, which would otherwise replace it.
 
-        if back:
+        if request.back:
             # Under the tombstone of a check, only a report without a definition rings (`LegacyPlans`).
             stays_ended = self._checks.was_ended(name) and bool(self._checks.limit_met(name))
-            is_defined = check_schedule is not None and not stays_ended
-            posted = _as_alarm(posted, is_defined=is_defined, has_failed=bool(failure))
-        plan = self._make(name, posted, planned, due_ms, wall_ms, expects=bool(back))
+            is_defined = request.schedule is not None and not stays_ended
+            posted = _as_alarm(posted, is_defined=is_defined, has_failed=fate is not None)
+        plan = self._make(name, posted, planned, request.due_ms, wall_ms, expects=bool(request.back))
         if isinstance(plan, Submission):
             return plan
-        return self._store_plan(plan, notice_record, status, check_schedule, back, failure, wall_ms, is_guess)
-
-    def _store_plan(
-        self,
-        plan: Plan,
-        notice: Record | None,
-        before: Status | None,
-        check_schedule: Schedule | None,
-        back: str,
-        failure: str,
-        wall_ms: int,
-        is_guess: bool,
-    ) -> Scheduled | Submission:
-        """Store the plan, then define or end its check, and then store the recovery or the failure.
-
-        In this order a refused plan changes nothing, and never announces a recovery.
-        """
+        if plan.expects:
+            plan = replace(plan, run=self._note_of(before, request.run, fate, wall_ms))
         stored = self.scheduler.store(plan, wall_ms)
         if stored.verdict is not None or stored.record is None:
             return stored
-        warning = ""
-        if check_schedule is not None:
-            check = Check(check_schedule, plan.raw, back, own_attributes(plan.attributes))
-            warning = self._checks.define(plan, check, wall_ms, is_guess=is_guess)
+        warnings = self._write_entries(request, plan, before, fate, notice_record, wall_ms)
+        self._checks.warn(stored.record, "; ".join(filter(None, warnings)))
+        return self._store_notice(plan, stored.record, notice_record, wall_ms, is_failure=fate is not None)
+
+    def _write_entries(
+        self,
+        request: _Request,
+        plan: Plan,
+        before: Status | None,
+        fate: _Fate | None,
+        notice: Record | None,
+        wall_ms: int,
+    ) -> list[str]:
+        """Define or end the check of a stored plan, and hold or keep its failure. Return the warnings."""
+        checks, name, failure = self._checks, plan.name, request.failure
+        warnings: list[str] = []
+        if request.schedule is not None:
+            attributes = own_attributes(plan.attributes)
+            check = Check(request.schedule, plan.raw, request.back, attributes, *request.options)
+            warnings.append(checks.define(plan, check, wall_ms, is_guess=request.is_guess))
         elif before is not None and not plan.expects:
-            warning = self._checks.end_by_post(before, "a message for later has replaced its alarm", wall_ms)
+            warnings.append(checks.end_by_post(before, "a message for later has replaced its alarm", wall_ms))
             self.scheduler.next_tick.wake()
-        if failure and notice is None:
-            is_held = check_schedule is not None and self._checks.held_failures.hold(
+        if fate == "paused":
+            is_held = request.schedule is not None and checks.held_failures.hold(
                 plan, failure, before, wall_ms
             )
-            warning = warning or (_HELD if is_held else _PAUSED)
+            warnings.append(_HELD if is_held else _PAUSED)
         else:
-            self._checks.held_failures.release(plan.name, wall_ms)
-        self._checks.warn(stored.record, warning)
+            checks.held_failures.release(name, wall_ms)
+        if failure and request.options.keep_output:
+            id = notice.id if notice else member(name, token_of(plan.planned, name, failure))[0]
+            continues = fate in ("continues", "paused")
+            warnings.append(checks.outputs.keep(name, plan.planned, failure, id, continues=continues))
+        return warnings
+
+    def _store_notice(
+        self, plan: Plan, plan_record: Record, notice: Record | None, wall_ms: int, *, is_failure: bool
+    ) -> Scheduled:
+        """Store the recovery or the failure of a plan that is stored."""
         if notice is None:
-            return Scheduled(plan, (stored.record,))
+            return Scheduled(plan, (plan_record,))
         posted = self._admission.store_own(notice.id, notice.raw, notice.label, plan.planned - 1, wall_ms)
         if posted.verdict is None and posted.record is not None:
-            return Scheduled(plan, (posted.record, stored.record))
-        if failure:
-            return Scheduled(plan, (stored.record,), posted.verdict)
+            return Scheduled(plan, (posted.record, plan_record))
+        if is_failure:
+            return Scheduled(plan, (plan_record,), posted.verdict)
         # Without room for the recovery, the alarm stays the newest value, and the next report posts it.
-        return Scheduled(plan, (stored.record,))
+        return Scheduled(plan, (plan_record,))
 
-    def report(self, name: str, check: Check, failure: str = "", run: str = "") -> Scheduled | Submission:
-        """Report under a definition. A failure that is repeated with the same `run` is posted once."""
-        id, series = member(name, token_of(run, name, failure))
+    def _note_of(
+        self, before: Status | None, run: GivenRun, fate: _Fate | None, wall_ms: int
+    ) -> RunNote | None:
+        """Return what the plan of a report carries for the history, or None for a bare success."""
+        took_ms = run.took_ms
+        if took_ms is None and before is not None:
+            took_ms = self._checks.starts.took_ms(before, run.id, wall_ms)
+        if fate is not None:
+            return RunNote(run.exit or "", took_ms, short_id(run.id), is_tolerated=fate == "tolerated")
+        if took_ms is None and not run.id:
+            return None
+        return RunNote(0, took_ms, short_id(run.id), is_tolerated=False)
+
+    def report(
+        self, name: str, check: Check, failure: str = "", run: GivenRun = UNKNOWN_RUN
+    ) -> Scheduled | Submission:
+        """Report under a definition. A run that is repeated with its id counts once."""
+        id, series = member(name, token_of(run.id, name, failure))
         posted = PostedRecord(check.raw, attributes=check.attributes | {"series": series})
         due_ms = check.schedule.due_ms(self._wall_ms())
-        report_id = id if run and failure else None
+        report_id = id if run.id and failure else None
         # A name that is expected has its definition already, or `check` is guessed from its plan.
         is_guess = self._checks.status(name, self._wall_ms()) is not None
         return self.schedule(
-            name, posted, due_ms, check.back, failure, report_id, check.schedule, is_guess=is_guess
+            name,
+            posted,
+            due_ms,
+            check.back,
+            failure,
+            report_id,
+            check.schedule,
+            options=check.options,
+            run=run,
+            is_guess=is_guess,
         )
 
-    def create(self, name: str, check: Check) -> str | Submission:
-        """Define a new check, and report nothing. Return the key that was written, or the refusal.
+    def start(self, name: str, run_id: str) -> Record | None:
+        """Note that a run of this check begins. Return its record, or None if none could be stored."""
+        wall_ms = self._wall_ms()
+        status = self._checks.status(name, wall_ms)
+        if status is None:
+            return None
+        stored = self._checks.starts.add(status, run_id, self._rank(name, wall_ms), wall_ms)
+        return stored.record if stored.verdict is None else None
+
+    def define(
+        self, name: str, alarm: PostedRecord, back: str, schedule: Schedule, options: Options
+    ) -> Stated | Submission:
+        """State a check, and report nothing. Return what that has done, or the refusal.
 
         Whatever would refuse a report refuses this too, so that the check can both ring and be reported to.
         """
         wall_ms = self._wall_ms()
         verdict = (
             plan_errors.of_name(name)
-            or plan_errors.of_schedule(check.schedule, wall_ms)
+            or plan_errors.of_message(alarm, back)
+            or plan_errors.of_schedule(schedule, wall_ms)
             or self._order_error(name, wall_ms, of_check=True)
             or plan_errors.of_room(self._checks.limit_met(name))
         )
         if verdict is not None:
             return self._admission.refuse(verdict)
         at_ms = self._rank(name, wall_ms)
-        alarm = PostedRecord(check.raw, attributes=check.attributes)
-        plan = self._make(name, alarm, at_ms, check.schedule.due_ms(at_ms), wall_ms, expects=True)
+        tagged_alarm = _as_alarm(alarm, is_defined=True, has_failed=False)
+        plan = self._make(name, tagged_alarm, at_ms, schedule.due_ms(at_ms), wall_ms, expects=True)
         if isinstance(plan, Submission):
             return plan
-        return self._checks.create(name, check, at_ms)
+        is_new = self._checks.status(name, wall_ms) is None
+        given = Check(schedule, plan.raw, back, own_attributes(plan.attributes), *options)
+        check, warning = self._checks.fit(name, given)
+        keys = self._checks.state(name, check, at_ms, wall_ms)
+        if not keys:
+            return Stated("unchanged", keys, plan.id, warning)
+        # Nodes prefer the alarm in the last report's plan, which has the former text and time.
+        last = self._index.get(name)
+        if last is not None and last.expects and last.raw:
+            self.scheduler.store(order.sent(last), wall_ms)
+        return Stated("created" if is_new else "changed", keys, plan.id, warning)
 
     def cancel_refusal(self, name: str) -> Submission | None:
         """Return the refusal that `cancel` would meet after `end_check`, unless the store is full."""
@@ -338,6 +455,39 @@ class Planner:
         if plan is None or not plan.expects or plan.planned <= held.time_stamp:
             return None  # The failure has arrived without its plan.
         return Scheduled(plan, (held,))
+
+    def _is_known_run(self, name: str, run: GivenRun, *, has_failed: bool) -> bool:
+        if not run.id:
+            return False
+        return self._checks.reports.history(name).find(short_id(run.id), has_failed=has_failed) is not None
+
+    def _is_unposted(self, status: Status, run: GivenRun, wall_ms: int) -> bool:
+        """Return whether this run is a failure that was just noted, but that the store has not taken."""
+        last = self._checks.reports.history(status.name).runs[-1]
+        if last.id != short_id(run.id) or not last.has_failed or last.is_tolerated:
+            return False
+        if status.paused_until or status.held is not None or wall_ms - last.at > LIFE_MS_MIN:
+            return False
+        newest = self._values.last_indexed(status.name)
+        posted_ms = status.streak.since if status.check.failures else last.at
+        return wall_ms - posted_ms <= LIFE_MS_MIN and (newest is None or newest.time_stamp < posted_ms - 1)
+
+    def _repeated_run(
+        self, status: Status | None, run: GivenRun, failure: str, wall_ms: int
+    ) -> Scheduled | Submission | None:
+        """Return the result for a run that the history has, or None if it is to be carried out.
+
+        The newest plan is stored again, so that the client still waits for the disk.
+        """
+        if status is None or not self._is_known_run(status.name, run, has_failed=bool(failure)):
+            return None
+        if failure and self._is_unposted(status, run, wall_ms):
+            return None
+        plan = self._checks.plan_of(status)
+        stored = self.scheduler.store(self._index.get(status.name) or order.sent(plan), wall_ms)
+        if stored.verdict is not None or stored.record is None:
+            return stored
+        return Scheduled(plan, (stored.record,))
 
     def _make(
         self, name: str, posted: PostedRecord, planned: int, due_ms: int, wall_ms: int, *, expects: bool

@@ -10,6 +10,7 @@ from cluster.protocol.table_messages import RegistryEntry
 from eventbus import Event, RecordStored
 from node.checks.alarms import Alarms
 from node.checks.checks import Changed, Checks
+from node.checks.starts import START_PREFIX
 from node.plans import order
 from node.plans.index import PlanIndex, size_of
 from node.plans.plan import Lifetimes, Plan, read_plan
@@ -62,7 +63,7 @@ class PlanTracker:
 
     def load(self, expired: Iterable[Record]) -> None:
         """Note the entries and plans that the node starts with, and the journal's `expired` plans."""
-        self._note_entries(self._checks.load())
+        self._note_entries(self._checks.load(self._wall_ms()))
         wall_ms = self._wall_ms()
         self._is_loading = True
         for record in expired:
@@ -70,9 +71,10 @@ class PlanTracker:
         candidates = candidates_of(self._store)
         seq = 0
         # Asking for time 0 also yields the records that have expired but are still in the store.
-        while arrived := candidates(seq, 0, _LOAD_RECORDS, prefixes=(PLAN_PREFIX,)):
+        while arrived := candidates(seq, 0, _LOAD_RECORDS, prefixes=(PLAN_PREFIX, START_PREFIX)):
             for _, record in arrived:
-                self._note_plan(record, wall_ms)
+                if not self._note_plan(record, wall_ms):
+                    self._checks.starts.note(record)
             seq = arrived[-1][0]
         self._is_loading = False
         for plan in list(self._index.under("")):
@@ -80,7 +82,7 @@ class PlanTracker:
 
     def on_entries(self, entries: Sequence[RegistryEntry]) -> None:
         """Note the entries of the registry that have changed."""
-        self._note_entries(self._checks.follow(entry.key for entry in entries))
+        self._note_entries(self._checks.follow((entry.key for entry in entries), self._wall_ms()))
 
     def on_clock_jump(self) -> None:
         """Set the timers of all checks anew, because other stored times count now."""
@@ -197,6 +199,8 @@ class PlanTracker:
             self._note_message(record, wall_ms)
         elif order.replaces_plans(record):
             self._note_value(record, wall_ms, is_own=is_own)
+        elif record.id.startswith(START_PREFIX):
+            self._checks.starts.note(record)
 
     def _note_tombstone(self, tombstone: Record, wall_ms: int, *, is_own: bool) -> None:
         plan = self._index.with_message(tombstone.id)
@@ -207,6 +211,7 @@ class PlanTracker:
                 self._end_check(plan.name, tombstone, "its alarm was retracted", wall_ms)
             self.adopt(order.retracted(plan), wall_ms)
         self.records.retract(tombstone.id)
+        self._checks.outputs.note_tombstone(tombstone.id)
         self._wake_to_erase()
 
     def _note_message(self, message: Record, wall_ms: int) -> None:

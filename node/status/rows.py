@@ -25,7 +25,7 @@ def check_row(status: check_state.Status, failure: str) -> CheckStatus:
     if failure.startswith(f"{status.name} failed\n"):
         # A ping to `/fail` names no reason. It sends the job's log, which usually ends with the reason.
         failure = failure.rstrip().rpartition("\n")[2]
-    text = {"late": status.check.raw, "failed": status.fault or failure}.get(status.state, "")
+    text = {"late": status.check.raw, "failed": status.fault or failure}.get(status.state, _note(status))
     return CheckStatus(
         name=status.name,
         state=status.state,
@@ -35,9 +35,25 @@ def check_row(status: check_state.Status, failure: str) -> CheckStatus:
         results=[CheckResult(*result) for result in status.report.results],
         paused_until=status.paused_until or None,
         fault=status.fault,
+        **status.check.options._asdict(),
+        failures_in_a_row=status.streak.length,
         schedule=schedule_text(status.check.schedule),
         text=text.lstrip()[:TEXT_CHARS_MAX].partition("\n")[0].rstrip(),
     )
+
+
+def _note(status: check_state.Status) -> str:
+    """Return what is to be said of a check that is up."""
+    length = status.streak.length
+    if status.state != "up":
+        return ""
+    if not status.report.results:
+        return "has not run yet"
+    if not length:
+        return ""
+    if length < status.check.failures:
+        return f"failed {length} of {status.check.failures} times"
+    return "failed once" if length == 1 else f"failed {length} times in a row"
 
 
 def machine_row(

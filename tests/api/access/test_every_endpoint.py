@@ -157,6 +157,9 @@ ROWS = (
     Row("post", "DELETE /in/series"),
     # Retracting
     *(Row("retract", line) for line in ("PUT /v1/pauses/in/?for=1h", "DELETE /v1/pauses/in/")),
+    Row("post", "PUT /v1/checks/in/check?in=1h", 200, BYTES),
+    Row("read", "GET /v1/checks/in/check"),
+    Row("read", "GET /v1/checks", elsewhere=200),
     Row("post", "PUT /v1/folders/in/", 200, b'{"origin": "o", "folders": [{"path": "SECRET"}]}'),
     Row("read", "GET /v1/folders/in/"),
     Row("retract", "DELETE /v1/folders/in/"),
@@ -212,6 +215,7 @@ async def fill(endpoints, poster):
     for body in (b"SECRET 1", b"SECRET 2"):
         await endpoints.json("PUT /v1/files/in/named?version=1", ADMIN, body)
     await endpoints.json("PUT /v1/series/in/value", ADMIN, b"1")
+    await endpoints.json("PUT /v1/checks/in/check?in=1h", ADMIN, BYTES)
     await endpoints.json("POST /in?in=1h", ADMIN, BYTES)
     await endpoints.json("DELETE /v1/records/in/gone", ADMIN)
     begun = await endpoints.ask("POST /v1/uploads", poster, b"", *TUS, "Upload-Length: 9")

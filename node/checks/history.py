@@ -1,0 +1,119 @@
+"""The runs that a check remembers, and how two copies of them are joined.
+
+The history is a field of `report/NAME`, which is a last-writer-wins register. So a node that sees its copy
+replaced writes the union of both (`reports`). `joined` is commutative and idempotent, and reads no clock, so
+the nodes come to rest with one history.
+
+Invariants:
+
+1. No two runs have the same time, and no two with the same outcome have the same id.
+2. No run is from before the check was last retracted, or later than the newest report.
+3. `failed_since` is 0, or the earliest failure since the last success that was not tolerated.
+"""
+
+from base64 import urlsafe_b64encode
+from collections.abc import Iterable
+from hashlib import sha256
+from typing import Final, NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from cluster.registry.machines import TimeMs
+from node.inputs.run import RUNS_MAX
+
+# Reports that two nodes take at once can change places by a few milliseconds.
+_SLACK_MS: Final = 1_000
+
+
+class Run(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+    """A run that ended at `at`. The other fields are those of `node.plans.plan.RunNote`."""
+
+    at: TimeMs
+    exit: int | str
+    took: TimeMs | None = None
+    id: str = ""
+    is_tolerated: bool = False
+
+    @property
+    def has_failed(self) -> bool:
+        return self.exit != 0
+
+
+class Streak(NamedTuple):
+    """The failures since the last success. `since` is 0 while all are tolerated. `exit` is the last one's."""
+
+    length: int = 0
+    since: int = 0
+    exit: int | str = ""
+
+
+class History(Struct, frozen=True):
+    """`runs` has the newest last. `after` is when an earlier check of this name was retracted, or 0."""
+
+    runs: list[Run] = []
+    success: Run | None = None
+    failure: Run | None = None
+    failed_since: TimeMs = 0
+    after: TimeMs = 0
+
+    @property
+    def streak(self) -> Streak:
+        if self.failure is None:
+            return Streak()
+        success_ms = 0 if self.success is None else self.success.at
+        length = len([run for run in self.runs if run.at > success_ms])
+        return Streak(length, self.failed_since, self.failure.exit)
+
+    def find(self, id: str, *, has_failed: bool) -> Run | None:
+        """Return the run with this id and this outcome."""
+        if not id:
+            return None
+        return next((run for run in self.runs if run.id == id and run.has_failed == has_failed), None)
+
+
+def short_id(run_id: str) -> str:
+    """Return 36 bits of a client's id for a run, which tell 30 runs apart. An empty id stays empty."""
+    if not run_id:
+        return ""
+    return urlsafe_b64encode(sha256(run_id.encode(errors="replace")).digest())[:6].decode()
+
+
+def joined(first: History, second: History, newest_ms: int, runs_max: int = RUNS_MAX) -> History:
+    """Return the union of two histories, for a check whose newest report is from `newest_ms`.
+
+    A run that is later than that report was stamped by a clock that has since been set back. It is left out,
+    or it would pass for the last success until its time comes.
+    """
+    after = min(max(first.after, second.after), newest_ms)
+    valid_ms = range(after, newest_ms + _SLACK_MS)
+    given = (*first.runs, first.success, first.failure, *second.runs, second.success, second.failure)
+    runs = _distinct(run for run in given if run is not None and run.at in valid_ms)
+    success = next((run for run in reversed(runs) if not run.has_failed), None)
+    failure = next((run for run in reversed(runs) if run.has_failed), None)
+
+    success_ms = 0 if success is None else success.at
+    counted_ms = {run.at for run in runs if run.has_failed and not run.is_tolerated}
+    # A copy that knew a run only from `results` could not tell that it was tolerated.
+    tolerated_ms = {run.at for run in runs if run.is_tolerated}
+    starts_ms = (counted_ms | {first.failed_since, second.failed_since}) - tolerated_ms
+    failed_since = min((at for at in starts_ms if at > success_ms and at in valid_ms), default=0)
+    return History(runs[-runs_max:], success, failure, failed_since, after)
+
+
+def _distinct(runs: Iterable[Run]) -> list[Run]:
+    """Return the runs in order, each once. Of a run that was sent twice, the later report stays."""
+    by_time: dict[int, Run] = {}
+    for run in runs:
+        held = by_time.setdefault(run.at, run)
+        if held is not run and held != run:
+            by_time[run.at] = max(held, run, key=_detail)
+    ordered = [by_time[at] for at in sorted(by_time)]
+    last_ms = {(run.id, run.exit == 0): run.at for run in ordered}
+    return [run for run in ordered if not run.id or last_ms[run.id, run.exit == 0] == run.at]
+
+
+def _detail(run: Run) -> tuple[int, bytes]:
+    """Order two accounts of one run by how much they tell. Earlier releases know only the outcome."""
+    encoded = msgspec.json.encode(run)
+    return len(encoded), encoded

@@ -1,0 +1,160 @@
+"""Derive the entry `report/NAME`: the newest report of a check, and its history.
+
+The entry is never flooded. A run travels in the plan of its report, and each node makes the same entry from
+that. The comparison of the registries fills the gaps, and `Reports.follow` then makes the union.
+
+Release 0.3.0 derives the entry too. It adds to `results`, and copies `history` unchanged. So a result that is
+newer than the history counts as a run, and this release writes one version higher, which wins the tie.
+"""
+
+from typing import Final
+
+from msgspec import field
+from msgspec.structs import asdict, replace
+
+from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.table import REPORT, RegistryTable, read_value
+from node.checks.entries import CHECK, RESULTS_MAX, Check, Outcome, Report, outcome_of, report_of
+from node.checks.history import History, Run, joined
+from node.plans.plan import Plan
+
+_EXITS: Final[dict[Outcome, int | str]] = {"ok": 0, "failed": ""}
+
+
+class _WithHistory(Report, frozen=True):
+    """The whole value. Most readers need only the `Report`, which is quicker to decode."""
+
+    history: History = field(default_factory=History)
+
+
+class Reports:
+    """Makes the entries. Only `follow` merges one."""
+
+    def __init__(self, table: RegistryTable) -> None:
+        self._table = table
+        # By name, the entry as this node last saw it, to be joined with the one that replaces it.
+        self._seen: dict[str, RegistryEntry] = {}
+
+    def history(self, name: str) -> History:
+        return _history_in(self._table.get(f"{REPORT}/{name}"))
+
+    def with_newest(self, plan: Plan, previous: Report | None) -> RegistryEntry:
+        """Return the entry in which this plan is the newest report."""
+        report = report_of(plan, previous)
+        return self._entry(plan.name, report, self.history(plan.name), History([_run_of(plan)]))
+
+    def with_earlier(self, plan: Plan, newest: Report) -> RegistryEntry | None:
+        """Return the entry with the run of a plan that has arrived late, or None if that changes nothing."""
+        # A plan that has lost its text and has no note does not tell the outcome.
+        if not plan.raw and plan.run is None:
+            return None
+        history = self.history(plan.name)
+        run = _run_of(plan)
+        if run in history.runs:
+            return None
+        added = History([run])
+        if joined(history, added, newest.planned) == history:
+            return None
+        return self._entry(plan.name, newest, history, added)
+
+    def as_stated(self, name: str, report: Report, check: Check) -> RegistryEntry:
+        """Return the entry with the due time that a definition without a report gives to this one."""
+        return self._entry(name, report, self.history(name), History(), check)
+
+    def merge(self, entry: RegistryEntry) -> None:
+        """Merge an entry that was made here, without flooding it."""
+        self._table.merge(entry, bounded=False)
+        self._seen[entry.key] = entry
+
+    def follow(self, name: str) -> None:
+        """Mend the entry after a peer has replaced it, or the definition has changed."""
+        key = f"{REPORT}/{name}"
+        held = self._table.get(key)
+        seen = self._seen.pop(key, None)
+        report = read_value(held, Report)
+        if held is None or report is None:
+            return
+        self._seen[key] = held
+        is_replaced = seen is not None and seen != held
+        if not is_replaced and _with_due_time(report, self._definition(name)) == report:
+            return
+        entry = self._entry(name, report, _history_in(held), _history_in(seen))
+        # Past the share, each node may keep another part of the history. They must not take turns.
+        if _content(entry) != _content(held) and self._table.fits(key, len(entry.value)):
+            self.merge(entry)
+
+    def _entry(
+        self, name: str, report: Report, held: History, added: History, check: Check | None = None
+    ) -> RegistryEntry:
+        """Return the entry with both histories. Past the share of reports, it keeps fewer runs."""
+        report = _with_due_time(report, check or self._definition(name))
+        history = joined(held, added, report.planned)
+        entry = self._edit(name, report, history)
+        if self._table.fits(entry.key, len(entry.value)):
+            return entry
+        return self._edit(name, report, replace(history, runs=history.runs[-RESULTS_MAX:]))
+
+    def _edit(self, name: str, report: Report, history: History) -> RegistryEntry:
+        results = report.results
+        # After a clock was set back, `results` keeps the order of arrival (`FutureReports`).
+        if results and max(results)[0] == report.planned:
+            runs = [run for run in history.runs if run.at <= report.planned]
+            results = [(run.at, _outcome(run)) for run in runs[-RESULTS_MAX:]] or results
+        tolerated = 0
+        if results and results[-1][1] == "failed" and not history.failed_since:
+            tolerated = results[-1][0]
+        fields = asdict(replace(report, results=results, tolerated=tolerated))
+        value = _WithHistory(**fields, history=history)
+        return self._table.edit(f"{REPORT}/{name}", value, report.planned + 1)
+
+    def _definition(self, name: str) -> Check | None:
+        return read_value(self._table.of_kind(CHECK).get(name), Check)
+
+
+def _history_in(entry: RegistryEntry | None) -> History:
+    """Return the history in an entry, with the results that an earlier release has added since."""
+    if entry is None:
+        return History()
+    if not entry.value:
+        return History(after=entry.version)
+    report = read_value(entry, _WithHistory) or read_value(entry, Report)
+    if report is None:
+        return History()
+    history = report.history if isinstance(report, _WithHistory) else History()
+    known_ms = history.runs[-1].at if history.runs else 0
+    if known_ms == report.planned:
+        return history
+    added = [
+        Run(at, _EXITS[outcome]) for at, outcome in report.results if at > known_ms or at == report.planned
+    ]
+    return joined(history, History(added), report.planned)
+
+
+def _content(entry: RegistryEntry) -> tuple[int, History]:
+    """Return what a repair can change. The bytes may differ although this does not."""
+    report = read_value(entry, Report)
+    return 0 if report is None else report.due_at, _history_in(entry)
+
+
+def _with_due_time(report: Report, check: Check | None) -> Report:
+    """Return the report with the due time of a schedule that was stated after it.
+
+    A check that is late by both schedules keeps its due time, so that its alarm does not ring again.
+    """
+    if check is None or check.stated <= max(report.planned, report.stated):
+        return report
+    due_at = check.schedule.due_ms(report.planned)
+    if max(due_at, report.due_at) <= check.stated:
+        due_at = report.due_at
+    return replace(report, due_at=due_at, stated=check.stated)
+
+
+def _run_of(plan: Plan) -> Run:
+    note = plan.run
+    if note is None:
+        return Run(plan.planned, _EXITS[outcome_of(plan)])
+    return Run(plan.planned, note.exit, note.took, note.id, note.is_tolerated)
+
+
+def _outcome(run: Run) -> Outcome:
+    return "failed" if run.has_failed else "ok"

@@ -1,0 +1,68 @@
+"""The starts of runs, from which the node that takes a ping computes the run time.
+
+A start is a hidden record, so that the end may reach another node. It is no report, sets no timer, and
+changes no entry. With a run's id, its own id follows from that. Without one, the newest start counts.
+"""
+
+from typing import Final
+
+from node.admission import Admission, Submission
+from node.checks.messages import token_of
+from node.checks.state import Status
+from node.plans.plan import Lifetimes
+from storage import Store
+from validator import TTL_S_MIN, Record
+from validator.label import join_label
+from validator.stored_time import is_from_the_future
+
+START_PREFIX: Final = ".later/start-v1/"
+_UNNAMED_PREFIX: Final = f"{START_PREFIX}unnamed/"
+
+
+class Starts:
+    def __init__(self, store: Store, admission: Admission, ttl_ms: int) -> None:
+        self._store = store
+        self._admission = admission
+        self._lifetimes = Lifetimes(ttl_ms)
+        self._newest: dict[str, Record] = {}  # by the name of the check, of the starts without a run's id
+
+    def add(self, status: Status, run_id: str, at_ms: int, wall_ms: int) -> Submission:
+        """Store a start. Its text is the check's name.
+
+        It lives for two periods, but at least as long as a plan, so that frequent jobs do not fill the store.
+        """
+        name = status.name
+        id = _named_id(name, run_id) if run_id else _UNNAMED_PREFIX + token_of(at_ms, name)
+        period_ms = status.check.schedule.due_ms(wall_ms) - wall_ms
+        life_ms = min(max(2 * period_ms, self._lifetimes.first_ms), self._lifetimes.ttl_ms)
+        label = join_label({"ttl": str(max(life_ms // 1000, TTL_S_MIN))})
+        return self._admission.store_own(id, name, label, at_ms, wall_ms)
+
+    def note(self, record: Record) -> None:
+        """Note a start from this node, a peer or the journal."""
+        if record.id.startswith(_UNNAMED_PREFIX):
+            held = self._newest.get(record.raw)
+            if held is None or held.time_stamp < record.time_stamp:
+                self._newest[record.raw] = record
+
+    def discard(self, name: str) -> None:
+        self._newest.pop(name, None)
+
+    def took_ms(self, status: Status, run_id: str, wall_ms: int) -> int | None:
+        """Return the time since the start of the run that ends now, or None if it has no start."""
+        start = self._store.get(_named_id(status.name, run_id), wall_ms) if run_id else None
+        if start is None:
+            start = self._newest.get(status.name)
+            # A start before the last report belongs to that run.
+            if start is None or start.time_stamp < status.report.planned:
+                return None
+            if start.ends_at(self._lifetimes.ttl_ms) <= wall_ms:
+                return None
+        if is_from_the_future(start.time_stamp, wall_ms):
+            self.discard(status.name)
+            return None
+        return max(wall_ms - start.time_stamp, 0)
+
+
+def _named_id(name: str, run_id: str) -> str:
+    return START_PREFIX + token_of(run_id, name)
