@@ -25,6 +25,7 @@ Every node runs these stages for each rule:
     what            backlog            the records that wait
                     open_alerts        the corrections that wait, where `troubles` and `told` differ
                     jobs               which of them go into the next request; `message` has the words
+                    cut_off            one message for all, if most machines go missing at once
     what was sent   notification_log   tickets and receipts
                     told               the last message about each check and machine
                     crossings          the messages of two senders whose order is unknown

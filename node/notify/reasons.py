@@ -33,6 +33,7 @@ class Reason(Enum):
     BACKING_OFF = "backing-off", "the last request failed, and this node waits before it tries again"
     COMPARING = "comparing", "a link has changed, and this node first compares its records with its peers"
     RELINKING = "relinking", "the way out is back, and this node waits for links that may disprove an alarm"
+    GATHERING = "gathering", "most machines are missing, and their notices will go in one message"
 
     def __init__(self, code: str, text: str) -> None:
         self.code = code

@@ -15,6 +15,7 @@ from node.delivery.failure import Failure
 from node.notify import jobs
 from node.notify.backlog import Backlog, Item
 from node.notify.context import ClusterState, NodeContext
+from node.notify.cut_off import CutOff, says_down
 from node.notify.daily_limit import DailyCount, DailyLimit
 from node.notify.delivery_tests import DeliveryTests
 from node.notify.election import Election
@@ -86,6 +87,7 @@ class RuleSender:
         self._retry = RetryState()
         self._relinking = Relinking(context.machines)
         self._settling = Settling()
+        self._cut_off = CutOff(context, self.backlog)
         self._tests = DeliveryTests(context.node_id)
         self._log = NotificationLog(key, rule.created, context.admission, self._apply)
         self._context = context
@@ -163,6 +165,10 @@ class RuleSender:
         # What?
         if self._drop_untrue(now):
             return self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
+        if not self.rule.is_webhook and self._cut_off.gathers(due, now):
+            due = [item for item in due if not says_down(item)]
+            if not due:
+                return Reason.GATHERING
         return self._job_for(due, cluster, now)
 
     def _why_nothing_is_due(
@@ -214,6 +220,9 @@ class RuleSender:
         message_of = self._open_alerts.message_of
         if self.rule.is_webhook:
             return jobs.for_webhook(self.backlog, due, message_of, connect_s, now)
+        folded = self._cut_off.items(now) if says_down(due[0]) else []
+        if len({item.name for item in folded}) > 1:
+            return Job(self._cut_off.message(folded), connect_s, folded, due[0].category)
         allowed = self._allowed(due[0].category, now)
         return jobs.for_person(
             self.backlog, due[0], message_of, allowed, connect_s, now, is_away=cluster.is_away

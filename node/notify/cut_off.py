@@ -1,0 +1,92 @@
+"""Fold the notices of a group that newly misses most of the watched machines into one message.
+
+Such a group cannot tell whether the others have died or it is cut off itself. Each machine keeps its own
+notice and state, and the message stands for them all, like any summary. Webhooks get each notice.
+"""
+
+from typing import Final
+
+from cluster.protocol.engine_io import Now
+from cluster.registry.machines import Machine
+from node.members import notices
+from node.notify.backlog import Backlog, Item
+from node.notify.context import NodeContext
+from node.notify.message import Message
+from node.notify.rate_limit import MACHINES, REPEATS
+
+# The longest wait for the other notices. Links that fell silent together end up to 5 s apart.
+GATHER_S: Final = 8.0
+
+_NAMES_MAX: Final = 40
+
+
+def says_down(item: Item) -> bool:
+    return item.news is not None and item.news.state == "down"
+
+
+class CutOff:
+    """The sender's view of the notices that wait for one rule."""
+
+    def __init__(self, context: NodeContext, backlog: Backlog) -> None:
+        self._context = context
+        self._backlog = backlog
+
+    def gathers(self, due: list[Item], now: Now) -> bool:
+        """Return whether to hold back the notices that machines are down, because more are about to come."""
+        items = self.items(now) if any(map(says_down, due)) else []
+        if not items or not self._awaited(items, now):
+            return False
+        return 0 <= now.wall_ms - min(item.time_stamp for item in items) < GATHER_S * 1000
+
+    def items(self, now: Now) -> list[Item]:
+        """Return the notices to fold, or none if this group does not newly miss most machines."""
+        missing = {name for m in self._missing() for name in notices.series_names(m.id, m.value.name)}
+        backlog = self._backlog
+        items = [
+            item
+            for category in (MACHINES, REPEATS)
+            for item in backlog.all_of(category, now, is_away=False)
+            if says_down(item) and item.name in missing and not backlog.is_deprioritized(item)
+        ]
+        newly_missing = len({item.name for item in items}) + self._awaited(items, now)
+        return items if newly_missing > len(self._group()) else []
+
+    def message(self, items: list[Item]) -> Message:
+        """Return the message that stands for these notices."""
+        down = sorted({item.name.removeprefix(notices.PREFIX) for item in items})
+        text = f"{_listed(down)} are down, or {_listed(self._group())} may be cut off"
+        id = f"summary-{min(item.key for item in items).hex()}"
+        priority = max(item.priority for item in items)
+        return Message(id, f"{len(down)} machines are out of reach", text, priority, sequence=id)
+
+    def _missing(self) -> list[Machine]:
+        return [m for m in self._context.machines.others() if m.value.down_after_ms and not m.is_present]
+
+    def _awaited(self, items: list[Item], now: Now) -> int:
+        """Count the machines that were seen to go in silence, and whose notices are not yet among `items`."""
+        names = {item.name for item in items}
+        count = 0
+        for machine in self._missing():
+            known = machine.known
+            if known is None or known.stopped:
+                continue
+            # A notice's entry overtakes its record, so the entry does not show that the record is here.
+            is_recent = now.s < known.left_s + machine.value.down_after_ms / 1000 + GATHER_S
+            if is_recent and names.isdisjoint(notices.series_names(machine.id, machine.value.name)):
+                count += 1
+        return count
+
+    def _group(self) -> list[str]:
+        """Return the names of this machine and of the watched ones that it reaches."""
+        others = self._context.machines.others()
+        return sorted(
+            [self._context.name, *(m.value.name for m in others if m.value.down_after_ms and m.is_present)]
+        )
+
+
+def _listed(names: list[str]) -> str:
+    if len(names) > _NAMES_MAX:
+        return f"{', '.join(names[:_NAMES_MAX])} and {len(names) - _NAMES_MAX} more"
+    if len(names) == 1:
+        return names[0]
+    return f"{', '.join(names[:-1])} and {names[-1]}"
