@@ -42,7 +42,7 @@ class NotifyHost(CheckHost):
 
     def _new_engine(self, config):
         down_after_ms = 0 if self.machine in self._laptops else 10_000
-        enrolment = Enrolment(self.address.encode().hex()[:16], self.address, down_after_ms)
+        enrolment = Enrolment(self.address.encode().hex()[:18], self.address, down_after_ms)
         return super()._new_engine(replace(config, enrolment=enrolment))
 
     def _changed(self, entries):
