@@ -1,4 +1,4 @@
-"""Make a destination's last message about each check and machine agree with its state (docs/decisions/0025).
+"""Make a destination's last message about each check and machine agree with its state (docs/decisions/0026).
 
 Notices are records, and go out as they come. But a record can expire unsent, be withdrawn after it was sent,
 cross another in a split, or never be posted. So every node compares the truth (`troubles`) with what the
@@ -180,20 +180,20 @@ class OpenAlerts:
         return note
 
     def _delay_note(self, item: Item, now: Now) -> str:
-        due_ms = item.time_stamp
-        truth = None
-        if item.news is not None and item.news.state != "up":
-            truth = self._troubles.truth_of(item.news.name, now.wall_ms)
-        is_reminder = REMINDER_TAG in tags_in(item.record.attributes)
-        is_current = truth is not None and item.news is not None and truth.state == item.news.state
-        if truth is not None and is_current and is_planned(item.record) and not is_reminder:
-            due_ms = min(due_ms, truth.since_ms)  # The time stamp of an old alarm was moved forward.
-        if now.wall_ms - due_ms <= DELAYED_MS:
-            return ""
-        note = f"delayed by {rough_duration_text(now.wall_ms - due_ms)}"
-        if truth is None or truth.is_gone or is_reminder:
+        delay_ms = now.wall_ms - item.time_stamp
+        note = f"delayed by {rough_duration_text(delay_ms)}" if delay_ms > DELAYED_MS else ""
+        news = item.news
+        if news is None or news.state == "up" or REMINDER_TAG in tags_in(item.record.attributes):
             return note
-        return f"{note}; {'now over' if truth.state == 'up' else _lasted(truth, now)}"
+        truth = self._troubles.truth_of(news.name, now.wall_ms)
+        if truth.state == "up":
+            return f"{note}; now over" if note and not truth.is_gone else note
+        lasted_ms = now.wall_ms - truth.since_ms
+        # An alarm that is due for longer than a record lives has a later time stamp.
+        is_moved = truth.state == news.state and is_planned(item.record) and lasted_ms > DELAYED_MS
+        if is_moved or (note and abs(lasted_ms - delay_ms) <= DELAYED_MS):
+            return f"delayed; {_lasted(truth, now)}"
+        return f"{note}; {_lasted(truth, now)}" if note else ""
 
     def begin(self, items: Iterable[Item], now: Now) -> None:
         """Note that a request for these items is about to be made."""

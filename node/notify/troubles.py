@@ -215,10 +215,8 @@ def _of_check(status: Status) -> Truth:
     if status.trouble == "failed":
         attributes = tagged(status.check.attributes, FAILED_TAG)
         is_pending = status.held is not None
-        since_ms = report.planned
-        for time_ms, outcome in reversed(report.results):
-            if outcome != "failed":
-                break
-            since_ms = time_ms
-        return Truth("failed", f"{name} failed", attributes, since_ms, report.planned, is_paused, is_pending)
+        since_ms = status.streak.since or report.planned
+        # With a number of failures, only the one that makes the check failed is posted.
+        posted_ms = since_ms if status.check.failures else report.planned
+        return Truth("failed", f"{name} failed", attributes, since_ms, posted_ms, is_paused, is_pending)
     return Truth("up", back_text(name), {"tags": RECOVERED_TAG})

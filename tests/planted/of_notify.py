@@ -6,6 +6,7 @@ from node.notify import backlog, settling
 from node.notify.notification_log import NotificationLog, Ticket
 from tests.planted.bug import Bug
 from tests.planted.of_plans import story
+from tests.sim.notify import test_last_word as last_word
 from tests.sim.notify import test_stories as stories
 
 
@@ -38,7 +39,18 @@ class StampedByOwnClock(NotificationLog):
         super().append(entry, now)
 
 
+def no_crossings(patch):
+    patch.setattr("node.notify.crossings.Crossings.has_crossed", lambda self, name: False)
+
+
 BUGS = (
+    Bug(
+        "clocks order crossed messages",
+        "after a split, the phone ends on a failure although the check is up",
+        no_crossings,
+        story(last_word.test_messages_that_cross_are_followed_by_the_state_whatever_the_clocks_say),
+        "wrong last word",
+    ),
     Bug(
         "no settling",
         "a sender that returns from a split sends records whose receipts are behind them",

@@ -5,7 +5,7 @@ from functools import partial
 from math import inf
 
 from cluster.protocol import engine_io as io
-from node.admission import PostedRecord
+from node.checks.entries import Check
 from node.checks.messages import alarm_text, back_text
 from node.members.monitor import Monitor
 from node.notify.reasons import Reason
@@ -65,11 +65,11 @@ class House(NotifyCluster):
     promises_type = NoPromises
     names = ("nas", "pi", "vps", "shed")
 
-    def watch(self, host, name, schedule):
+    def watch(self, host, name, schedule, failures=0):
         """Define a check with the texts that `dayfly expect` gives it."""
-        alarm = PostedRecord(alarm_text(name, schedule.within_ms))
-        due_ms = schedule.due_ms(host.wall_ms())
-        host.plans.schedule(name, alarm, due_ms, back_text(name), check_schedule=schedule)
+        host.plans.report(
+            name, Check(schedule, alarm_text(name, schedule.within_ms), back_text(name), {}, failures)
+        )
         host.save()
 
     def report(self, host, name, failure=""):

@@ -48,13 +48,14 @@ class LastWordRun:
         offsets_ms = [rng.randint(-skew_ms, skew_ms) for _ in range(rng.choice((1, 2, 3, 3)))]
         self.house = House(offsets_ms, rng.choice((NTFY, WEBHOOK)), seed=seed, ttl_s=TTL_S, watch=watch)
         self.world, self.receiver = self.house.world, self.house.receiver
+        self._failures = (0, 0, 1, 2)[seed % 4]
         self._is_polling = True
         self._ends = []  # of the faults that last
         self._backups = {host.machine: [(self.house.backup(host), 0)] for host in self.house.first}
         self._knowers = []  # for each message, the machines that can know of it
         self.receiver.on_accept = self._note_message
         for name, schedule in SCHEDULES.items():
-            self.house.watch(self.house.first[0], name, schedule)
+            self.house.watch(self.house.first[0], name, schedule, self._failures)
 
     def run(self):
         """Raises `Violation`. Returns the totals."""
@@ -97,7 +98,7 @@ class LastWordRun:
         elif action == "retract":
             house.retract_check(host, name)
         elif action == "define":
-            house.watch(host, name, SCHEDULES[name])
+            house.watch(host, name, SCHEDULES[name], self._failures)
 
     # --- faults -------------------------------------------------------------------------------------------
 

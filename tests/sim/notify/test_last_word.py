@@ -1,9 +1,12 @@
 """The phone's last word is the truth. `LAST_WORD_SEEDS=500` runs more; `LastWordRun(seed, print)` traces."""
 
+import json
 import os
+from base64 import b64encode
 
 import pytest
 
+from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.shares import SHARES
 from node.delivery.failure import Failure
 from node.notify.rule import RULE
@@ -11,6 +14,7 @@ from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.cluster import WEBHOOK
 from tests.sim.notify.house import House
 from tests.sim.notify.last_word import CalmLastWordRun, LastWordRun
+from validator.series import NOTIFY_PREFIX
 
 COUNT = int(os.environ.get("LAST_WORD_SEEDS", "12"))
 SEEDS = [0, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(1, COUNT))]
@@ -92,7 +96,7 @@ def test_messages_that_cross_are_followed_by_the_state_whatever_the_clocks_say()
     house.blackout(0, "leave")
     house.run(60)
     assert house.world.living()[0].state("weekly") == "up"
-    assert house.phone()[-2:] == ["weekly failed\nsecond", "weekly reports again"]
+    assert house.phone()[-2:] == ["weekly failed\nsecond", "weekly reports again"], "wrong last word"
 
 
 def test_the_end_of_a_retracted_check_and_a_forgotten_machine_is_sent_during_a_pause():
@@ -160,6 +164,53 @@ def test_an_upgrade_sends_nothing_old_but_its_end():
     assert house.phone() == ["weekly failed\nexit 1", "weekly is no longer watched"]
 
 
+def test_what_an_earlier_release_has_sent_is_not_repeated_but_ended():
+    house, old, new = house_with("weekly")
+    if house.in_line()[0] is not old:
+        old, new = new, old
+    house.receiver.unreachable = set(house.machines)
+    house.report(new, "weekly", "exit 1")
+    house.run(0.5)
+    house.stop(old)
+    (item,) = new.sender().backlog
+    receipt = {"type": "receipt", "node": "0" * 32, "at": new.wall_ms(), "keys": b64encode(item.key).decode()}
+    new.admission.store_own(
+        f"{NOTIFY_PREFIX}phone/old", json.dumps(receipt), "", new.wall_ms(), new.wall_ms()
+    )
+    house.hold(new, "nodes/", 600)
+    house.receiver.unreachable.clear()
+    house.run(30)
+    house.retract_check(new, "weekly")
+    house.run(30)
+    assert house.phone() == ["weekly is no longer watched"]
+
+
+def test_the_first_format_of_the_entries_is_read():
+    house, nas = house_with("weekly", offsets_ms=(0,))
+    house.hold(nas, "weekly", 5)
+    house.report(nas, "weekly", "exit 1")
+    planned = nas.status("weekly").report.planned
+    held = b'{"planned":%d,"follows_alert":true}' % planned
+    nas.write([RegistryEntry("held/weekly", planned + 1, held)])
+    nas.write([RegistryEntry("told/phone/gone", 1, b'{"state":"late"}')])
+    assert nas.status("weekly").held.follows_alert
+    house.run(30)
+    assert house.phone() == ["weekly failed\nexit 1", "gone is no longer watched"]
+
+
+def test_records_that_expired_while_the_node_was_off_are_counted():
+    house, nas = house_with("weekly", offsets_ms=(0,))
+    house.wait_for(house.post(nas), 1)
+    house.receiver.is_away = True
+    house.post(nas)
+    house.run(1)
+    journal = nas.journal()
+    (nas,) = house.blackout(DAY_S)
+    nas.sender().read_expired(journal, nas.now())
+    house.run(10)
+    assert nas.view().expired == 1
+
+
 def test_beyond_its_share_of_the_registry_nothing_is_repeated(monkeypatch):
     monkeypatch.setitem(SHARES, "told", SHARES["told"]._replace(entries=3))
     house = House((0,))
@@ -193,7 +244,7 @@ def test_a_late_message_says_so_but_a_webhook_gets_the_record():
     house.blackout(3 * 3_600 + 60)
     house.run(20)
     assert house.phone() == [
-        "weekly failed (delayed by 3 h; failing for 3 h)\nexit 1",
+        "weekly failed (delayed; failing for 3 h)\nexit 1",
         "UPS on battery (delayed by 3 h)",
     ]
     assert house.phone("hook") == ["weekly failed\nexit 1", "UPS on battery"]
