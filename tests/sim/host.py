@@ -11,6 +11,7 @@ from random import Random
 
 from cluster.broadcast.dissemination import PUSHED_RECORD_BYTES_MAX
 from cluster.engine.engine import Engine, EngineConfig
+from cluster.membership.clock_disputes import ClockRefusal
 from cluster.membership.member_list import MemberOverlay
 from cluster.protocol import engine_io as io
 from cluster.protocol.codec import batches, encode_push
@@ -235,6 +236,9 @@ class Host(StoreReplica):
             f"ttl={self.ttl_ms}", len(self), self.now().wall_ms,
             seen, self.engine.hyparview.size_hint, len(self.links),
         )  # fmt: skip
+
+    def clock_refused(self, address: str, refusal: ClockRefusal) -> None:
+        """Only the hosts of tests/sim/clocks ask whose clock is wrong."""
 
     def link_up(self, endpoint: Endpoint) -> None:
         """A new link replaces an older one with the same peer."""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from cluster.links.frames import READ_BYTES
 from cluster.links.handshake import HANDSHAKE_TIMEOUT_S, goodbye
 from cluster.links.outbox import Outbox
+from cluster.membership.clock_disputes import ClockRefusal
 from cluster.protocol import engine_io as io
 from cluster.protocol.codec import FrameError, FrameReader, encode
 from cluster.protocol.compatibility import incompatible
@@ -209,6 +210,10 @@ class Endpoint:
             else:
                 self.close(*refusal)
         elif isinstance(message, Bye):
+            if message.code == "clock":
+                self.host.clock_refused(
+                    self.address, ClockRefusal(message.reason, None, message.wall_ms, message.clock)
+                )
             self._fail(message.code, message.reason, message.node_id)
         else:
             raise Violation(f"{self.host} got {type(message).__name__} in state {self.state}")
@@ -228,6 +233,10 @@ class Endpoint:
         refusal = self._judge(theirs)
         if refusal is not None:
             self._send(encode(goodbye(refusal, self.ours)))
+            if refusal[0] == "clock":
+                self.host.clock_refused(
+                    self.address, ClockRefusal(refusal[1], theirs, theirs.wall_ms, theirs.clock)
+                )
             self._fail(*refusal)
         elif self.dialled:
             self._send(encode(Ready()))

@@ -181,3 +181,46 @@ def test_a_check_that_was_retracted_in_the_future_can_be_defined_again():
     assert cluster.heard(corrected_s) == []
     cluster.run(70)
     assert cluster.heard(corrected_s) == ["missing"]
+
+
+@pytest.mark.parametrize(
+    ("nas_s", "pi_s", "winner"), [(0, -2 * DAY_S, 0), (-MONTH_S, 0, 1), (3 * YEAR_S, 0, 1)]
+)
+def test_after_a_power_cut_one_node_goes_on_and_the_other_recovers(nas_s, pi_s, winner):
+    cluster = ClockCluster()
+    cluster.run(10)
+    cluster.set_clocks(nas_s, cluster.machines[:1])
+    cluster.set_clocks(pi_s, cluster.machines[1:])
+    hosts = cluster.restart()
+    cluster.run(10)
+    assert [host for host in hosts if not host.watch.error()] == [hosts[winner]]
+    assert all(host.watch.is_in_doubt() for host in hosts)
+    cluster.wait_for(cluster.post(hosts[winner]), 70)
+    correct(cluster)
+    cluster.run(10)
+    assert not any(host.watch.is_in_doubt() for host in hosts)
+
+
+def test_a_node_that_jumps_ahead_beside_a_running_one_loses():
+    cluster = ClockCluster()
+    cluster.run(10)
+    cluster.set_clocks(HOUR_S, cluster.machines[:1])
+    cluster.run(40)
+    assert [host for host in cluster.first if not host.watch.error()] == cluster.first[1:]
+
+
+@pytest.mark.parametrize("ahead_s", [HOUR_S, YEAR_S])
+def test_a_machine_that_was_reported_in_the_future_comes_back_and_is_reported_again(ahead_s):
+    cluster = ClockCluster()
+    started_s = cluster.world.now_s
+    cluster.set_clocks(ahead_s)
+    cluster.run(20)
+    cluster.stop(cluster.first[1])
+    cluster.run(20)
+    correct(cluster)
+    pi = cluster.start(cluster.machines[1])
+    cluster.run(60)
+    cluster.stop(pi)
+    cluster.run(20)
+    said = [" ".join(cluster.shown(text).split()[:3]) for text in cluster.heard(started_s)]
+    assert said == ["pi is down,", "pi is back", "pi is down,"]
