@@ -27,6 +27,7 @@ from node.status.links import link_warnings
 from node.status.registry import DAMAGE, room_warnings
 from node.status.rows import bad_first, check_row, machine_row
 from node.status.summary import Condition, summarize
+from validator.stored_time import is_from_the_future
 
 # A report from a fast clock stops being a fault at no due time.
 _KEEP_MS: Final = 60_000
@@ -166,11 +167,18 @@ class Board:
         The registry comes first, because it is the same on all nodes and outlasts their restarts.
         """
         table = self._node.cluster.registry.table
+        wall_ms = self._node.wall_ms()
         if peer.is_running:
+            if started is None or is_from_the_future(started, wall_ms):
+                return None
             back = table.get(f"{NOTICE}/{peer.member}")
-            return max(started, back.version) if started and back and not back.value else started
+            if back is None or back.value or is_from_the_future(back.version, wall_ms):
+                return started
+            return max(started, back.version)
         absence = read_value(table.of_kind(ABSENCE).get(peer.member), Absence)
-        return absence.since if absence else self._left_ms.get(peer.id)
+        if absence is None or is_from_the_future(absence.since, wall_ms):
+            return self._left_ms.get(peer.id)
+        return absence.since
 
 
 def _destination(rule: RuleView, grant: Grant) -> DestinationStatus:

@@ -37,10 +37,10 @@ from cluster.registry.machines import ABSENCE, MEMBER, NOTICE, Machine, Machines
 from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
 from node.checks.pauses import Pauses
-from node.members.notices import Absence, back_notice, down_notice, new_disk_notice, series_name
+from node.members.notices import Absence, back_notice, down_notice, new_disk_notice, series_name, stamp_after
 from node.plans import firing
 from node.plans.plan import Draft
-from validator import FUTURE_MS_MAX
+from validator.stored_time import is_from_the_future
 
 # An absence is written this long before it is due, so that concurrent ones have merged by then.
 AHEAD_S = 2.0
@@ -240,10 +240,12 @@ class Monitor:
         """Return a new absence of member `id`, which began when this node first missed `cause`."""
         missed = self._missed[cause.id]
         last = self._table.get(f"{NOTICE}/{id}")
-        # The notice must rank after the last "back", which a faster clock may have stamped.
-        after_ms = 0 if last is None else min(last.version + 1, now.wall_ms + FUTURE_MS_MAX)
+        after_ms = 0 if last is None else stamp_after(last.version, now.wall_ms)
         due_at = max(now.wall_ms + int(AHEAD_S * 1000), after_ms)
-        return Absence(name, missed.since.wall_ms, missed.unseen, due_at, text)
+        since_ms = missed.since.wall_ms
+        if is_from_the_future(since_ms, now.wall_ms):
+            since_ms = now.wall_ms - round((now.s - missed.since.s) * 1000)
+        return Absence(name, since_ms, missed.unseen, due_at, text)
 
     # --- down -------------------------------------------------------------------------------------------
 
@@ -258,7 +260,7 @@ class Monitor:
                 self._store(down_notice(id, reported), now, is_repeat=True)
             return [], None
         absence = self._read(ABSENCE, id)
-        if absence is None or not -self._stale_ms < absence.due_at - now.wall_ms <= 2 * FUTURE_MS_MAX:
+        if absence is None or self._is_stale(absence, now):
             self._wake_in(AHEAD_S)
             return [self._table.edit(f"{ABSENCE}/{id}", proposed, now.wall_ms)], None
         if self._is_early(absence, now):
@@ -270,6 +272,10 @@ class Monitor:
         if not self._store(down_notice(id, absence), now):
             return [], None
         return [self._table.edit(f"{NOTICE}/{id}", absence, absence.due_at)], None
+
+    def _is_stale(self, absence: Absence, now: Now) -> bool:
+        is_old = absence.due_at <= now.wall_ms - self._stale_ms
+        return is_old or is_from_the_future(absence.due_at, now.wall_ms)
 
     def _is_early(self, absence: Absence, now: Now) -> bool:
         """Return whether this node's turn to store the notice is yet to come. If so, ask for a tick then."""
@@ -325,9 +331,9 @@ class Monitor:
         if reported is None and self._table.holds(KeyVersion(key, replacement.at)):
             return None
         last = self._table.get(key)
-        after_ms = replacement.at if last is None else max(replacement.at, last.version + 1)
+        last_ms = replacement.at - 1 if last is None else max(replacement.at - 1, last.version)
         name = reported.name if reported else replacement.name
-        draft = new_disk_notice(old, name, replacement.at, max(now.wall_ms, after_ms))
+        draft = new_disk_notice(old, name, replacement.at, stamp_after(last_ms, now.wall_ms))
         if reported is not None and self._admission.holds(draft.id, now.wall_ms):
             return None  # An observer has rung since then, which needs an answer of its own.
         if any(peer.comparing for peer in contacts.peers):

@@ -9,8 +9,9 @@ from cluster.registry.machines import Name, TimeMs
 from node.inputs.duration import rough_duration_text
 from node.new_id import make_id
 from node.plans.plan import Draft
-from validator import write_label
+from validator import FUTURE_MS_MAX, write_label
 from validator.series import DOWN_TAG, RECOVERED_TAG, member
+from validator.stored_time import is_from_the_future
 
 PREFIX: Final = "nodes/"
 DOWN_ATTRIBUTES: Final = {"priority": "high", "tags": DOWN_TAG}
@@ -47,13 +48,22 @@ def down_notice(member_id: str, absence: Absence) -> Draft:
     return _draft(member_id, absence.name, absence.due_at, absence.text, DOWN_ATTRIBUTES, absence.due_at)
 
 
+def stamp_after(last_ms: int, wall_ms: int) -> int:
+    """Return the time stamp for the notice after the last one, which a faster clock may have stamped."""
+    if is_from_the_future(last_ms, wall_ms):
+        return wall_ms
+    return max(wall_ms, min(last_ms + 1, wall_ms + FUTURE_MS_MAX))
+
+
 def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:
     """Return the notice that a member is back. Its id does not depend on `wall_ms`, so it comes once."""
-    time_stamp = max(wall_ms, absence.due_at + 1)
+    time_stamp = stamp_after(absence.due_at, wall_ms)
     span = rough_duration_text(time_stamp - absence.since)
     if absence.unseen:
         span = f"more than {span}"
     text = f"{absence.name} is back after {span}"
+    if absence.since > time_stamp:  # It was noted by a clock that was ahead.
+        text = f"{absence.name} is back"
     return _draft(member_id, absence.name, absence.due_at + 1, text, {"tags": RECOVERED_TAG}, time_stamp)
 
 

@@ -15,7 +15,9 @@ def correct(cluster, restarts=False):
     cluster.set_clocks(0)
     if restarts:
         cluster.restart()
-    return cluster.world.living()[0], cluster.world.now_s
+    corrected_s = cluster.world.now_s
+    cluster.run(8)  # After a jump, a node refuses posts until a ping has shown that its peer agrees.
+    return cluster.world.living()[0], corrected_s
 
 
 @AHEAD
@@ -59,7 +61,7 @@ def test_a_silent_check_rings_once_a_period_after_the_correction(ahead_s, restar
     cluster.define(cluster.first[0], NAME, every(60))
     cluster.run(10)
     host, corrected_s = correct(cluster, restarts)
-    cluster.run(59)
+    cluster.run(51)
     assert host.state(NAME) == "up"
     cluster.run(20)
     assert cluster.heard(corrected_s) == ["missing"]
@@ -109,6 +111,7 @@ def test_a_destination_that_was_added_in_the_future_gets_what_is_new(ahead_s, re
 def test_neither_a_rate_limit_nor_a_retry_after_outlasts_the_correction():
     cluster = ClockCluster()
     cluster.set_clocks(DAY_S)
+    cluster.run(10)
     for _ in range(14):
         cluster.run(3)
         cluster.post(cluster.first[0])
