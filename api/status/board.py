@@ -152,7 +152,8 @@ class Board:
         is_cut_off = has_lost_all or (node.cluster.isolated and not peers)
         watched = bool(members.own and members.own.down_after_ms)
         until = pauses.until(series_name(node.name), wall_ms)
-        own = machine_row(node.name, node.started.wall_ms, until, reached=True, watched=watched, own=True)
+        since = None if is_from_the_future(node.started.wall_ms, wall_ms) else node.started.wall_ms
+        own = machine_row(node.name, since, until, reached=True, watched=watched, own=True)
         return bad_first([own, *rows]), is_cut_off
 
     def _note_departures(self, peers: list[PeerView], wall_ms: int) -> None:

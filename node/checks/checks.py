@@ -389,9 +389,12 @@ class Checks:
 
     def _report_entry(self, plan: Plan, wall_ms: int) -> RegistryEntry | None:
         """Return the entry for the report in this plan, or None if that changes nothing."""
+        held = self._table.get(f"{REPORT}/{plan.name}")
+        previous = read_value(held, Report)
         if is_from_the_future(plan.planned, wall_ms):
-            return None
-        previous = read_value(self._table.of_kind(REPORT).get(plan.name), Report)
+            # After a crash, only the journal may have it. A higher version shows that it has been counted.
+            is_counted = held is not None and held.version >= plan.planned
+            return None if is_counted else self.reports.with_newest(plan, previous)
         if previous is None or self.future_reports.is_newer(plan.name, plan.planned, previous, wall_ms):
             return self.reports.with_newest(plan, previous)
         return self.reports.with_earlier(plan, previous)

@@ -7,7 +7,7 @@ the nodes come to rest with one history.
 Invariants:
 
 1. No two runs have the same time, and no two with the same outcome have the same id.
-2. No run is from before the check was last retracted, or later than the newest report.
+2. No run is from before the check was last retracted. Only `later` has those after the newest report.
 3. `failed_since` is 0, or the earliest failure since the last success that was not tolerated.
 """
 
@@ -48,14 +48,18 @@ class Streak(NamedTuple):
     exit: int | str = ""
 
 
-class History(Struct, frozen=True):
-    """`runs` has the newest last. `after` is when an earlier check of this name was retracted, or 0."""
+class History(Struct, frozen=True, omit_defaults=True):
+    """`runs` has the newest last. `after` is when an earlier check of this name was retracted, or 0.
+
+    `later` has the runs that do not count yet, because they are later than the newest report.
+    """
 
     runs: list[Run] = []
     success: Run | None = None
     failure: Run | None = None
     failed_since: TimeMs = 0
     after: TimeMs = 0
+    later: list[Run] = []
 
     @property
     def streak(self) -> Streak:
@@ -82,15 +86,17 @@ def short_id(run_id: str) -> str:
 def joined(first: History, second: History, newest_ms: int, runs_max: int = RUNS_MAX) -> History:
     """Return the union of two histories, for a check whose newest report is from `newest_ms`.
 
-    A run that is later than that report was stamped by a clock that has since been set back. It is left out,
-    or it would pass for the last success until its time comes.
+    A run that is later than that report is set aside, or it would pass for the last success until its time
+    comes. It is not dropped, because the report may be from a clock that was behind.
     """
     after = min(max(first.after, second.after), newest_ms)
     valid_ms = range(after, newest_ms + _SLACK_MS)
     given = (*first.runs, first.success, first.failure, *second.runs, second.success, second.failure)
-    runs = _distinct(run for run in given if run is not None and run.at in valid_ms)
-    success = next((run for run in reversed(runs) if not run.has_failed), None)
-    failure = next((run for run in reversed(runs) if run.has_failed), None)
+    known = [run for run in (*given, *first.later, *second.later) if run is not None]
+    runs = _distinct(run for run in known if run.at in valid_ms)
+    success, failure = _last_of_each(runs)
+    later = _distinct(run for run in known if run.at >= valid_ms.stop)
+    later = _distinct(filter(None, (*later[-runs_max:], *_last_of_each(later))))
 
     success_ms = 0 if success is None else success.at
     counted_ms = {run.at for run in runs if run.has_failed and not run.is_tolerated}
@@ -98,7 +104,14 @@ def joined(first: History, second: History, newest_ms: int, runs_max: int = RUNS
     tolerated_ms = {run.at for run in runs if run.is_tolerated}
     starts_ms = (counted_ms | {first.failed_since, second.failed_since}) - tolerated_ms
     failed_since = min((at for at in starts_ms if at > success_ms and at in valid_ms), default=0)
-    return History(runs[-runs_max:], success, failure, failed_since, after)
+    return History(runs[-runs_max:], success, failure, failed_since, after, later)
+
+
+def _last_of_each(runs: list[Run]) -> tuple[Run | None, Run | None]:
+    """Return the last success and the last failure."""
+    success = next((run for run in reversed(runs) if not run.has_failed), None)
+    failure = next((run for run in reversed(runs) if run.has_failed), None)
+    return success, failure
 
 
 def _distinct(runs: Iterable[Run]) -> list[Run]:

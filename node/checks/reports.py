@@ -92,7 +92,7 @@ class Reports:
         entry = self._edit(name, report, history)
         if self._table.fits(entry.key, len(entry.value)):
             return entry
-        return self._edit(name, report, replace(history, runs=history.runs[-RESULTS_MAX:]))
+        return self._edit(name, report, replace(history, runs=history.runs[-RESULTS_MAX:], later=[]))
 
     def _edit(self, name: str, report: Report, history: History) -> RegistryEntry:
         results = report.results

@@ -55,8 +55,8 @@ class Forwarder:
         self._expired = expired
         self._url_error = url_error
         self._prefixes: tuple[str, ...] = ()
-        self._last_ms = 0  # the wall time of the last tick
-        self._outdated: set[str] = set()  # the keys of the senders from before the clock was set back
+        self._last: Now | None = None  # the time of the last tick
+        self._outdated: set[str] = set()  # the keys of the senders from before a jump of the clock
 
     @property
     def is_busy(self) -> bool:
@@ -120,10 +120,14 @@ class Forwarder:
         return min(waits, default=inf)
 
     def _follow_clock(self, now: Now) -> None:
-        """Replace the senders after the clock was set back, so that they judge all stored times anew."""
-        if self._last_ms > now.wall_ms + FUTURE_MS_MAX:
+        """Replace the senders after a jump of the clock, so that they judge all stored times anew."""
+        last = self._last or now
+        self._last = now
+        jump_ms = now.wall_ms - last.wall_ms - (now.s - last.s) * 1000
+        if jump_ms < -FUTURE_MS_MAX:
             self._outdated = set(self.senders)
-        self._last_ms = now.wall_ms
+        elif jump_ms > FUTURE_MS_MAX:
+            self._outdated |= {key for key, sender in self.senders.items() if sender.has_skipped}
         for key in sorted(self._outdated):
             sender = self.senders.get(key)
             if sender is not None and sender.is_busy:

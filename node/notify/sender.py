@@ -67,6 +67,7 @@ class RuleSender:
         reason: why this node starts no request, as of the last `tick`.
         is_busy: a job has been handed out, and is not `done`.
         is_behind: `read` has not reached the end of the store.
+        has_skipped: it has left out an entry of the log that is from the future.
         daily_limit: that of all rules at ntfy.sh together. The forwarder sets it from each `daily_count`.
     """
 
@@ -78,6 +79,7 @@ class RuleSender:
         self.reason = Reason.CATCHING_UP
         self.is_busy = False
         self.is_behind = True
+        self.has_skipped = False
         self.backlog = Backlog(rule, context.store, context.checks, context.ttl_ms)
         self._open_alerts = OpenAlerts(key, rule, context, troubles, self.backlog)
         self.daily_count = DailyCount(rule)
@@ -357,8 +359,9 @@ class RuleSender:
         """
         match entry:
             case Ticket() if is_from_the_future(max(entry.issued, entry.failed_at), now.wall_ms):
-                pass
+                self.has_skipped = True
             case Delivered() if is_from_the_future(entry.at, now.wall_ms):
+                self.has_skipped = True
                 self._open_alerts.apply_receipt(entry, time_stamp)
                 self.backlog.apply_receipt(entry, time_stamp, now)
             case TestRequest() if is_from_the_future(time_stamp, now.wall_ms):

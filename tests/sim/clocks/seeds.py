@@ -26,6 +26,7 @@ class Run:
         self.cluster = ClockCluster(rng.choice((1, 2, 2, 3)), url=url, seed=seed, watch=watch)
         self.world = self.cluster.world
         self.posts = []
+        self.ahead_s_max = 0
         self.reporting = [HEALTHY, SILENT]
 
     def run(self):
@@ -50,7 +51,9 @@ class Run:
     def _go_wrong(self):
         cluster, rng = self.cluster, self.rng
         wrong = rng.choice((cluster.machines, [rng.choice(cluster.machines)]))
-        cluster.set_clocks(rng.choice(WRONG_BY_S) * rng.choice((-1, 1)), wrong)
+        wrong_by_s = rng.choice(WRONG_BY_S) * rng.choice((-1, 1))
+        self.ahead_s_max = max(self.ahead_s_max, wrong_by_s)
+        cluster.set_clocks(wrong_by_s, wrong)
         restarted = rng.choice(([], wrong, cluster.machines))
         cluster.restart(restarted)
         if rng.random() < 0.3:
@@ -117,7 +120,10 @@ class Run:
         hosts = self.world.living()
         for record, wrong_by_s in self.posts:
             holders = [host for host in hosts if host.store.has(record.digest)]
-            if wrong_by_s > -DAY_S:  # An earlier stamp has expired by the right time.
+            has_expired = wrong_by_s <= -DAY_S
+            # If a clock that was further ahead has ended a record from the future, only the disk has it.
+            needs_restart = 0 < wrong_by_s <= self.ahead_s_max - DAY_S
+            if not has_expired and not needs_restart:
                 assert holders, f"lost: {record}"
             if wrong_by_s == 0:
                 assert holders == hosts, f"not everywhere: {record}"

@@ -227,3 +227,29 @@ def test_a_machine_that_was_reported_in_the_future_comes_back_and_is_reported_ag
     cluster.run(20)
     said = [" ".join(cluster.shown(text).split()[:3]) for text in cluster.heard(started_s)]
     assert said == ["pi is down,", "pi is back", "pi is down,"]
+
+
+def test_a_report_by_a_clock_that_is_behind_costs_no_run_and_stays_the_newest():
+    cluster = ClockCluster(1)
+    (host,) = cluster.first
+    cluster.define(host, NAME, every(DAY_S))
+    cluster.run(5)
+    cluster.ping(host, NAME)  # Only the journal has this one when the node is killed.
+    cluster.set_clocks(-HOUR_S)
+    (host,) = cluster.restart()
+    cluster.run(5)
+    cluster.ping(host, NAME, "broken")
+    correct(cluster)
+    assert host.state(NAME) == "failed"
+    cluster.ping(host, NAME)
+    assert len(host.checks.reports.history(NAME).runs) == 4
+
+
+def test_a_node_that_was_behind_knows_the_sender_again():
+    cluster = ClockCluster()
+    cluster.run(20)
+    cluster.set_clocks(-HOUR_S, [cluster.in_line("beat")[1].machine])
+    cluster.run(10)
+    _, corrected_s = correct(cluster)
+    cluster.run(4 * BEAT_S)
+    assert len(cluster.heard(corrected_s, "beat")) in (4, 5)
