@@ -118,13 +118,21 @@ class Forked:
 
 
 def run_forked(
-    arguments: list[str], *, input: bytes, cwd: Path, env: dict[str, str], timeout: float
+    arguments: list[str],
+    *,
+    input: bytes,
+    cwd: Path,
+    env: dict[str, str],
+    timeout: float,
+    constants: dict[str, object] | None = None,
 ) -> subprocess.CompletedProcess[bytes]:
     """Run `dayfly` to its end, like `subprocess.run` with a pipe for each stream."""
     (stdin, feed), (out, stdout), (err, stderr) = _pipe(), _pipe(), _pipe()
     with feed, out, err, ThreadPoolExecutor(3) as threads:
         with stdin, stdout, stderr:
-            process = Forked(arguments, env=env, cwd=cwd, stdin=stdin, stdout=stdout, stderr=stderr)
+            process = Forked(
+                arguments, env=env, cwd=cwd, stdin=stdin, stdout=stdout, stderr=stderr, constants=constants
+            )
         try:
             threads.submit(_feed, feed, input)
             outputs = [threads.submit(pipe.read) for pipe in (out, err)]

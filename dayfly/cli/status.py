@@ -2,43 +2,126 @@
 
 import shutil
 import sys
+from collections.abc import Sequence
 
 import click
 import msgspec
 
 from dayfly.cli.clock import now_ms
-from dayfly.cli.options import json_option, node_options, wants_json
-from dayfly.cli.table import WIDTH_MIN, print_table, time_span, wrapped
-from node.client import CheckStatus, Client, DestinationStatus, MachineStatus, Status
+from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
+from dayfly.cli.series.as_commands import define_line
+from dayfly.cli.series.detail import is_fine, print_check
+from dayfly.cli.table import fitted, noted_table_lines, time_span
+from node.client import BadOption, CheckStatus, Client, DestinationStatus, MachineStatus, NodeRefused, Status
 from node.client.checks import CheckRequests
-from node.terminal import EXIT_REFUSED, shown_json
+from node.schema.status import CheckDetail
+from node.status.summary import Condition, summarize
+from node.terminal import EXIT_REFUSED, end, shown_json, tell
+
+# A narrower terminal gets the schedules without their zone and grace, which `status NAME` has.
+_WHOLE_SCHEDULE_COLUMNS = 120
 
 
 @click.command()
+@click.argument("name", required=False, callback=text_to_send, metavar="[NAME | PREFIX/]")
+@click.option("--as-commands", is_flag=True, help="Print the commands that define the checks.")
 @node_options
 @json_option
-def status(client: Client, as_json: bool) -> None:
+def status(name: str | None, as_commands: bool, client: Client, as_json: bool) -> None:
     """Tell whether all checks, machines and destinations are fine.
 
+    \b
+    dayfly status
+    dayfly status backups/nightly     its runs, and why the last failure came
+    dayfly status backups/            the checks below backups/
+    dayfly status --as-commands > checks.sh
+
     The first line is the answer. The exit code is 0 if all is fine, 1 if something is late, failed, down or
-    failing, and 3 if no node answers. What is paused, or away and not watched, is fine.
+    failing, or if there is no such check, and 3 if no node answers. What is paused, or away and not watched,
+    is fine.
     """
+    if name == "":
+        raise BadOption("NAME is empty; give a check or a prefix, or leave it out")
+    if as_commands and as_json:
+        raise BadOption("give --as-commands or --json, not both")
+    if as_commands:
+        _print_commands(list(client.checks()) if name is None else _checks_named(client, name))
+        return
+    if name is None:
+        ok = _show_all(client, as_json)
+    elif name.endswith("/"):
+        ok = _show_several(_checks_named(client, name), as_json)
+    else:
+        ok = _show_one(_checks_named(client, name)[0], as_json)
+    sys.exit(0 if ok else EXIT_REFUSED)
+
+
+def _checks_named(client: Client, name: str) -> list[CheckDetail]:
+    """Return the check of this name, or those below this prefix. Exit if there is none."""
+    if name.endswith("/"):
+        checks = list(client.checks(prefix=name))
+        if not checks:
+            end(f"there is no check below {name!r}; dayfly status lists the checks", EXIT_REFUSED)
+        return checks
+    try:
+        return [client.check(name)]
+    except NodeRefused as refused:
+        if refused.code == "not-found" and next(client.checks(prefix=f"{name}/"), None):
+            end(f"there is no check {name!r}; for those below it, write {name + '/'!r}", EXIT_REFUSED)
+        raise
+
+
+def _show_all(client: Client, as_json: bool) -> bool:
     with CheckRequests(client.ask, now_ms).ask_status() as response:
         found = response.decode(Status)
         as_sent = response.decode(object)
     if wants_json(as_json):
-        click.echo(shown_json(msgspec.json.encode(as_sent)))
+        _print_json(as_sent)
     else:
         _print(found, now_ms())
-    sys.exit(0 if found.ok else EXIT_REFUSED)
+    return found.ok
+
+
+def _show_several(checks: Sequence[CheckDetail], as_json: bool) -> bool:
+    rows: list[CheckStatus] = sorted(checks, key=lambda check: (is_fine(check), check.state == "late"))
+    ok, summary = summarize(Condition(""), rows, [], [])
+    found = Status(ok, summary, [], rows, [], [])
+    if wants_json(as_json):
+        _print_json(found)
+    else:
+        _print(found, now_ms())
+    return ok
+
+
+def _show_one(check: CheckDetail, as_json: bool) -> bool:
+    if wants_json(as_json):
+        _print_json(check)
+    else:
+        print_check(check, now_ms())
+    return is_fine(check)
+
+
+def _print_json(answer: object) -> None:
+    click.echo(shown_json(msgspec.json.encode(answer)))
+
+
+def _print_commands(checks: Sequence[CheckDetail]) -> None:
+    for check in checks:
+        click.echo(define_line(check))
+        if check.back != f"{check.name} reports again":
+            tell(f"warning: {check.name} has its own text for the recovery, which its line would replace")
 
 
 def _print(found: Status, at_ms: int) -> None:
-    click.secho(_fitted(found.summary), bold=True, fg=None if found.ok else "red")
+    click.secho(fitted(found.summary), bold=True, fg=None if found.ok else "red")
     for warning in found.warnings:
-        click.echo(_fitted(f"warning: {warning}"))
+        click.echo(fitted(f"warning: {warning}"))
+    width = shutil.get_terminal_size().columns
     for header, rows in (
-        (["check", "state", "reported", "schedule", "note"], [_check(each, at_ms) for each in found.checks]),
+        (
+            ["check", "state", "reported", "schedule", "note"],
+            [_check(each, at_ms, width) for each in found.checks],
+        ),
         (["machine", "state", "for", "note"], [_machine(each, at_ms) for each in found.machines]),
         (
             ["destination", "state", "sent", "note"],
@@ -46,24 +129,17 @@ def _print(found: Status, at_ms: int) -> None:
         ),
     ):
         if rows:
-            has_notes = any(row[-1] for row in rows)
-            click.echo()
-            shown = header if has_notes else header[:-1]
-            spare = ["schedule"] if "schedule" in shown else []
-            print_table(shown, rows, spare=spare, empty="", cut=has_notes)
+            head, *lines = noted_table_lines(header, rows, width)
+            click.echo("\n".join(["", click.style(head, bold=True), *lines]))
 
 
-def _fitted(sentence: str) -> str:
-    """Wrap a sentence to the terminal's width, breaking also long names and lines with wide characters."""
-    from rich.cells import chop_cells  # slow import
-
-    width = max(shutil.get_terminal_size().columns, WIDTH_MIN)
-    return "\n".join(piece for line in wrapped(sentence).split("\n") for piece in chop_cells(line, width))
-
-
-def _check(check: CheckStatus, at_ms: int) -> list[str]:
+def _check(check: CheckStatus, at_ms: int, width: int) -> list[str]:
     note = _pause(check.paused_until, at_ms) or check.text.removeprefix(f"{check.name} ")
-    return [check.name, check.state, _ago(check.last_report, at_ms), check.schedule, note]
+    reported = _ago(check.last_report, at_ms) if check.results else "never"
+    schedule = check.schedule
+    if width < _WHOLE_SCHEDULE_COLUMNS:
+        schedule = schedule.partition(" (")[0]
+    return [check.name, check.state, reported, schedule, note]
 
 
 def _machine(machine: MachineStatus, at_ms: int) -> list[str]:

@@ -31,6 +31,15 @@ def wrapped(sentence: str, head: str = "", indent: str = "  ") -> str:
     )
 
 
+def fitted(sentence: str, head: str = "", indent: str = "  ") -> str:
+    """Wrap like `wrapped`, but break also long words and lines with wide characters."""
+    from rich.cells import chop_cells  # slow import
+
+    width = max(shutil.get_terminal_size().columns, WIDTH_MIN)
+    lines = wrapped(sentence, head, indent).split("\n")
+    return "\n".join(piece for line in lines for piece in chop_cells(line, width))
+
+
 def table_lines(
     header: Sequence[str],
     rows: Sequence[Sequence[str]],
@@ -44,6 +53,38 @@ def table_lines(
     `spare` names the columns to drop if it is too wide, least useful first. `cut` truncates the last column
     instead of wrapping it.
     """
+    return [line for lines in _lines_by_row(header, rows, width, spare, cut) for line in lines]
+
+
+def noted_table_lines(header: Sequence[str], rows: Sequence[Sequence[str]], width: int) -> list[str]:
+    """Lay out a table whose last column has notes. A note that does not fit gets a line below its row."""
+    from rich.cells import cell_len, set_cell_size  # slow import
+
+    width = max(width, WIDTH_MIN)
+    laid_out = _lines_by_row(header[:-1], [row[:-1] for row in rows], width, (), False)
+    start = max(cell_len(line) for lines in laid_out for line in lines) + len(GAP)
+    has_column = False
+    for lines, row in zip(laid_out[1:], rows, strict=True):
+        note = plain(row[-1])
+        if note and start + max(cell_len(note), len(header[-1])) <= width:
+            lines[0] = set_cell_size(lines[0], start) + note
+            has_column = True
+        elif note:
+            lines.append(_truncated(GAP + note, width))
+    if has_column:
+        laid_out[0][0] = set_cell_size(laid_out[0][0], start) + header[-1]
+    return [line for lines in laid_out for line in lines]
+
+
+def _truncated(text: str, width: int) -> str:
+    from rich.cells import cell_len, set_cell_size  # slow import
+
+    return text if cell_len(text) <= width else set_cell_size(text, width - 1) + "…"
+
+
+def _lines_by_row(
+    header: Sequence[str], rows: Sequence[Sequence[str]], width: int, spare: Sequence[str], cut: bool
+) -> list[list[str]]:
     from rich.cells import cell_len, chop_cells, set_cell_size  # slow import
 
     width = max(width, WIDTH_MIN)
@@ -62,16 +103,14 @@ def table_lines(
     while free() < 0:
         widths[max(widths, key=lambda name: widths[name])] -= 1
     if cut:
-        widths[last] = last_width = widths[last] + free()
-        cells[last] = [
-            t if cell_len(t) <= last_width else set_cell_size(t, last_width - 1) + "…" for t in cells[last]
-        ]
-    lines: list[str] = []
+        widths[last] += free()
+        cells[last] = [_truncated(text, widths[last]) for text in cells[last]]
+    laid_out: list[list[str]] = []
     for row in zip(*(cells[name] for name in widths), strict=True):
         pieces = [chop_cells(cell, size) for cell, size in zip(row, widths.values(), strict=True)]
-        for line in zip_longest(*pieces, fillvalue=""):
-            lines.append(GAP.join(map(set_cell_size, line, widths.values())).rstrip())
-    return lines
+        lines = zip_longest(*pieces, fillvalue="")
+        laid_out.append([GAP.join(map(set_cell_size, line, widths.values())).rstrip() for line in lines])
+    return laid_out
 
 
 def print_table(

@@ -21,6 +21,9 @@ parallel runs of pytest invent."""
 
 ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith(LEFT_OUT)} | {"PYTHONPATH": str(ROOT)}
 
+SHORTER = {"dayfly.cli.series.retrying.RETRY_S": 1.0}
+"""Waits of the command that no test should sit through."""
+
 STYLES = {"\x1b[1m", "\x1b[0m"}
 """The only control sequences that a table contains. They switch bold on and off for its first line."""
 
@@ -43,7 +46,9 @@ class Result:
 def dayfly(*arguments: str, stdin: bytes = b"", cwd: Path | None = None, **environment: str) -> Result:
     """Run the command with its output piped, as a forked process (see `tests.forked`)."""
     env = ENVIRONMENT | environment
-    return Result(run_forked(list(arguments), input=stdin, cwd=cwd or ROOT, env=env, timeout=30))
+    return Result(
+        run_forked(list(arguments), input=stdin, cwd=cwd or ROOT, env=env, timeout=30, constants=SHORTER)
+    )
 
 
 def on_terminal(*arguments: str) -> str:

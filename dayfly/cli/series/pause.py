@@ -31,6 +31,7 @@ def pause(name: str, duration: str, allow_away: bool, client: Client, as_json: b
     dayfly pause backups/nightly --for 2h
     dayfly pause backups/ --for 3d      all checks below backups/
     dayfly pause nodes/nas --for 1h     no notice if nas goes down
+    dayfly pause '*' --for 14d          all checks and machines
 
     Reports still count. When the pause ends, what is late rings.
 
@@ -43,7 +44,7 @@ def pause(name: str, duration: str, allow_away: bool, client: Client, as_json: b
         what += f" ({covered})"
     _print(done, what, as_json)
     if not covered:
-        tell(f"warning: so far, there is no check and no machine below {name}")
+        tell(f"warning: so far, there is no check and no machine below {name}; '*' stands for all")
     end_unconfirmed(done.unconfirmed, done.away, "alarms may ring there", tell, allow_away=allow_away)
 
 
@@ -58,6 +59,7 @@ def resume(name: str, allow_away: bool, client: Client, as_json: bool) -> None:
     \b
     dayfly resume backups/nightly
     dayfly resume backups/              also ends each pause below backups/
+    dayfly resume '*'                   ends all pauses
 
     The exit code is 1 if the pause of a prefix still holds for NAME, and 4 if a node has not confirmed.
     """

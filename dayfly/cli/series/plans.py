@@ -61,7 +61,7 @@ def print_waiting(rows: Sequence[Series], pauses: Sequence[Pause], now_ms: int) 
     )
     names = {row.name for row in rows if row.check}
     for pause in pauses:
-        if pause.name not in names:
+        if pause.everything or pause.name not in names:
             left = time_span(pause.until - now_ms)
             click.echo(wrapped(f"{pause.name} is paused for {left}, until {moment(pause.until)}"))
 

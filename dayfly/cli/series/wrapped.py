@@ -50,6 +50,8 @@ class Outcome(NamedTuple):
     reason: str = ""  # empty on success
     tail: str = ""
     is_own: bool = False  # the reason is not the command's, so nothing has printed it
+    run_time_s: float | None = None  # None if it did not start
+    signal: str = ""  # the one that ended it, such as TERM
 
 
 def run(command: Sequence[str]) -> Outcome:
@@ -57,6 +59,7 @@ def run(command: Sequence[str]) -> Outcome:
     # By its path, because Windows finds only .exe files by their name, and no .cmd.
     words = [shutil.which(command[0]) or command[0], *command[1:]]
     tail = _Tail()
+    start_s = time.monotonic()
     with _forwarding_signals() as (children, early):
         try:
             try:
@@ -72,7 +75,12 @@ def run(command: Sequence[str]) -> Outcome:
         assert child.stderr is not None
         pumps = [_Pump(child.stdout, sys.stdout, tail), _Pump(child.stderr, sys.stderr, tail)]
         code = child.wait()
+    run_time_s = time.monotonic() - start_s
     _drain(pumps)
+    return _outcome(code, pumps, tail)._replace(run_time_s=run_time_s)
+
+
+def _outcome(code: int, pumps: Sequence["_Pump"], tail: "_Tail") -> Outcome:
     # Writing to the file itself, the command would have noticed a full disk.
     for pump in pumps:
         if pump.error:
@@ -82,8 +90,16 @@ def run(command: Sequence[str]) -> Outcome:
     if code == 0:
         return Outcome(0, "", tail.text())
     if code < 0:
-        return Outcome(EXIT_SIGNAL_BASE - code, f"signal {-code} ({signal.strsignal(-code)})", tail.text())
+        reason = f"signal {-code} ({signal.strsignal(-code)})"
+        return Outcome(EXIT_SIGNAL_BASE - code, reason, tail.text(), signal=_signal_name(-code))
     return Outcome(_signed(code), f"exit code {code}", tail.text())
+
+
+def _signal_name(number: int) -> str:
+    try:
+        return signal.Signals(number).name.removeprefix("SIG")
+    except ValueError:  # most real-time signals have no name
+        return ""
 
 
 def _signed(code: int) -> int:

@@ -98,7 +98,7 @@ def test_cron_takes_the_zone_of_the_command_or_asks_for_one(run, client):
         ("--within", "2h", "--ttl", "1m"),
         ("--within", "2h", "--priority", "loud"),
         ("--within", "2h", "--attribute", "bare"),
-        (),
+        ("--keep-output",),
     ],
     ids=" ".join,
 )
