@@ -25,7 +25,7 @@ def report(node, name, query=""):
 
 def test_a_check_is_paused_resumed_and_ended_by_keyboard(open_tab):
     with single() as node:
-        for name in (*(f"jobs/{n}" for n in range(7)), HOSTILE):
+        for name in (*(f"jobs/{n:02}" for n in range(16)), HOSTILE):
             report(node, name)
         report(node, "z/pump")
         report(node, "z/pump", f"failure={quote(HOSTILE)}")
@@ -33,7 +33,7 @@ def test_a_check_is_paused_resumed_and_ended_by_keyboard(open_tab):
         page, keys = tab.page, tab.page.keyboard
         rows, dialog = page.locator("#checks li"), page.locator("#check-action")
         pump = rows.filter(has_text="z/pump")
-        expect(rows.locator(".name")).to_have_text(["z/pump", HOSTILE, *(f"jobs/{n}" for n in range(4))])
+        expect(rows.locator(".name")).to_have_text(["z/pump", HOSTILE, *(f"jobs/{n:02}" for n in range(13))])
         expect(pump.locator(".about")).to_contain_text(re.compile("^every 26 h · last report .* · due"))
         expect(pump.get_by_role("img")).to_have_accessible_name("Last results, oldest first: ok, failed")
         assert page.locator("#checks img").count() == 0
@@ -42,7 +42,7 @@ def test_a_check_is_paused_resumed_and_ended_by_keyboard(open_tab):
         assert violations(tab) == []
         for key in ("ArrowDown", "Tab", "Tab", "Enter"):
             keys.press(key)
-        # The row is now the last of nine, but stays because it has the focus.
+        # The row is now the last of 18, but stays because it has the focus.
         expect(page.get_by_role("button", name="Resume z/pump")).to_be_focused()
         (pause,) = node.get("/v1/pauses")["pauses"]
         assert pause["until"] - pause["since"] == 4 * 3600_000
@@ -61,17 +61,44 @@ def test_a_check_is_paused_resumed_and_ended_by_keyboard(open_tab):
         end.press("Enter")
         keys.press("Enter")  # The focus starts on "Cancel".
         expect(dialog).to_be_hidden()
-        assert len(node.get("/v1/status")["checks"]) == 9
+        assert len(node.get("/v1/status")["checks"]) == 18
         for key in ("Enter", "Tab", "Enter"):
             keys.press(key)
         expect(end).to_have_count(0)
         expect(page.locator("#checks")).to_be_focused()
-        page.get_by_role("button", name="Show all 8").press("Enter")
-        expect(rows).to_have_count(8)
+        page.get_by_role("button", name="Show all 17").press("Enter")
+        expect(rows).to_have_count(17)
 
         page.route("**/v1/pauses/**", lambda route: route.fulfill(json={"unconfirmed": ["nas"]}))
         page.get_by_role("button", name="Resume z/pump").press("Enter")
         expect(dialog).to_contain_text("not confirmed by nas")
+        tab.close()
+
+
+def test_13_checks_fit_a_laptop_and_a_click_shows_the_runs(open_tab):
+    with single() as node:
+        for n in range(12):
+            assert node.ask("PUT", f"/v1/checks/jobs/{n:02}?in=26h", "").status == 201
+        report(node, HOSTILE, "keep_output=1&took=90s")
+        report(node, HOSTILE, f"keep_output=1&took=3s&exit=2&failure={quote(HOSTILE)}")
+        tab = open_tab(node, width=1366)
+        page = tab.page
+        page.set_viewport_size({"width": 1366, "height": 768})
+        rows, dialog = page.locator("#checks li"), page.locator("#runs")
+        expect(rows).to_have_count(13)
+        expect(rows.last).to_be_in_viewport(ratio=0.99)
+        expect(rows.last).to_contain_text("has not run yet")
+
+        rows.first.locator(".about").click()
+        expect(dialog.locator("pre")).to_have_text(HOSTILE)
+        expect(dialog.locator("dd").nth(2)).to_contain_text("took 1 min 30 s")
+        expect(dialog.locator("tbody tr").first).to_contain_text("failed: exit code 2")
+        expect(dialog.get_by_role("img")).to_have_accessible_name("3.0 s to 1 min 30 s")
+        assert dialog.locator("img").count() == 0
+        assert violations(tab) == []
+        page.keyboard.press("Escape")
+        page.get_by_role("link", name="jobs/03").press("Enter")
+        expect(dialog).to_contain_text("has not run yet")
         tab.close()
 
 

@@ -47,6 +47,7 @@ export class List {
     this.doubt = "";
     this.now = 0;
     this.all = false;
+    this.least = ROWS.least;
     this.held = null; // The row that last had the focus, which a dialog gives back to it.
     this.counts = element("p", { className: "muted counts" });
     this.note = element("p", { className: "result doubt", role: "status" });
@@ -73,7 +74,7 @@ export class List {
     Object.assign(this, { entries, now, doubt });
     const hadFocus = this.panel.contains(document.activeElement);
     const wrong = entries.filter(({ state }) => WRONG.includes(state)).length;
-    const few = Math.min(Math.max(wrong + ROWS.others, ROWS.least), ROWS.most);
+    const few = Math.min(Math.max(wrong + ROWS.others, this.least), ROWS.most);
     const [rows, seen, counts] = [new Map(), new Map(), new Map()];
     entries.forEach((entry, at) => {
       const state = doubt && ["up", "waiting"].includes(entry.state) ? "unknown" : entry.state;
@@ -109,7 +110,7 @@ export class List {
       mark.firstChild.setAttribute("href", `#mark-${MARKS[state] ?? "wait"}`);
     }
     const [said, details, more = ""] = this.describe(entry, this.now);
-    put(name, visible(entry.name));
+    put(name.firstElementChild ?? name, visible(entry.name)); // `extend` may have made it a link.
     put(words, state === "unknown" ? state : this.doubt ? `was ${said}` : said);
     put(about, visible(details));
     put(text, visible(more));

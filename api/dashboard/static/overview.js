@@ -6,9 +6,12 @@ import { count, duration } from "./format.js";
 import { Later } from "./later.js";
 import { List } from "./list.js";
 import { followStatus } from "./poll.js";
+import { RunsDialog } from "./runs.js";
 
 const TICK_MS = 1000;
 const MINUTE_MS = 60_000;
+/** As many checks as a laptop's screen has room for are shown unasked. */
+const CHECKS_SHOWN = 15;
 const TIME = new Intl.DateTimeFormat("en-GB", { timeStyle: "short" });
 const DATE = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
 const YEAR = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium" });
@@ -29,16 +32,19 @@ function ago(ms, now) {
   return now - ms < step ? "just now" : `${duration(Math.floor((now - ms) / step) * step)} ago`;
 }
 
+function stateOfCheck(check, now) {
+  if (check.state === "paused") return `paused until ${when(check.paused_until, now)}`;
+  if (check.state === "late") return `late since ${when(check.due_at, now)}`;
+  return check.state;
+}
+
 function describeCheck(check, now) {
-  const { state } = check;
-  const words =
-    state === "paused"
-      ? `paused until ${when(check.paused_until, now)}`
-      : state === "late"
-        ? `late since ${when(check.due_at, now)}`
-        : state;
+  const [schedule] = check.schedule.split(" ("); // The dialog has the zone and the grace.
+  const hasRun = check.results.length > 0;
+  const last = hasRun ? `last report ${ago(check.last_report, now)}` : "has not run yet";
   const due = check.due_at > now && `due by ${when(check.due_at, now)}`.replaceAll(" ", "\u00a0");
-  return [words, joined(check.schedule, `last report ${ago(check.last_report, now)}`, due), check.text];
+  const text = !hasRun && check.state === "up" ? "" : check.text;
+  return [stateOfCheck(check, now), joined(schedule, last, due), text];
 }
 
 function describeMachine({ state, since, watched, own, paused_until: until }, now) {
@@ -67,11 +73,13 @@ function describeDestination(
 export function start(status) {
   let [latest, answers] = [null, true];
   const refresh = followStatus();
+  const runs = new RunsDialog(() => status.now(), stateOfCheck);
   const lists = {
-    checks: new List($("checks"), "Checks", describeCheck, checkControls($("checks"), refresh)),
+    checks: new List($("checks"), "Checks", describeCheck, checkControls($("checks"), refresh, runs)),
     machines: new List($("machines"), "Machines", describeMachine),
     destinations: new List($("destinations"), "Destinations", describeDestination),
   };
+  lists.checks.least = CHECKS_SHOWN;
   const later = new Later($("later"));
 
   function draw() {
