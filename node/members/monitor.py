@@ -312,15 +312,16 @@ class Monitor:
 
     def _end_own_absences(self, own: MemberValue, contacts: Contacts, now: Now) -> list[RegistryEntry]:
         """End the absences of this member and of those whose place it has taken. Return the tombstones."""
-        ids = [self._machines.own_id, *self._predecessors(own.name)]
-        replacement = self._machines.replacement(self._machines.own_id)
+        own_id = self._machines.own_id
+        changes = self._end_absence(own_id, contacts, now)
+        ids = [id for id in self._predecessors(own.name) if id != own_id]
+        replacement = self._machines.replacement(own_id)
         if replacement is not None and own.down_after_ms:
-            old = replacement.old[-1]
-            told = self._tell_of_new_disk(old, replacement, contacts, now)
+            told = self._tell_of_new_disk(replacement.old[-1], replacement, contacts, now)
             if told is not None:
-                return told
+                return changes + told
             ids += [id for id in replacement.old if id not in ids]
-        return [entry for id in ids for entry in self._end_absence(id, contacts, now)]
+        return changes + [entry for id in ids for entry in self._end_absence(id, contacts, now)]
 
     def _tell_of_new_disk(
         self, old: str, replacement: Replacement, contacts: Contacts, now: Now
@@ -339,7 +340,10 @@ class Monitor:
         if any(peer.comparing for peer in contacts.peers):
             self._wake_in(POLL_S)
             return []
-        return [self._table.tombstone(key, draft.time_stamp)] if self._store(draft, now) else []
+        if not self._store(draft, now):
+            return []
+        # The version marks this as done, also if the clock was set back since the replacement.
+        return [self._table.tombstone(key, max(draft.time_stamp, replacement.at))]
 
     def _predecessors(self, name: str) -> list[str]:
         """Return the forgotten members that were reported under this name, as before a reinstallation."""

@@ -8,6 +8,7 @@ import pytest
 from cluster.engine.contacts import WAKING_S
 from tests.sim.host import Host
 from tests.sim.members.fleet import TOLD_S, Fleet, FleetRun
+from tests.sim.members.host import Disk
 
 SEEDS = int(os.environ.get("FLEET_SEEDS", "2"))
 
@@ -80,6 +81,22 @@ def test_a_goodbye_reaches_the_nodes_without_a_link_to_it():
     for host in fleet.world.living():
         (gone,) = [m for m in host.machines.others() if not m.is_present]
         assert gone.known.stopped
+
+
+def test_a_new_disk_and_a_node_that_leaves_for_good_leave_nobody_missing():
+    fleet = Fleet(11, mesh_max=4)
+    web = fleet.add("web", forget_on_stop=True)
+    fleet.settle()
+    box = fleet.boxes[5]
+    fleet.stop(web, how="leave")
+    fleet.stop(box)
+    box.disk = Disk("0" * 16)
+    fleet.revive(box)
+    fleet.run(TOLD_S)
+    assert fleet.said() == ["m5 is back, with a new disk"]
+    for host in fleet.world.living():
+        assert [m.is_present for m in host.machines.others()] == [True] * 10
+        assert host.engine.members.gone == []
 
 
 def test_a_death_costs_few_registry_messages(received):
