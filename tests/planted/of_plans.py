@@ -118,7 +118,7 @@ BUGS = (
     Bug(
         "no stamping after the newest",
         "a renewal on a node whose clock is behind does not count",
-        instead(SeriesOrder, "newest_ms", lambda self, name: 0),
+        instead(SeriesOrder, "next_ms", lambda self, name, wall_ms: wall_ms),
         story(stories.test_a_renewal_counts_although_its_node_is_behind),
         "out of order|lost",
     ),
