@@ -63,9 +63,10 @@ class Rig:
         each_kb = {name: (_written_bytes(node) - before[name]) / posts / 1000 for name, node in peers.items()}
         if not all(each_kb.values()):
             raise AssertionError(f"a node wrote nothing; set TMPDIR to a folder on a disk: {each_kb}")
-        # A round is too short to see this file being saved, so its share is added.
-        registry_kb = self._registry.stat().st_size / 1000
-        each_kb["report"] += registry_kb / (REGISTRY_SAVED_EVERY_MINUTES * POSTS_PER_MINUTE)
+        if seconds < REGISTRY_SAVED_EVERY_MINUTES * 60:
+            # The round is too short to see this file being saved, so its share is added.
+            registry_kb = self._registry.stat().st_size / 1000
+            each_kb["report"] += registry_kb / (REGISTRY_SAVED_EVERY_MINUTES * POSTS_PER_MINUTE)
         compared = [load for load in self._clusters if f"{load}_older" in peers]
         return {
             **{f"{load}_ratio": each_kb[load] / each_kb[f"{load}_older"] for load in compared},

@@ -1,5 +1,7 @@
 """Test the measurements of memory and reconciliation with small numbers of records."""
 
+import json
+
 import pytest
 
 from scripts.benches.memory import measure_memory
@@ -69,6 +71,12 @@ def test_renewed_plans_fill_the_store_for_one_hour_only() -> None:
 def test_a_report_is_measured_with_few_and_with_many_checks() -> None:
     figures = summary(bench("reports", "--checks", "20", "--json"), 2)["median"]
     assert min(figures["report_few_us"], figures["report_many_us"], figures["registry_many_kb"]) > 0
+
+
+@pytest.mark.heavy
+def test_the_bytes_written_for_definitions_are_told_as_a_ratio() -> None:
+    done = bench("definitions", "--checks", "50", "--rounds", "1", "--json")
+    assert json.loads(done.stdout.splitlines()[-1])["median"]["written_mb_ratio"] > 1
 
 
 @pytest.mark.heavy
