@@ -88,6 +88,7 @@ class Checks:
         self._write = write
         self._index = index
         self._names = SortedNames()  # of the defined checks
+        self._guessed = set[str]()  # the names whose definition is a guess
 
     def __len__(self) -> int:
         return len(self._names)
@@ -356,6 +357,7 @@ class Checks:
                 has_reported.setdefault(name, False)
         for name in has_reported:
             if has_reported[name]:
+                self._follow_guess(name)
                 self.reports.follow(name)
             self.outputs.follow(name, wall_ms)
             if self.definition(name) is None:
@@ -365,6 +367,21 @@ class Checks:
             else:
                 self._names.add(name)
         return Changed(list(has_reported), [name for name in has_reported if has_reported[name]])
+
+    def _follow_guess(self, name: str) -> None:
+        """When a definition replaces a guess, let its schedule count from a report made under that guess."""
+        entry = self._table.of_kind(CHECK).get(name)
+        if entry is not None and entry.version == _GUESS_VERSION:
+            self._guessed.add(name)
+        elif name in self._guessed:
+            self._guessed.remove(name)
+            check = self.definition(name)
+            if entry is None or check is None:
+                return
+            report = self._report(name, check)
+            if report.planned > entry.version and report.due_at != check.schedule.due_ms(report.planned):
+                # The least version that replaces it loses against any later edit or retraction.
+                self._write([self._table.edit(entry.key, replace(check, stated=report.planned + 1), 0)])
 
     def merge_report(self, plan: Plan, wall_ms: int) -> bool:
         """Add the report in a plan, if it has one, to its check. Return whether that has changed anything.

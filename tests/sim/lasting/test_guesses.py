@@ -20,8 +20,10 @@ def test_a_guess_loses_against_a_definition_and_a_tombstone(is_retracted):
         cluster.end(whole, NAME)
     cluster.stop(whole, "leave")
     cluster.restore(damaged.machine, (cluster.backup(damaged)[0], ()))
+    cluster.skip(3_600)
     alone = cluster.start(damaged.machine)
     cluster.run(30)
+    reported_ms = alone.wall_ms()
     alone.plans.report(NAME, alone.status(NAME).check)
     assert alone.checks.definition(NAME).schedule.within_ms
     cluster.start(whole.machine)
@@ -29,3 +31,5 @@ def test_a_guess_loses_against_a_definition_and_a_tombstone(is_retracted):
     for host in cluster.world.living():
         check = host.checks.definition(NAME)
         assert (check and check.schedule) == (None if is_retracted else NIGHTLY)
+        if not is_retracted:
+            assert host.status(NAME).report.due_at == NIGHTLY.due_ms(reported_ms), "it would ring falsely"
