@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 
 import pytest
@@ -61,8 +62,11 @@ def test_a_dead_machine_stays_down_after_a_restart(tmp_path):
 
         says("All fine: 2 machines")
         assert dayfly("status", "--node", pi.url).code == 0
-        saved = tmp_path / "pi/registry.jsonl"
-        wait_until(lambda: saved.exists() and saved.read_text().count("member/") == 2, "both are saved")
+
+        def saved():
+            return "".join(path.read_text() for path in (tmp_path / "pi").glob("registry*.jsonl"))
+
+        wait_until(lambda: len(set(re.findall(r"member/\w+", saved()))) == 2, "both are saved")
         nas.kill()
         says("nas down")
         assert dayfly("status", "--node", nas.url).code == 3
