@@ -12,6 +12,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -26,12 +27,25 @@ from tests.processes import Cluster, NodeProcess, cluster, use_temporary_state_f
 
 FOLDER = ROOT / "docs" / "screenshots"
 NAMES = ("laptop", "nas", "raspberry-pi", "web-server")
-SIZES = {"wide": ViewportSize(width=1366, height=940), "narrow": ViewportSize(width=390, height=844)}
+SIZES = {"wide": ViewportSize(width=1366, height=768), "narrow": ViewportSize(width=390, height=844)}
 THEMES = ("light", "dark")
 SCALE = 1.5  # sharp on most screens, and under 350 KB
 VALUES = 60
-CHECKS = {"backups/nightly": "26h", "backups/offsite": "8d", "certs/renewal": "12h", "db/vacuum": "26h"}
-REPORTS = 9
+CHECKS = {
+    "apps/nextcloud": "in=15m",
+    "backups/nightly": "cron=30+2+*+*+*&tz=Europe/Berlin",
+    "backups/offsite": "in=8d&keep_output=1",
+    "backups/photos": "in=26h",
+    "certs/renewal": "in=12h",
+    "db/dump": "cron=0+4+*+*+1-5&tz=Europe/Berlin",
+    "db/vacuum": "in=26h",
+    "home/weather": "in=15m&failures=3",
+    "nas/smart": "in=26h",
+    "router/alive": "in=15m",
+    "site/build": "cron=@hourly",
+    "web/updates": "in=8d",
+}
+REPORTS = 20
 
 
 def main() -> None:
@@ -58,11 +72,19 @@ def main() -> None:
         browser = playwright.chromium.launch(executable_path=chromium, args=["--no-sandbox"])
         for size in SIZES:
             page = open_page(browser, nodes, size)
-            for theme in THEMES:
-                page.emulate_media(color_scheme="dark" if theme == "dark" else "light")
-                page.screenshot(path=FOLDER / f"{size}-{theme}.png")
+            take(page, size, THEMES)
+            page.get_by_role("link", name="backups/offsite").click()
+            page.wait_for_selector("#runs .plot")
+            if size == "wide":
+                take(page, "check", ["light"])
             page.close()
         browser.close()
+
+
+def take(page: Page, name: str, themes: Sequence[str]) -> None:
+    for theme in themes:
+        page.emulate_media(color_scheme="dark" if theme == "dark" else "light")
+        page.screenshot(path=FOLDER / f"{name}-{theme}.png")
 
 
 class Accept(BaseHTTPRequestHandler):
@@ -93,10 +115,15 @@ def open_page(browser: Browser, nodes: Cluster, size: str) -> Page:
 def act(nodes: Cluster) -> None:
     """Report to checks, and post alerts, a value with its history and a file."""
     _, nas, pi, web = nodes.nodes
-    for name, within in CHECKS.items():
-        for _ in range(REPORTS):
-            send(nas, "PUT", f"/v1/series/{name}?in={within}&back=It+ran+again", f"No report from {name}")
-    send(nas, "POST", "/v1/ping/backups/offsite/fail", "rsync: connection timed out")
+    for name, options in CHECKS.items():
+        for n in range(REPORTS):
+            took_s = round(700 + 9 * n + 90 * math.sin(n))
+            path = f"/v1/series/{name}?{options}&back=It+ran+again&took={took_s}s"
+            send(nas, "PUT", path, f"No report from {name}")
+    send(nas, "PUT", "/v1/checks/nas/scrub?in=32d", "")
+    output = "sending incremental file list\nrsync: connection timed out"
+    send(nas, "POST", "/v1/ping/backups/offsite/30", output, **{"dayfly-took": "120s"})
+    send(nas, "POST", "/v1/ping/home/weather/7", "curl: could not connect")
     send(nas, "PUT", "/v1/pauses/db/vacuum?for=2h", "")
     send(web, "POST", "/alerts", "The shop answers again.", title="Resolved")
     send(pi, "POST", "/home", "The washing machine has finished.")

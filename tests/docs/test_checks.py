@@ -52,6 +52,21 @@ def test_the_page(tmp_path):
         page.run("-- backup")
         assert check("backups/nightly").cron == "30 2 * * *"
         assert check("site/build").state == "up"
+        assert check("site/build").keep_output
+
+        (pi.home / "poll.sh").symlink_to(shutil.which("true"))
+        page.run("--failures 3")
+        assert check("home/weather").failures == 3
+        (pi.home / "phone.url").write_text(f"http://127.0.0.1:{free_port()}/")
+        pi.type("chmod 600 phone.url; dayfly notify add phone file:phone.url --no-test")
+        script = page.take("--if-missing")
+        pi.type(script)
+        assert pi.type(script).count('"result":"unchanged"') == 2
+        assert len((pi.home / "gateway.token").read_text().split()) == 1
+        pi.add_program("scrub", "true")
+        page.run("-- scrub")
+        assert len(check("nas/scrub").results) == 1
+
         page.run("reports/weekdays")
         assert check("reports/weekdays").tz == "Europe/Berlin"
         assert check("db/weekly").remind_ms == 4 * 3_600_000

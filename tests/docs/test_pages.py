@@ -47,6 +47,7 @@ def test_status(nas):
     nas.type("dayfly expect backups/nightly --within 26h -- false", code=1)
     with following("docs/status.md", nas) as page:
         assert json.loads(nas.type(page.take("dayfly status"), code=1))["summary"] == "1 failed"
+        assert page.run("status backups/nightly").endswith("not fine\n")
         # A person's shell has no `pipefail`, and `status` exits with 1 here.
         assert nas.type("set +o pipefail\n" + page.take("jq -r")) == "something is wrong\n"
         assert page.run("jq .ok") == "false\n"
