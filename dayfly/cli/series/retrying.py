@@ -36,7 +36,7 @@ def with_retries(send: Callable[[], _Answer], tell: Callable[[str], None]) -> _A
 
 
 def _may_pass(error: NodeRefused | NodeUnreachable, is_retry: bool) -> bool:
-    """Return whether a node that stops or starts can cause the error."""
+    """Return whether a node that stops, starts or wakes can cause the error."""
     if isinstance(error, CertificateChanged):
         return False
     if isinstance(error, NodeUnreachable):
@@ -44,4 +44,4 @@ def _may_pass(error: NodeRefused | NodeUnreachable, is_retry: bool) -> bool:
     # A node that starts has its port a moment before the file with its new token.
     if error.status in (401, 403):
         return is_retry
-    return error.is_uncertain or error.code in (CATCHING_UP, "busy", "too-many")
+    return error.is_uncertain or error.code in (CATCHING_UP, "wrong-clock", "busy", "too-many")
