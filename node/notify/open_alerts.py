@@ -113,11 +113,14 @@ class OpenAlerts:
         if heard != "up":
             return True
         # Without an entry, the same correction would be sent again and again.
-        return self._told.has_room(name) and not self._is_older_than_rule(truth, now)
+        return self._told.has_room(name) and not self._is_older_than_rule(name, truth, now)
 
-    def _is_older_than_rule(self, truth: Truth, now: Now) -> bool:
+    def _is_older_than_rule(self, name: str, truth: Truth, now: Now) -> bool:
         created = self._rule.created
-        return truth.posted_ms < created and not is_from_the_future(created, now.wall_ms)
+        if truth.posted_ms >= created or is_from_the_future(created, now.wall_ms):
+            return False
+        # If runs are later than the newest report, its clock may have been behind, and the trouble be new.
+        return not self._context.checks.reports.history(name).later
 
     def _names_that_wait(self) -> set[str]:
         return {item.news.name for item in self._backlog if item.news and not item.is_correction}

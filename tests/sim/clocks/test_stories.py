@@ -253,3 +253,15 @@ def test_a_node_that_was_behind_knows_the_sender_again():
     _, corrected_s = correct(cluster)
     cluster.run(4 * BEAT_S)
     assert len(cluster.heard(corrected_s, "beat")) in (4, 5)
+
+
+def test_an_alarm_is_sent_although_a_clock_that_was_behind_dates_it_before_the_destination():
+    cluster = ClockCluster(1)
+    (host,) = cluster.first
+    cluster.define(host, NAME, every(60))
+    cluster.set_clocks(-HOUR_S)
+    cluster.run(10)
+    cluster.ping(host, NAME)
+    _, corrected_s = correct(cluster)
+    cluster.run(30)
+    assert [text.split()[0] for text in cluster.heard(corrected_s)] == ["missing"]
