@@ -137,7 +137,7 @@ class Forwarder:
                 self.senders[key] = RuleSender(
                     key, sender.rule, self.context, self.troubles, sender.cannot_send
                 )
-                self.senders[key].backlog.expired = sender.backlog.expired
+                self.senders[key].continue_from(sender)
 
     def _may_beat(self, now: Now) -> bool:
         """Return False if some rule has held up alerts for `FAILING_MS`."""

@@ -13,7 +13,7 @@ Invariants:
 3. Only filters, a pause, a rule's age and a lack of room hold back trouble. Nothing holds back its end.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from typing import Final
 
@@ -29,7 +29,7 @@ from node.notify.crossings import Crossings
 from node.notify.message import Message, message_of, with_note
 from node.notify.notification_log import KEY_BYTES, Delivered, Word
 from node.notify.rule import Rule
-from node.notify.told import Heard, ToldEntries
+from node.notify.told import ToldEntries
 from node.notify.troubles import News, State, Troubles, Truth, takes
 from validator import Record, write_label
 from validator.series import REMINDER_TAG, is_planned, member, tags_in
@@ -56,7 +56,7 @@ class OpenAlerts:
         self._troubles = troubles
         self._backlog = backlog
         self._told = ToldEntries(key, context)
-        self._crossings = Crossings()
+        self.crossings = Crossings(context.node_id, context.ttl_ms)
         self._scans = 0  # `Troubles.scans` at the last comparison
         self._differs_since_s: dict[str, float] = {}
         self._disproved = set[str]()  # the machines whose last "down" was left out
@@ -72,6 +72,7 @@ class OpenAlerts:
             return
         self._scans = self._troubles.scans
         self._note_earlier_releases(now)
+        self._told.mistrust(self.crossings.take(now))
         differing: dict[str, Truth] = {}
         if not is_away and not self._context.admission.clock_error(now.wall_ms):
             differing = self._differences(now)
@@ -83,16 +84,13 @@ class OpenAlerts:
             if name not in self._backlog.corrections and now.s >= self._differs_since_s[name] + GRACE_S:
                 self._backlog.add_correction(self._correction(name, truth, now), now)
 
-    def prune(self, wall_ms: int) -> None:
-        self._crossings.prune(wall_ms - self._context.ttl_ms)
-
-    def _heard(self, name: str) -> Heard:
-        return "maybe" if self._crossings.has_crossed(name) else self._told.heard(name)
+    def prune(self, now: Now) -> None:
+        self.crossings.prune(now)
 
     def _differences(self, now: Now) -> dict[str, Truth]:
         """Return the truth for each name that needs a message, and for which none waits."""
         truths = dict(self._troubles.found)
-        for name in (*self._told.names(), *self._crossings.names()):
+        for name in self._told.names():
             if name not in truths:
                 truths[name] = self._troubles.truth_of(name, now.wall_ms)
         waiting = self._names_that_wait()
@@ -103,7 +101,7 @@ class OpenAlerts:
         }
 
     def _needs_message(self, name: str, truth: Truth, now: Now) -> bool:
-        heard = self._heard(name)
+        heard = self._told.heard(name)
         if truth.is_pending or heard == truth.state:
             return False
         if truth.state == "up":
@@ -133,14 +131,23 @@ class OpenAlerts:
 
     # --- sending ----------------------------------------------------------------------------------------
 
-    def drop_needless_corrections(self, now: Now) -> bool:
-        """Remove the corrections that are no longer right, and return whether there were any."""
-        count = len(self._backlog)
-        for name, item in list(self._backlog.corrections.items()):
-            truth = self._troubles.truth_of(name, now.wall_ms)
-            if item.news != (name, truth.state) or not self._needs_message(name, truth, now):
-                self._backlog.discard(item)
-        return len(self._backlog) < count
+    def drop_needless_corrections(self, due: Sequence[Item], now: Now) -> bool:
+        """Remove the corrections that are no longer right, and return whether there were any.
+
+        A summary can have all of them. A webhook gets one of `due`, and is spared a pass for each request.
+        """
+        if self._rule.is_webhook and not any(self._is_needless(item, now) for item in due):
+            return False
+        needless = [item for item in self._backlog.corrections.values() if self._is_needless(item, now)]
+        for item in needless:
+            self._backlog.discard(item)
+        return bool(needless)
+
+    def _is_needless(self, item: Item, now: Now) -> bool:
+        if not item.is_correction:
+            return False
+        truth = self._troubles.truth_of(item.name, now.wall_ms)
+        return item.news != (item.name, truth.state) or not self._needs_message(item.name, truth, now)
 
     def disproved(self, now: Now) -> list[Item]:
         """Return the notices not to send: that a machine is down which has run all along, and their ends.
@@ -157,7 +164,7 @@ class OpenAlerts:
                 self._disproved.add(name)
                 found.append(item)
         for item, (name, state) in notices:
-            if state == "up" and name in self._disproved and self._heard(name) == "up":
+            if state == "up" and name in self._disproved and self._told.heard(name) == "up":
                 found.append(item)
         self._disproved -= {item.name for item in found if item.news == (item.name, "up")}
         return found
@@ -166,7 +173,9 @@ class OpenAlerts:
         """Return the message for an item. If it is late, it says so, and how long the trouble has lasted."""
         message = message_of(item.record)
         if item.is_correction:
-            return with_note(replace(message, record=None), self._correction_note(item, now))
+            # A webhook finds the name in the id.
+            message = replace(message, id=f"{item.name}~{token_of(message.id)}", record=None)
+            return with_note(message, self._correction_note(item, now))
         if self._rule.is_webhook:
             return message
         return with_note(message, self._delay_note(item, now))
@@ -208,7 +217,7 @@ class OpenAlerts:
         """Note that the service has accepted the request. Return the words for its receipt."""
         states = self._states_in(items, now)
         self._told.confirm(states, now.wall_ms)
-        return self._crossings.words_for(states, self._context.node_id, now.wall_ms)
+        return self.crossings.words_for(states, now.wall_ms)
 
     def fail(self, failure: Failure, now: Now) -> None:
         """Note that the request has failed, and whether it may have arrived all the same."""
@@ -223,11 +232,11 @@ class OpenAlerts:
         return {name: state for name, state in states.items() if self._is_tracked(name, now)}
 
     def _is_tracked(self, name: str, now: Now) -> bool:
-        return self._heard(name) != "up" or self._troubles.was_watched(name, now.wall_ms)
+        return self._told.heard(name) != "up" or self._troubles.was_watched(name, now.wall_ms)
 
-    def apply_receipt(self, receipt: Delivered, time_stamp: int) -> None:
+    def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
         """Note what some node has sent. The backlog must get the receipt after this."""
-        self._crossings.apply_receipt(receipt, time_stamp)
+        self.crossings.apply_receipt(receipt, time_stamp, now)
         if not receipt.is_remembered:
             self._infer_from(receipt, time_stamp)
 

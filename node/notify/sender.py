@@ -109,7 +109,7 @@ class RuleSender:
         if is_caught_up and now.s >= self._pruned_s + PRUNE_S:
             self._pruned_s = now.s
             self.backlog.prune(now.wall_ms)
-            self._open_alerts.prune(now.wall_ms)
+            self._open_alerts.prune(now)
             self._election.prune(now.wall_ms)
         if is_caught_up and not self.rule.every_ms:
             self._open_alerts.compare(now, is_away=cluster.is_away)
@@ -165,7 +165,7 @@ class RuleSender:
             return Reason.RELINKING
 
         # What?
-        if self._drop_untrue(now):
+        if self._drop_untrue(due, now):
             return self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
         if not self.rule.is_webhook and self._cut_off.gathers(due, now):
             due = [item for item in due if not says_down(item)]
@@ -196,12 +196,12 @@ class RuleSender:
             return Reason.RETRY_AFTER
         return None
 
-    def _drop_untrue(self, now: Now) -> bool:
+    def _drop_untrue(self, due: list[Item], now: Now) -> bool:
         """Remove from the backlog what the state has overtaken. Return whether there was any."""
         disproved = self._open_alerts.disproved(now)
         for receipt, newest_ms in jobs.receipts_without_request(disproved, self._context.node_id):
             self._log.append(receipt, now, outlives_ms=newest_ms)
-        return self._open_alerts.drop_needless_corrections(now) or bool(disproved)
+        return self._open_alerts.drop_needless_corrections(due, now) or bool(disproved)
 
     def _allowed(self, category: str, now: Now) -> int:
         """Return how many requests of this category may go now."""
@@ -326,6 +326,11 @@ class RuleSender:
         if not self.is_behind:
             self._seq = store.statistics().seq
 
+    def continue_from(self, replaced: "RuleSender") -> None:
+        """Keep what the store cannot tell again: the count of expired records, and this node's last words."""
+        self.backlog.expired = replaced.backlog.expired
+        self._open_alerts.crossings = replaced._open_alerts.crossings
+
     def read_expired(self, records: Iterable[Record], now: Now) -> None:
         """Take in the records that expired while this node was off, to count those that were never sent."""
         for record in records:
@@ -362,7 +367,7 @@ class RuleSender:
                 self.has_skipped = True
             case Delivered() if is_from_the_future(entry.at, now.wall_ms):
                 self.has_skipped = True
-                self._open_alerts.apply_receipt(entry, time_stamp)
+                self._open_alerts.apply_receipt(entry, time_stamp, now)
                 self.backlog.apply_receipt(entry, time_stamp, now)
             case TestRequest() if is_from_the_future(time_stamp, now.wall_ms):
                 pass
@@ -372,7 +377,7 @@ class RuleSender:
                 self.backlog.apply_refusals(entry.item, entry.item_refusals)
                 self._tests.apply_result(entry.test, entry.node, entry.error)
             case Delivered():
-                self._open_alerts.apply_receipt(entry, time_stamp)
+                self._open_alerts.apply_receipt(entry, time_stamp, now)
                 self.backlog.apply_receipt(entry, time_stamp, now)
                 if entry.node != self._context.node_id:
                     self._relinking.reset()

@@ -2,7 +2,7 @@
 
     no entry              it has heard of no trouble, or of its end
     late, failed, down    the service has accepted a message that says so
-    maybe                 a request is open, or its answer was lost
+    maybe                 a request is open, or its answer was lost, or two messages have crossed
 
 `maybe` differs from every state, so the state is sent once more. An entry holds no text.
 
@@ -11,7 +11,7 @@ clock's version. The `maybe` before a request, and its undoing, get the least ve
 Otherwise a side that cannot reach the service would erase what the other side has told.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, Literal
 
 from msgspec import Struct
@@ -84,6 +84,10 @@ class ToldEntries:
     def confirm(self, states: Mapping[str, State], wall_ms: int) -> None:
         """Note that the service has accepted the request."""
         self._set(states, wall_ms)
+
+    def mistrust(self, names: Iterable[str]) -> None:
+        """Note that the last messages about these names have crossed. All nodes write the same entry."""
+        self._set({name: "maybe" for name in names if self.heard(name) != "maybe"}, _LEAST)
 
     # --- what was sent without entries ------------------------------------------------------------------
 

@@ -40,7 +40,7 @@ class StampedByOwnClock(NotificationLog):
 
 
 def no_crossings(patch):
-    patch.setattr("node.notify.crossings.Crossings.has_crossed", lambda self, name: False)
+    patch.setattr("node.notify.crossings.Crossings.take", lambda self, now: [])
 
 
 BUGS = (

@@ -26,7 +26,8 @@ def _poll_rarely(monkeypatch):
     monkeypatch.setattr("node.notify.forwarder.POLL_S", 0.5)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+# In seed 267, only a node that is not the sender knows of a crossing, because its clock was behind.
+@pytest.mark.parametrize("seed", [*SEEDS, pytest.param(267, marks=pytest.mark.heavy, id="behind")])
 def test_the_last_word_agrees_with_the_status(seed):
     LastWordRun(seed).run()
 
