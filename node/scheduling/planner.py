@@ -203,6 +203,10 @@ class Planner:
         """
         name, posted = request.name, request.posted
         planned = self._rank(name, wall_ms)
+        # Nodes would take a report for one from a clock that was ahead, if it had the same time.
+        taken_ms = {at for at, _ in before.report.results} if before else set()
+        while planned in taken_ms or planned + 1 in taken_ms:
+            planned += 1
         notice = None
         if fate == "posted":
             notice = _failure_notice(posted, request.report_id, request.failure)

@@ -9,6 +9,8 @@ from tests.sim.clocks.seeds import Run
 COUNT = int(os.environ.get("CLOCK_SEEDS", "12"))
 QUICK = 3
 SEEDS = [*range(QUICK), *(pytest.param(n, marks=pytest.mark.heavy) for n in range(QUICK, COUNT))]
+# In this seed, a report has the same millisecond as one from a clock that was ahead.
+SEEDS.append(312)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
