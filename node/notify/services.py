@@ -18,12 +18,14 @@ class Service(NamedTuple):
         priorities: the values of the URL's `priority` for the priorities 1 to 5.
         emergency: the beginnings of those values that a recovery never has.
         options: parameters for a URL that does not set them.
+        options_unless: parameters with which a URL gets none of the `options`.
         reads_markdown: it takes each text for Markdown.
     """
 
     priorities: tuple[str, ...] = ()
     emergency: tuple[str, ...] = ()
     options: tuple[tuple[str, str], ...] = ()
+    options_unless: tuple[str, ...] = ()
     reads_markdown: bool = False
 
 
@@ -36,8 +38,13 @@ SERVICES: Final = {
     "gotifys": _GOTIFY,
     "ntfy": NTFY,
     "ntfys": NTFY,
-    # Only an embed has a colour, and Apprise makes one for this format.
-    "discord": Service(options=(("format", "markdown"), ("fields", "no")), reads_markdown=True),
+    # Only an embed has a colour, and Apprise makes one for this format. But `flags` can hide all embeds, and
+    # `tts` does not read them aloud.
+    "discord": Service(
+        options=(("format", "markdown"), ("fields", "no")),
+        options_unless=("flags", "tts"),
+        reads_markdown=True,
+    ),
 }
 
 _SUBJECT_CHARS_MAX: Final = 120
@@ -85,7 +92,9 @@ def option_in(url: str, *names: str) -> str:
 def with_options(url: str, priority: int, *, is_recovery: bool) -> str:
     """Return the URL with the message's priority and the service's options, where it sets none itself."""
     service = service_of(url)
-    added = [f"{name}={value}" for name, value in service.options if not option_in(url, name)]
+    added = []
+    if not any(option_in(url, name) for name in service.options_unless):
+        added = [f"{name}={value}" for name, value in service.options if not option_in(url, name)]
     own_priority = option_in(url, "priority")
     is_too_loud = is_recovery and own_priority.startswith(service.emergency)
     if service.priorities and (not own_priority or is_too_loud):

@@ -67,6 +67,8 @@ def test_a_reason_has_no_part_of_the_url(quoted):
         ("pover://u@t?priority=high", 3, True, ""),
         ("pover://u@t?priority=2", 3, True, "&priority=normal"),
         ("discord://1/t?format=text", 5, False, "&fields=no"),
+        ("discord://1/t?flags=4", 5, False, ""),
+        ("discord://1/t?tts=yes", 5, False, ""),
         ("tgram://t/1", 5, True, ""),
     ],
 )
