@@ -16,12 +16,18 @@ import socket
 import ssl
 import sys
 import threading
+import time
 from typing import Any, NoReturn
 
 Json = dict[str, Any]
 
 # The part of the node's time limit after which this program reports what it has seen so far.
 _TIME_SHARE = 0.9
+
+# Once a recipient has the message, the node will not send it again. So the others are retried here, after
+# these pauses. No retry starts later than `_RETRY_WITHIN_S`, so that it ends within the node's time limit.
+_RETRY_PAUSES_S = (1.0, 4.0)
+_RETRY_WITHIN_S = 10.0
 
 
 def main() -> None:
@@ -79,9 +85,19 @@ def _work(job: Json, watcher: "_Watcher") -> Json:
     watcher.watch(service, job["connect_s"], job["read_s"], is_probe=job.get("is_probe", False))
     # Without a format, Apprise leaves the text as it is.
     body_format = None if quirks.reads_markdown else "text"
-    if apprise.Apprise(service, asset=asset).notify(text, title, job.get("kind", "info"), body_format):
-        return {"error": ""}
-    return watcher.outcome()
+    notifier = apprise.Apprise(service, asset=asset)
+    # The pieces of a split message have the same recipients, so the watcher cannot tell who lacks which.
+    pauses_s = [] if service.overflow_mode == "split" else list(_RETRY_PAUSES_S)
+    last_retry_s = time.monotonic() + _RETRY_WITHIN_S
+    while not notifier.notify(text, title, job.get("kind", "info"), body_format):
+        if not pauses_s or not watcher.is_worth_a_retry():
+            return watcher.outcome()
+        pause_s = max(pauses_s.pop(0), *watcher.passing_faults)
+        if time.monotonic() + pause_s > last_retry_s:
+            return watcher.outcome()
+        time.sleep(pause_s)
+        watcher.begin_retry()
+    return {"error": ""}
 
 
 def _limits_of(service: Any) -> tuple[int, int, bool]:
@@ -101,12 +117,16 @@ class _Watcher(logging.Handler):
 
     Attributes:
         failure: the fields of the outcome, from the last request that failed.
+        passing_faults: for each HTTP request of this try that may succeed later, its `Retry-After` or 0.
     """
 
     def __init__(self, url: str) -> None:
         super().__init__()
         self.failure: Json = {}
+        self.passing_faults: list[float] = []
         self._url = url
+        self._served: set[str] = set()  # Apprise's keys for the recipients that have the message
+        self._skipped: set[str] = set()  # those of them that had it before this try
         self._is_connected = False
         self._is_delivered = False  # to at least one recipient
         self._refusal_in_success: Json = {}  # Slack answers a bot with 200 and an error
@@ -128,6 +148,15 @@ class _Watcher(logging.Handler):
         unconnected = failure.get("is_silent", False) and not self._is_connected
         return {**failure, "partial": self._is_delivered, "unconnected": unconnected}
 
+    def is_worth_a_retry(self) -> bool:
+        """Return whether some recipients have the message, and another may take it soon."""
+        return bool(self._is_delivered and self._served and self.passing_faults)
+
+    def begin_retry(self) -> None:
+        self._skipped = set(self._served)
+        self.failure = {}
+        self.passing_faults = []
+
     def time_out(self) -> None:
         self._note_silence("timed out")
         _finish(self.outcome())
@@ -148,15 +177,24 @@ class _Watcher(logging.Handler):
         self.failure = {"error": cause, "is_silent": True}
 
     def _watch_recipients(self, service: Any) -> None:
-        """Apprise's plugins call `mark_delivered` for each recipient that has taken the message."""
+        """Note who takes the message, and leave those out of a retry.
+
+        Apprise's plugins ask `is_delivered` before each recipient, and call `mark_delivered` after a success.
+        """
         mark_delivered = service.mark_delivered
+        is_delivered = service.is_delivered
 
         def watched(key: Any, per_message: bool = False) -> None:
             if not per_message:  # that is an extra, such as a picture
                 self._is_delivered = True
+            self._served.add(repr(key))
             mark_delivered(key, per_message)
 
+        def is_skipped(key: Any, per_message: bool = False) -> bool:
+            return repr(key) in self._skipped or is_delivered(key, per_message)
+
         service.mark_delivered = watched
+        service.is_delivered = is_skipped
 
     def _watch_sockets(self, *, is_probe: bool) -> None:
         """Note the first connection. A probe ends there, before anything is sent."""
@@ -190,6 +228,7 @@ class _Watcher(logging.Handler):
                 response = send(session, request, **options)
             except requests.RequestException as error:
                 self._note_silence(self._masked(_cause_of(error)))
+                self.passing_faults.append(0.0)
                 raise
             reason = reason_in(response.content, self._url)
             if response.status_code < 300:
@@ -201,6 +240,8 @@ class _Watcher(logging.Handler):
                 "status": response.status_code,
                 "pause_s": asked_pause_s(response),
             }
+            if response.status_code in (408, 429) or response.status_code >= 500:
+                self.passing_faults.append(self.failure["pause_s"])
             if response.status_code == 429 and not self._is_delivered:
                 _finish(self.outcome())  # some plugins would sleep here, but the pause binds all nodes
             return response

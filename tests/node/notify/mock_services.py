@@ -102,6 +102,8 @@ class _Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers["content-length"]))
         self.server.requests += 1
         try:
+            if self.server.requests in self.server.faults:
+                raise Refused(*self.server.faults[self.server.requests])
             if self.server.refusal:
                 raise Refused(*self.server.refusal)
             self.server.shown.append(_SERVICES[self.headers["host"]](body))
@@ -128,6 +130,7 @@ def mock_services(certificate, key):
         server.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         server.tls.load_cert_chain(certificate, key)
         server.shown, server.requests, server.refusal = [], 0, None
+        server.faults = {}  # refusals of single requests, by their number from 1
         server.environment = {
             "https_proxy": f"http://127.0.0.1:{server.server_port}",
             "no_proxy": "127.0.0.1",

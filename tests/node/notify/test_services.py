@@ -209,10 +209,23 @@ def test_a_dead_recipient_is_a_partial_failure_unless_it_is_the_only_one(mocks):
     assert failure.partial
     assert failure.reason == "tgram://… answered 403 Forbidden (Forbidden: bot was blocked by the user)"
     assert [each["chat"] for each in mocks.shown] == [111, 333]
+    assert mocks.requests == 3
 
     failure = trio.run(send, URLS["telegram"].replace("/111", "/444"))
     assert not failure.partial
     assert "chat not found" in failure.reason
+
+
+def test_a_recipient_with_a_passing_fault_is_tried_again_alone(mocks):
+    mocks.faults[1] = 502, "Bad Gateway"
+    assert trio.run(send, f"{URLS['telegram']}/333") is None
+    assert [each["chat"] for each in mocks.shown] == [333, 111]
+
+
+def test_a_recipient_is_not_tried_again_before_the_end_of_a_long_pause(mocks):
+    mocks.faults[2] = 429, "slow down", [("retry-after", "120")]
+    assert trio.run(send, f"{URLS['telegram']}/333").partial
+    assert mocks.requests == 2
 
 
 def test_a_refusal_with_the_status_of_a_success_has_its_reason(mocks):
