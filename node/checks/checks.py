@@ -230,7 +230,12 @@ class Checks:
 
     def _is_defined_as(self, name: str, check: Check) -> bool:
         held = self.definition(name)
-        return held is not None and replace(held, stated=0) == check
+        if held is None:
+            return False
+        schedule = held.schedule
+        if {schedule.tz, check.schedule.tz} == {"", "UTC"}:  # two names of one zone
+            schedule = replace(schedule, tz=check.schedule.tz)
+        return replace(held, schedule=schedule, stated=0) == check
 
     def fit(self, name: str, check: Check) -> tuple[Check, str]:
         """Return a definition that fits into an entry and into the checks' share, and a warning, if any.

@@ -82,6 +82,9 @@ def test_borgmatic(jobs, tmp_path):
 
     assert borgmatic("repo-create", "--encryption", "none") == borgmatic("create") == 0
     assert jobs.results("jobs/backup") == ["ok", "failed", "ok"]
+    _, failed, succeeded = jobs.node.get("/v1/checks/jobs/backup")["runs"]
+    assert failed["run_time_ms"] > 0
+    assert succeeded["run_time_ms"] > 0
     assert "recovered" in jobs.newest("jobs/backup")["attributes"]["tags"]
 
 

@@ -3,6 +3,7 @@
 from functools import partial
 
 from node.admission import PostedRecord
+from node.checks.entries import UNKNOWN_RUN, Options
 from node.checks.schedule import Schedule
 from node.scheduling.planner import Scheduled
 from tests.sim.lasting.host import CheckHost
@@ -47,8 +48,17 @@ class CheckCluster(Cluster):
         host.save()
         return self._reported(host, done)
 
-    def ping(self, host, name, failure=""):
-        return self._reported(host, host.plans.report(name, host.status(name).check, failure))
+    def state(self, host, name, schedule, **options):
+        """Define without a report, and return what that has done."""
+        done = host.plans.define(name, PostedRecord("missing"), "back", schedule, Options(**options))
+        self.promises.wish(host, name, schedule=schedule)
+        host.save()
+        report = host.status(name).report
+        self.promises.reports[name].append(Report(report.planned, report.due_at, report.planned))
+        return done.result
+
+    def ping(self, host, name, failure="", run=UNKNOWN_RUN):
+        return self._reported(host, host.plans.report(name, host.status(name).check, failure, run))
 
     def expect(self, host, name, within_s, back="back"):
         """Store a report without a definition, as 3d291161 does."""

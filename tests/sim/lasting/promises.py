@@ -45,8 +45,8 @@ class Notice(NamedTuple):
 
 def kind_of(record):
     tags = tags_in(record.attributes)
-    if "command-failed" in tags and "report-missing" not in tags and "reminder" not in tags:
-        return "failed"
+    if "command-failed" in tags and "report-missing" not in tags:
+        return "still failed" if "reminder" in tags else "failed"
     if is_planned(record) and "reminder" not in tags:
         return "alarm"
     return next((kind for tag, kind in KINDS.items() if tag in tags), "")
@@ -86,7 +86,8 @@ class CheckPromises(Promises):
             self.world.totals[kind] += 1
             if is_planned(record) and kind != "failed":
                 self._check_wishes(host, notice)
-                self._check_reports(host, notice)
+                if kind != "still failed":
+                    self._check_reports(host, notice)
 
     def _is_false(self, notice):
         ranks = [report.planned for report in self.reports[notice.name]] + self.ends[notice.name]

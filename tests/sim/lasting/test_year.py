@@ -5,7 +5,7 @@ from datetime import UTC, date, datetime, timedelta
 import pytest
 
 from node.checks.schedule import Schedule
-from tests.sim.lasting.cluster import DAY_S, CheckCluster
+from tests.sim.lasting.cluster import DAY_S, CheckCluster, every
 from tests.sim.later.cluster import HOUR_S
 from tests.sim.later.test_days import IDLE_INTERVALS
 
@@ -92,3 +92,66 @@ def test_a_year_has_exactly_the_right_alarms(monkeypatch):
         )
         assert {host.state(job) for host in world.living()} == {"up"}
     assert cluster.said().count("alarm") == 12
+
+
+# By the day of the year, how a nightly job does not succeed. It is failed after three failures in a row.
+TROUBLE = {
+    **dict.fromkeys((10, 20, 21, 23, 24), "fails"),  # hiccups
+    **dict.fromkeys((40, 41, 42), "fails"),
+    **dict.fromkeys(range(100, 140), "fails"),  # longer than its history, and than any node's disk
+    **{200: "is off", 201: "fails", 202: "fails"},
+    **{250: "fails", 251: "is off", 252: "is off"},
+    **dict.fromkeys((310, 320, 321), "is off"),  # after its period has become 50 hours
+}
+# It runs at hour 2. Its check rings 26 hours after a report, and reminds every 25 hours.
+HOURS_AND_NOTICES = [
+    (42 * 24 + 2, "failed"),
+    (43 * 24 + 2, "back"),
+    (102 * 24 + 2, "failed"),
+    *((102 * 24 + 2 + 25 * count, "still failed") for count in range(1, 37)),
+    (140 * 24 + 2, "back"),
+    (200 * 24 + 4, "alarm"),
+    (201 * 24 + 2, "failed"),
+    (202 * 24 + 3, "still failed"),
+    (203 * 24 + 2, "back"),
+    (251 * 24 + 4, "alarm"),
+    (252 * 24 + 5, "reminder"),
+    (253 * 24 + 2, "back"),
+    (321 * 24 + 4, "alarm"),
+    (322 * 24 + 2, "back"),
+]
+
+
+@pytest.mark.heavy
+def test_a_year_with_hiccups_and_a_daily_definition_has_exactly_the_right_messages(monkeypatch):
+    for name in IDLE_INTERVALS:
+        monkeypatch.setattr(name, 24.0 * HOUR_S)
+    cluster = CheckCluster((0, 700, -400), ttl_s=DAY_S)
+    world = cluster.world
+    start_ms = world.wall_ms(cluster.machines[0])
+
+    def run_until(hour):
+        cluster.run(hour * HOUR_S - (world.wall_ms(cluster.machines[0]) - start_ms) / 1000)
+
+    results = []
+    for day in range(366):
+        run_until(day * 24 + 1.5)
+        schedule = every((26 if day < 300 else 50) * HOUR_S, 25 * HOUR_S)
+        results.append(cluster.state(world.living()[day % 3], "job", schedule, failures=3, keep_output=True))
+        run_until(day * 24 + 2)
+        if TROUBLE.get(day) != "is off":
+            cluster.ping(world.living()[(day + 1) % 3], "job", f"day {day}" if day in TROUBLE else "")
+        if day in (105, 110, 115):
+            run_until(day * 24 + 3)
+            cluster.stop(oldest := world.living()[0], "leave", disk=False)
+            cluster.start(oldest.machine)
+        elif day in (41, 130):
+            cluster.run(1)
+            cluster.blackout(600)
+    said = [((each.at_ms - start_ms) / 1000, each.kind) for each in cluster.promises.notices.values()]
+    assert said == [(pytest.approx(hour * HOUR_S, abs=10), kind) for hour, kind in HOURS_AND_NOTICES]
+    assert {day: result for day, result in enumerate(results) if result != "unchanged"} == {
+        0: "created",
+        300: "changed",
+    }
+    assert {host.checks.outputs.get("job").text for host in world.living()} == {"day 250"}
