@@ -418,6 +418,22 @@ def reports(checks: int, **report: Any) -> None:
     type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
     help="A checkout of an older release.",
 )
+@click.option("--round", "round_s", default="60s", show_default=True, callback=in_seconds, help="Duration.")
+@reported
+def runs(against: Path | None, round_s: float, **report: Any) -> None:
+    """Measure the CPU time, traffic and disk bytes of a ping, and a registry with full histories."""
+    from scripts.benches.runs import measure_full_registry, measure_pair, pairs_for  # imports the whole node
+
+    cases = [Case(name, partial(measure_pair, pair, round_s)) for name, pair in pairs_for(against).items()]
+    run_cases("runs", [*cases, Case("full registry", measure_full_registry)], **report)
+
+
+@bench.command()
+@click.option(
+    "--against",
+    type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
+    help="A checkout of an older release.",
+)
 @click.option("--round", "round_s", default="15s", show_default=True, callback=in_seconds, help="Duration.")
 @click.option(
     "--warm-up", default="12s", show_default=True, callback=in_seconds, help="After 150s, reports expire too."

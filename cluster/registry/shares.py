@@ -21,6 +21,9 @@ OLDER_TOMBSTONES_MIN: Final = 4_096
 
 CHECKS_MAX: Final = 10_000
 CHECK_BYTES_MAX: Final = 6 * _MIB
+REPORT_BYTES_MAX: Final = 18 * _MIB
+OUTPUTS_MAX: Final = 2_000
+OUTPUT_SHARE_BYTES: Final = 2 * _MIB
 PAUSES_MAX: Final = 10_000
 PAUSE_BYTES_MAX: Final = _MIB
 
@@ -51,12 +54,14 @@ SHARES: Final = {
     "check": Share(
         CHECKS_MAX, CHECK_BYTES_MAX, "checks", "retract some checks: dayfly retract PREFIX/ --checks", 512
     ),
-    "report": Share(CHECKS_MAX, 18 * _MIB),
+    "report": Share(CHECKS_MAX, REPORT_BYTES_MAX),
     "rung": Share(CHECKS_MAX, 1280 * _KIB),
     "pause": Share(PAUSES_MAX, PAUSE_BYTES_MAX, "pauses", "resume some, or pause a prefix"),
     "held": Share(1_700, 256 * _KIB, "paused failures", "resume or mend the checks that have failed"),
     "told": Share(4_064, _MIB, "open alerts", "mend or retract the checks that are late or failed"),
-    "output": Share(2_000, 2 * _MIB, "kept outputs", "state some checks without --keep-output"),
+    "output": Share(
+        OUTPUTS_MAX, OUTPUT_SHARE_BYTES, "kept outputs", "state some checks without --keep-output"
+    ),
 }
 
 

@@ -14,7 +14,7 @@ Invariants:
 from base64 import urlsafe_b64encode
 from collections.abc import Iterable
 from hashlib import sha256
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -26,14 +26,18 @@ from node.inputs.run import RUNS_MAX
 _SLACK_MS: Final = 1_000
 
 
-class Run(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+class Run(Struct, frozen=True, array_like=True, gc=False):
     """A run that ended at `at`. The other fields are those of `node.plans.plan.RunNote`."""
 
     at: TimeMs
     exit: int | str
     took: TimeMs | None = None
     id: str = ""
-    is_tolerated: bool = False
+    tolerated: Literal[0, 1] = 0  # a number, because `false` would take 1.3 MB more for 10,000 checks
+
+    @property
+    def is_tolerated(self) -> bool:
+        return self.tolerated == 1
 
     @property
     def has_failed(self) -> bool:

@@ -153,7 +153,7 @@ def _run_of(plan: Plan) -> Run:
     note = plan.run
     if note is None:
         return Run(plan.planned, _EXITS[outcome_of(plan)])
-    return Run(plan.planned, note.exit, note.took, note.id, note.is_tolerated)
+    return Run(plan.planned, note.exit, note.took, note.id, 1 if note.is_tolerated else 0)
 
 
 def _outcome(run: Run) -> Outcome:

@@ -56,11 +56,11 @@ class Rig:
             for load, each in self._clusters.items()
             for release, node in zip(("", "_older"), each.nodes[1:], strict=False)
         }
-        before = {name: _written_bytes(node) for name, node in peers.items()}
+        before = {name: written_bytes(node) for name, node in peers.items()}
         start_s = time.monotonic()
         posts = self.post_for(seconds)
         taken_s = time.monotonic() - start_s
-        each_kb = {name: (_written_bytes(node) - before[name]) / posts / 1000 for name, node in peers.items()}
+        each_kb = {name: (written_bytes(node) - before[name]) / posts / 1000 for name, node in peers.items()}
         if not all(each_kb.values()):
             raise AssertionError(f"a node wrote nothing; set TMPDIR to a folder on a disk: {each_kb}")
         if seconds < REGISTRY_SAVED_EVERY_MINUTES * 60:
@@ -99,12 +99,12 @@ def measure_definitions(checks: int, code: Path | None, step: Step) -> Figures:
     with tempfile.TemporaryDirectory() as folder, cluster() as nodes:
         nodes.code = code or ROOT
         node = nodes.add("--data-dir", folder).wait_ready()
-        before = _written_bytes(node)
+        before = written_bytes(node)
         with contextlib.closing(Client(node.port)) as client:
             for n in range(checks):
                 _put(client, f"/v1/series/jobs/{n}?in={EVERY_S}s&back=back", b"no report")
                 step("defining", n / checks)
-        return {"written_mb": (_written_bytes(node) - before) / 1e6}
+        return {"written_mb": (written_bytes(node) - before) / 1e6}
 
 
 def _put(client: Client, path: str, text: bytes) -> None:
@@ -114,6 +114,6 @@ def _put(client: Client, path: str, text: bytes) -> None:
         raise AssertionError(f"the node did not take a post: {status} {body!r}")
 
 
-def _written_bytes(node: NodeProcess) -> int:
+def written_bytes(node: NodeProcess) -> int:
     counters = dict(line.split(": ") for line in Path(f"/proc/{node.pid}/io").read_text().splitlines())
     return int(counters["write_bytes"])

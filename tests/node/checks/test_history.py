@@ -74,5 +74,5 @@ def test_the_first_formats_are_read():
     assert msgspec.json.decode(samples["output/a"], type=Output).text == "no disk"
     entry = RegistryEntry("report/a", 10, bytes(samples["report/a"]))
     history = Reports(RegistryTable([entry])).history("a")
-    assert history.runs == [Run(5, 0), Run(9, "TERM", 250, "aB3-xY", is_tolerated=True)]
+    assert history.runs == [Run(5, 0), Run(9, "TERM", 250, "aB3-xY", tolerated=1)]
     assert not read_value(entry, Report).makes_failed

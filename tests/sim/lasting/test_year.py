@@ -99,8 +99,8 @@ TROUBLE = {
     **dict.fromkeys((10, 20, 21, 23, 24), "fails"),  # hiccups
     **dict.fromkeys((40, 41, 42), "fails"),
     **dict.fromkeys(range(100, 140), "fails"),  # longer than its history, and than any node's disk
-    **{200: "is off", 201: "fails", 202: "fails"},
-    **{250: "fails", 251: "is off", 252: "is off"},
+    **dict.fromkeys((201, 202, 250), "fails"),  # after it was late, and before
+    **dict.fromkeys((200, 251, 252), "is off"),
     **dict.fromkeys((310, 320, 321), "is off"),  # after its period has become 50 hours
 }
 # It runs at hour 2. Its check rings 26 hours after a report, and reminds every 25 hours.
