@@ -29,7 +29,7 @@ from node.new_id import new_id
 from node.node import Node
 from node.plans.plan import Plan
 from node.reach import Reach
-from node.scheduling.planner import Scheduled, Stated
+from node.scheduling.results import Scheduled, Stated
 from node.waiting import TooManyWaiters, Waiter
 from validator import ID_BYTES_MAX, Record
 from validator.manifest import FILE_TYPE

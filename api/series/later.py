@@ -28,7 +28,6 @@ from api.series.values import as_value
 from api.series.views import PlanView, ScheduledView, check_view, plan_view
 from node.admission import PostedRecord
 from node.checks.entries import NO_OPTIONS, UNKNOWN_RUN, GivenRun
-from node.checks.history import short_id
 from node.checks.messages import back_text
 from node.checks.schedule import Schedule
 from node.inputs.json_text import DELAY_NAMES
@@ -95,9 +94,7 @@ async def _answer(node: Node, name: str, posted: PostedRecord, query: Query, run
     repeated_id = report_id if failure else posted.id
     may_repeat = repeated_id is not None and node.get(repeated_id) is not None
     if run.id and not may_repeat:
-        may_repeat = (
-            node.checks.reports.history(name).find(short_id(run.id), has_failed=bool(failure)) is not None
-        )
+        may_repeat = node.plans.repeats.is_known_run(name, run, has_failed=bool(failure))
     made = await schedule(
         node, name, posted, due_ms, back, wait, failure, report_id, check_schedule, options, run
     )

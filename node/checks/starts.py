@@ -54,7 +54,7 @@ class Starts:
         if start is None:
             start = self._newest.get(status.name)
             # A start before the last report belongs to that run.
-            if start is None or start.time_stamp < status.report.planned:
+            if start is None or start.time_stamp <= status.report.planned:
                 return None
             if start.ends_at(self._lifetimes.ttl_ms) <= wall_ms:
                 return None

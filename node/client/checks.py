@@ -225,7 +225,7 @@ class CheckRequests:
             suffix, text = "0", ""
         elif isinstance(exit, int) and 1 <= exit <= 255:
             suffix, text = str(exit), without_heading(name, failure)
-        elif isinstance(exit, str):
+        elif exit:
             suffix, text = "fail", without_heading(name, failure)
         else:
             suffix, text = "fail", failure.removeprefix(f"{name} failed: ")

@@ -17,35 +17,21 @@ from node.checks.messages import own_attributes, tagged, token_of
 from node.checks.schedule import Schedule
 from node.checks.state import Status
 from node.plans import order
-from node.plans.plan import LIFE_MS_MIN, Plan, RunNote
+from node.plans.plan import Plan, RunNote
 from node.scheduling import plan_errors
+from node.scheduling.repeats import Repeats
+from node.scheduling.results import Scheduled, Stated
 from node.scheduling.scheduler import Scheduler
 from node.series.values import Values
 from storage import Store
 from validator import Outcome, Record, Verdict
 from validator.label import join_label
-from validator.series import FAILED_TAG, MISSING_TAG, RECOVERED_TAG, is_planned, member, name_of, rank_of
+from validator.series import FAILED_TAG, MISSING_TAG, RECOVERED_TAG, member, rank_of
 
 CLAIM_PREFIX = ".later/claim-v1/"
 
 _PAUSED = "the check is paused, so the failure was noted but not posted"
 _HELD = f"{_PAUSED}; it is posted when the pause ends, unless the job has succeeded by then"
-
-
-class Scheduled(NamedTuple):
-    """A stored plan. Acknowledge it to the client only when all `records` are safe.
-
-    The last record holds the plan, or its message if that is sent already. Before it comes the text `back` or
-    `failure`, if one was posted. For a repeated failure, that text is the only record. A warning for the
-    client is in `Checks.warnings`, under the digest of the last record.
-
-    `failure_refused` says why the store has not taken the failure. The check has noted it all the same, but
-    the client must learn that nobody was told.
-    """
-
-    plan: Plan
-    records: tuple[Record, ...]
-    failure_refused: Verdict | None = None
 
 
 class _Request(NamedTuple):
@@ -67,15 +53,6 @@ class _Request(NamedTuple):
 _Fate = Literal["tolerated", "continues", "paused", "posted"]
 
 
-class Stated(NamedTuple):
-    """A definition without a report. Acknowledge it only when the entries of `keys` are saved."""
-
-    result: Literal["created", "changed", "unchanged"]
-    keys: list[str]
-    alarm_id: str
-    warning: str
-
-
 class Planner:
     """Turns the requests of clients into plans. The scheduler takes over once a plan is stored."""
 
@@ -88,6 +65,7 @@ class Planner:
         wall_ms: Callable[[], int],
     ) -> None:
         self.scheduler = scheduler
+        self.repeats = Repeats(scheduler, store, admission, values, self.get)
         self._index = scheduler.index
         self._checks = scheduler.checks
         self._store = store
@@ -169,8 +147,8 @@ class Planner:
         )
         if verdict is not None:
             return self._admission.refuse(verdict)
-        repeated = self._repeated(name, posted, report_id, failure, wall_ms)
-        repeated = repeated or self._repeated_run(status, run, failure, wall_ms)
+        repeated = self.repeats.of_record(name, posted, report_id, failure, wall_ms)
+        repeated = repeated or self.repeats.of_run(status, run, failure, wall_ms)
         if repeated is not None:
             return repeated
         if self._checks.limit_met(name):
@@ -188,7 +166,7 @@ class Planner:
         if failures.is_tolerated(before, options.failures):
             return "tolerated"
         # A known run gets here only if its failure is still to be posted.
-        if not failures.is_news(before, options.failures) and not self._is_known_run(
+        if not failures.is_news(before, options.failures) and not self.repeats.is_known_run(
             name, run, has_failed=True
         ):
             return "continues"
@@ -426,72 +404,6 @@ class Planner:
         id = CLAIM_PREFIX + sha256(message.digest + task.encode()).hexdigest()[:32]
         claimed = self._admission.store_own(id, "claimed", "", message.time_stamp, wall_ms)
         return claimed.result is not PostResult.EXISTS
-
-    def _repeated(
-        self, name: str, posted: PostedRecord, report_id: str | None, failure: str, wall_ms: int
-    ) -> Scheduled | Submission | None:
-        """Return the result for a request that a client repeats, or None if it is to be carried out.
-
-        A request is a repeat if the store has its message or its failure under the same id. Another record
-        under that id is a conflict. A report of success is not looked up, because to repeat it only renews
-        the plan once more.
-        """
-        if failure:
-            return self._repeated_failure(name, report_id, failure, wall_ms)
-        held = None if posted.id is None else self._store.get(posted.id, wall_ms)
-        if held is None:
-            return None
-        if held.raw != posted.raw or name_of(held) != name or not is_planned(held):
-            return self._admission.refuse(plan_errors.ID_TAKEN)
-        planned = rank_of(held)[0]
-        plan = Plan(name, planned, planned, 0, held.time_stamp, held.id, held.raw, held.label)
-        return Scheduled(plan, (held,))
-
-    def _repeated_failure(
-        self, name: str, id: str | None, failure: str, wall_ms: int
-    ) -> Scheduled | Submission | None:
-        held = None if id is None else self._store.get(id, wall_ms)
-        if held is None:
-            return None
-        if held.raw != failure or name_of(held) != name or is_planned(held):
-            return self._admission.refuse(plan_errors.ID_TAKEN)
-        plan = self.get(name)
-        if plan is None or not plan.expects or plan.planned <= held.time_stamp:
-            return None  # The failure has arrived without its plan.
-        return Scheduled(plan, (held,))
-
-    def _is_known_run(self, name: str, run: GivenRun, *, has_failed: bool) -> bool:
-        if not run.id:
-            return False
-        return self._checks.reports.history(name).find(short_id(run.id), has_failed=has_failed) is not None
-
-    def _is_unposted(self, status: Status, run: GivenRun, wall_ms: int) -> bool:
-        """Return whether this run is a failure that was just noted, but that the store has not taken."""
-        last = self._checks.reports.history(status.name).runs[-1]
-        if last.id != short_id(run.id) or not last.has_failed or last.is_tolerated:
-            return False
-        if status.paused_until or status.held is not None or wall_ms - last.at > LIFE_MS_MIN:
-            return False
-        newest = self._values.last_indexed(status.name)
-        posted_ms = status.streak.since if status.check.failures else last.at
-        return wall_ms - posted_ms <= LIFE_MS_MIN and (newest is None or newest.time_stamp < posted_ms - 1)
-
-    def _repeated_run(
-        self, status: Status | None, run: GivenRun, failure: str, wall_ms: int
-    ) -> Scheduled | Submission | None:
-        """Return the result for a run that the history has, or None if it is to be carried out.
-
-        The newest plan is stored again, so that the client still waits for the disk.
-        """
-        if status is None or not self._is_known_run(status.name, run, has_failed=bool(failure)):
-            return None
-        if failure and self._is_unposted(status, run, wall_ms):
-            return None
-        plan = self._checks.plan_of(status)
-        stored = self.scheduler.store(self._index.get(status.name) or order.sent(plan), wall_ms)
-        if stored.verdict is not None or stored.record is None:
-            return stored
-        return Scheduled(plan, (stored.record,))
 
     def _make(
         self, name: str, posted: PostedRecord, planned: int, due_ms: int, wall_ms: int, *, expects: bool

@@ -27,7 +27,7 @@ from node.checks.entries import CHECK, Check
 from node.checks.schedule import DAY_MS, Schedule
 from node.data.saved_registry import SavedRegistry
 from node.node import Node
-from node.scheduling.planner import Scheduled
+from node.scheduling.results import Scheduled
 from node.settings.config import load
 from node.settings.sources import gather
 from scripts.benches.machine import exact_cpu_s, rss_mb

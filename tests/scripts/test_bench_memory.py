@@ -80,6 +80,15 @@ def test_the_bytes_written_for_definitions_are_told_as_a_ratio() -> None:
 
 
 @pytest.mark.heavy
+def test_a_run_is_measured_and_full_histories_fit() -> None:
+    ended = bench("runs", "--round", "1s", "--json")
+    assert ended.returncode == 0, ended.stderr
+    rounds = {each["case"]: each for each in map(json.loads, ended.stdout.splitlines()) if "round" in each}
+    assert rounds["dayfly with /start"]["traffic_kb"] > rounds["dayfly"]["traffic_kb"] > 0
+    assert rounds["full registry"]["status_bytes_per_check"] < 1_000
+
+
+@pytest.mark.heavy
 def test_the_cost_of_a_value_is_told_as_a_ratio() -> None:
     figures = summary(bench("values", "--json"), 2)["median"]
     assert figures["get_ratio"] == pytest.approx(figures["get_10000_older_us"] / figures["get_10_older_us"])

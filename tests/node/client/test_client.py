@@ -13,7 +13,7 @@ from typing import cast
 import pytest
 import trio
 
-from node.client import Client, NodeRefused, NodeUnreachable, Reach, ReceivedRecord
+from node.client import BadOption, Client, NodeRefused, NodeUnreachable, Reach, ReceivedRecord
 from node.client.request import NodeAddress, NodeResponse
 from node.client.trio_client import TrioClient
 from tests.api.nodes import lone_node
@@ -180,6 +180,26 @@ def test_closing_a_watch_does_not_wait_for_a_node_that_is_silent_in_its_handshak
         silent.close()
         reader.join(10)
         assert not reader.is_alive()
+
+
+async def test_the_clients_define_a_check_and_report_its_runs(node: NodeProcess) -> None:
+    """The trio client passes each argument on to the plain one."""
+    client = TrioClient(node.wait_ready().url)
+    name, options = "runs/job", {"failures": 2, "keep_output": True}
+    assert (await client.define(name, "26h", **options)).result == "created"
+    for _ in range(2):
+        await client.expect(name, "26h", failure="first", run_id="one", run_time=1.5, exit_code=2, **options)
+    assert (await client.define(name, "26h", **options)).result == "unchanged"
+    with pytest.raises(BadOption, match="--failures: 'many' is not a number from 1 to 30"):
+        await client.expect(name, "26h", failures="many")
+    await client.report(name, failure=f"{name} failed: signal 15 (Terminated)\nsecond", signal="TERM")
+    check = await client.check(name)
+    assert [run.exit_code for run in check.runs] == [2, None]
+    assert [run.run_time_ms for run in check.runs] == [1500, None]
+    assert check.state == "failed"
+    assert check.text == "runs/job failed: signal TERM"
+    assert check.output == "second"
+    assert [each async for each in client.checks(prefix="runs/")] == [check]
 
 
 async def test_the_trio_client_does_the_same_and_continues_after_a_cancel(node: NodeProcess) -> None:

@@ -10,7 +10,7 @@ from cluster.protocol.engine_io import Now
 from eventbus import RecordStored
 from node.admission import PostedRecord, PostResult, Submission, is_hidden
 from node.plans.plan import TEXT_BYTES_MAX, Lifetimes, Plan, draft_of, read_plan
-from node.scheduling.planner import Scheduled
+from node.scheduling.results import Scheduled
 from storage import StoreLimits
 from tests.node.admissions import MINUTE_MS, T0, TTL_MS, Replica
 from tests.node.scheduling import add_scheduling
