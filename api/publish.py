@@ -12,7 +12,7 @@ routes call the functions. A connection that carries many posts has a `Publisher
 """
 
 from collections.abc import Callable, Generator, Iterable, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -212,23 +212,6 @@ async def define_check(
     return stated
 
 
-async def start_run(node: Node, name: str, run_id: str) -> None:
-    """Note the start of a run, and wait briefly for a peer, which the end may reach.
-
-    It is never refused, because only a run time depends on it.
-    """
-    with suppress(Problem), begin_wait(node, 1, _brief_wait(node)) as waiter:
-        assert waiter is not None
-        record = node.plans.start(name, run_id)
-        if record is not None:
-            waiter.ask([record.digest])
-            await waiter.wait()
-
-
-def _brief_wait(node: Node) -> Wait:
-    return Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
-
-
 async def wait_for_registry(node: Node) -> None:
     """Wait until a change of the registry may be acknowledged. Raises Problem."""
     if error := await node.cluster.registry.wait_until_saved():
@@ -237,7 +220,8 @@ async def wait_for_registry(node: Node) -> None:
 
 async def _plan(node: Node, act: Callable[[], Scheduled | Submission], wait: Wait | None) -> Planned:
     """Store a plan by `act`, and wait for the disk and for peers. Raises Problem."""
-    with begin_wait(node, 1, wait or _brief_wait(node)) as waiter:
+    brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
+    with begin_wait(node, 1, wait or brief) as waiter:
         assert waiter is not None
         made = act()
         if isinstance(made, Submission):

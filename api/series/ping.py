@@ -18,7 +18,7 @@ from api.access.topics import credentials_in
 from api.errors import Problem
 from api.http.params import Query
 from api.openapi.declare import BYTES, EXTENDED_RECORD, PLAIN, TEXT, Parameter, ResponseDoc, operation
-from api.publish import define_check, report, start_run
+from api.publish import define_check, report
 from api.routes.catching_up import await_registry
 from api.routes.misplaced import warned
 from api.routes.posting import body_bytes
@@ -125,7 +125,7 @@ def make_blueprint(node: Node) -> Blueprint:
             new = _new_check(target.name)
             await define_check(node, target.name, PostedRecord(new.raw), new.back, new.schedule, NO_OPTIONS)
         if target.suffix == "start":
-            await start_run(node, target.name, run.id)
+            node.plans.start(target.name, run.id)
         if refusal is not None:
             refusal.detail += f". The failure of {target.name!r} was recorded all the same"
             refusal.subcode = "failure-posted"

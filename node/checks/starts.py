@@ -6,7 +6,7 @@ changes no entry. With a run's id, its own id follows from that. Without one, th
 
 from typing import Final
 
-from node.admission import Admission, Submission
+from node.admission import Admission
 from node.checks.messages import token_of
 from node.checks.state import Status
 from node.plans.plan import Lifetimes
@@ -26,7 +26,7 @@ class Starts:
         self._lifetimes = Lifetimes(ttl_ms)
         self._newest: dict[str, Record] = {}  # by the name of the check, of the starts without a run's id
 
-    def add(self, status: Status, run_id: str, at_ms: int, wall_ms: int) -> Submission:
+    def add(self, status: Status, run_id: str, at_ms: int, wall_ms: int) -> None:
         """Store a start. Its text is the check's name.
 
         It lives for two periods, but at least as long as a plan, so that frequent jobs do not fill the store.
@@ -36,7 +36,7 @@ class Starts:
         period_ms = status.check.schedule.due_ms(wall_ms) - wall_ms
         life_ms = min(max(2 * period_ms, self._lifetimes.first_ms), self._lifetimes.ttl_ms)
         label = join_label({"ttl": str(max(life_ms // 1000, TTL_S_MIN))})
-        return self._admission.store_own(id, name, label, at_ms, wall_ms)
+        self._admission.store_own(id, name, label, at_ms, wall_ms)
 
     def note(self, record: Record) -> None:
         """Note a start from this node, a peer or the journal."""

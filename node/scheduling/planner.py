@@ -297,14 +297,12 @@ class Planner:
             is_guess=is_guess,
         )
 
-    def start(self, name: str, run_id: str) -> Record | None:
-        """Note that a run of this check begins. Return its record, or None if none could be stored."""
+    def start(self, name: str, run_id: str) -> None:
+        """Note that a run of this check begins. Only a run time depends on it, so a refusal is ignored."""
         wall_ms = self._wall_ms()
         status = self._checks.status(name, wall_ms)
-        if status is None:
-            return None
-        stored = self._checks.starts.add(status, run_id, self._rank(name, wall_ms), wall_ms)
-        return stored.record if stored.verdict is None else None
+        if status is not None:
+            self._checks.starts.add(status, run_id, self._rank(name, wall_ms), wall_ms)
 
     def define(
         self, name: str, alarm: PostedRecord, back: str, schedule: Schedule, options: Options
