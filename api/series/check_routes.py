@@ -55,7 +55,6 @@ def _add_reading(routes: Blueprint, node: Node) -> None:
         ResponseDoc(200, "The check.", {JSON: CheckDetail}),
         problems=("bad-id", "not-found", "catching-up"),
         parameters=(_NAME, PREFER),
-        example="curl {node}/v1/checks/jobs/backup",
     )
     @misses_need_ready(node)
     async def get_check(name: str) -> Response:
