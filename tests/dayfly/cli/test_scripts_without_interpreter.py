@@ -28,4 +28,5 @@ def test_expect(script, capfd):
 
 async def test_watch(script, capfd):
     failure = await run_command([script, "a b; $c"], ReceivedRecord("a/1", "text", "", 0, 0, "", 4))
-    assert (failure[0], capfd.readouterr().out) == ("the command failed (exit code 7)", "ran with a b; $c\n")
+    assert failure.reason == "the command failed (exit code 7)"
+    assert capfd.readouterr().out == "ran with a b; $c\n"
