@@ -105,7 +105,10 @@ def check_files(node, noted):
     assert node.ask("GET", "/v1/files/resumed.bin").body == UPLOAD
 
 
-@pytest.mark.parametrize("release", sorted({"39f914c", "1ab1b01", *(p.stem for p in DATA.glob("*.json"))}))
+@pytest.mark.parametrize(
+    "release",
+    sorted({"39f914c", "1ab1b01", *(p.name.removesuffix(".tar.gz") for p in DATA.glob("*.tar.gz"))}),
+)
 @pytest.mark.heavy
 def test_the_data_of_a_release_opens_whole(release, tmp_path):
     noted = json.loads((DATA / f"{release}.json").read_text())

@@ -79,7 +79,7 @@ def test_a_file_that_an_earlier_retraction_removes_is_missing_and_logged(tmp_pat
         birch = nodes.add().wait_ready()
         assert run(birch, "send", write(tmp_path / "ret", {"x": b"x", "z": b"z"})) == 0
         amber.start()
-        wait_until(lambda: birch.ask("GET", "/v1/files/ret/x").status == 410, "the nodes have met")
+        wait_until(lambda: birch.ask("HEAD", "/v1/files/ret/x").status == 410, "the nodes have met")
         assert run(birch, "get", "ret/", "-o", tmp_path / "copy") == 1
         assert "left out ret/x: " in capsys.readouterr().err
         birch.wait_logged("an earlier retraction of its id has removed a file")
