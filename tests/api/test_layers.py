@@ -7,9 +7,9 @@ API = Path(__file__).resolve().parents[2] / "api"
 
 # Lowest first. Each may import only those before it.
 LAYERS = (
-    *("statistics", "errors", "access", "openapi", "http", "publish", "feeds", "dashboard", "routes"),
-    *("login", "series", "notify", "status", "files", "websockets", "media", "redis", "ntfy", "legacy"),
-    *("app", "__init__"),
+    *("statistics", "errors", "access", "openapi", "http", "publish", "away", "feeds", "dashboard"),
+    *("routes", "login", "series", "notify", "status", "files", "websockets", "media", "redis", "ntfy"),
+    *("legacy", "app", "__init__"),
 )
 
 # The server refuses some requests before routing, and must do so in the format of the path.

@@ -62,14 +62,12 @@ def test_a_clean_stop_closes_the_journal(tmp_path: Path) -> None:
         load = Load(node, "a")
         wait_until(lambda: len(load.acknowledged) > 100, "many records are confirmed")
         assert sorted(p.name for p in tmp_path.iterdir()) == [
-            *(
-                "clock.json",
-                "dayfly.lock",
-                "journal.sqlite",
-                "journal.sqlite-wal",
-                "name.txt",
-                "signature.txt",
-            ),
+            "clock.json",
+            "dayfly.lock",
+            "journal.sqlite",
+            "journal.sqlite-wal",
+            "name.txt",
+            "signature.txt",
         ]
         node.signal(signal.SIGTERM)
         assert node.process is not None

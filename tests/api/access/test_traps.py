@@ -274,6 +274,8 @@ async def test_the_end_of_a_token_cuts_what_is_running(endpoints, end, monkeypat
 async def test_the_parts_of_an_encoded_video_follow_its_id():
     need("ffmpeg")
     async with private_node(encoders="1") as endpoints:
+        # At the lowest priority, ffmpeg gets no CPU time while other tests run.
+        endpoints.node.videos.worker.priority = "normal"
         token, other = (
             await endpoints.token(read=IN, post=IN, encode=True),
             await endpoints.token(read=("other/",)),

@@ -24,8 +24,12 @@ EXCUSED = [
     # A time must be understood and lie in a span from now. There is only one, and `back` needs it.
     ("", 400, 'bad-delay|"code":4000[456]'),
     ("PUT /v1/series", 400, "two times|`back`|belongs to `cron`"),
+    # A check needs one of two schedules.
+    ("PUT /v1/checks", 400, "needs its schedule|two times|belongs to `cron`"),
+    # A plain value ignores the parameters of a report, as in earlier releases, so they have no pattern.
+    (r"\S+ /v1/(series|checks|ping)", 400, '"detail":"(rid=|took: |exit: |failures: )'),
     # The name's pattern excludes this, but schemathesis sends it as valid.
-    (r"PUT /v1/(series|pauses)|\S+ /v1/folders", 400, "the name has a control character"),
+    (r"PUT /v1/(series|pauses|checks)|\S+ /v1/folders", 400, "the name has a control character"),
     # A new check's name must be more than a suffix, and an exit code is at most 255.
     (r"\S+ /v1/ping", 400, "the path has no name|the exit code"),
     # The signature must fit the text, and the time stamp the clock.
