@@ -38,7 +38,12 @@ _ONE_COPY: Final = (
 _NAME: Final = ID._replace(name="name", text="Name of the check, percent-encoded.")
 _DEFINITION: Final = (
     IN._replace(text="The longest time between two reports, such as `26h`."),
-    Parameter("back", "query", "The text of the recovery, by default `NAME reports again`.", TEXT),
+    Parameter(
+        "back",
+        "query",
+        "The text of the recovery, by default `NAME reports again`.",
+        {**TEXT, "minLength": 1},
+    ),
     *(each for each in CHECK_PARAMETERS if each.name not in ("back", *_OF_A_REPORT)),
 )
 

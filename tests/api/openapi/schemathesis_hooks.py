@@ -26,6 +26,8 @@ EXCUSED = [
     ("PUT /v1/series", 400, "two times|`back`|belongs to `cron`"),
     # A check needs one of two schedules.
     ("PUT /v1/checks", 400, "needs its schedule|two times|belongs to `cron`"),
+    # A text of spaces counts as empty.
+    ("PUT /v1/checks", 400, "`back` is empty"),
     # A plain value ignores the parameters of a report, as in earlier releases, so they have no pattern.
     (r"\S+ /v1/(series|checks|ping)", 400, '"detail":"(rid=|took: |exit: |failures: )'),
     # The name's pattern excludes this, but schemathesis sends it as valid.
