@@ -123,7 +123,11 @@ class FolderSender:
         self._known: dict[str, ReceivedRecord] = {}
         self._plans: dict[str, Result] = {}
         self._coming: list[str] = []
-        self._announce_again_ms = 0.0
+        self._announced_ms = 0.0
+        # The life of an announcement. The cluster's TTL may be shorter, which the first stored file shows.
+        self._life_ms = DAY_S * 1000.0
+        with suppress(ValueError):  # The node judges the TTL.
+            self._life_ms = max(round(duration_s(self._options.ttl or "")), TTL_S_MIN) * 1000.0
         self._may_read = True
         self._has_batches = options.key_file is None
         self._waits = FolderWait(client, "", 1, None)
@@ -311,15 +315,12 @@ class FolderSender:
 
         Nodes keep an announcement for the files that have arrived, but one upload can outlast a short TTL.
         """
-        if not self._coming or now_ms() < self._announce_again_ms:
+        if not self._coming or now_ms() < self._announced_ms + self._life_ms / 2:
             return
         ttl = self._options.ttl
         index = FolderIndex(origin=self._origin(), coming=self._coming)
         put_index(self._client, self._outcome.prefix, index, ttl=ttl)
-        life_s = DAY_S
-        with suppress(ValueError):  # The node judges the TTL.
-            life_s = max(round(duration_s(ttl or "")), TTL_S_MIN)
-        self._announce_again_ms = now_ms() + life_s * 1000 / 2
+        self._announced_ms = now_ms()
 
     def _held(self, id: str, listed: Mapping[str, FileView]) -> FileView | None:
         """Return the node's description of a file, or None if it has to be uploaded again."""
@@ -367,6 +368,7 @@ class FolderSender:
             self._note(name, result)
             return
         plan, file = result
+        self._life_ms = min(self._life_ms, file.expires_at - file.time_stamp)
         old = self._known.get(name)
         if old:
             manifest = manifest_in(old)

@@ -50,7 +50,9 @@ def test_an_announcement_lives_as_long_as_a_file_that_followed_it(node, tmp_path
     assert read_folder(client, "idle/").unfinished == []
 
 
-def test_a_send_that_is_held_up_announces_itself_again(node, tmp_path, monkeypatch):
+@pytest.fixture
+def announcements(monkeypatch):
+    """The announcements of a send whose first upload takes 20 s by its clock."""
     announcements, late_ms, store = [], [0], sending.store_small
 
     def note(client, prefix, index, **options):
@@ -65,8 +67,20 @@ def test_a_send_that_is_held_up_announces_itself_again(node, tmp_path, monkeypat
     monkeypatch.setattr(sending, "put_index", note)
     monkeypatch.setattr(sending, "store_small", held_up)
     monkeypatch.setattr(sending, "now_ms", lambda: int(time.time() * 1000) + late_ms[0])
+    return announcements
+
+
+def test_a_send_that_is_held_up_announces_itself_again(node, tmp_path, announcements):
     assert run(node, "send", write(tmp_path / "slow", {"a": b"a"}), "--ttl", "30s") == 0
     assert announcements == [["a"], ["a"]]
+
+
+def test_a_send_announces_itself_again_within_the_ttl_of_the_cluster(tmp_path, announcements):
+    # The copy is uploaded after the first file has been stored.
+    folder = write(tmp_path / "slow", {"a": b"same", "copy": b"same"})
+    with lone_node("--ttl", "30s") as node:
+        assert run(node.wait_ready(), "send", folder) == 0
+    assert len(announcements) == 2
 
 
 @pytest.mark.heavy
