@@ -25,8 +25,8 @@ UUID: Final = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
 
 _GIVEN: Final = {**TEXT, "minLength": 1}
 # A plain value ignores these, also if they are empty.
-_IGNORED: Final = ("grace", "tz", "failures", "rid", "took", "exit")
-_SCHEMAS: Final = {"values": SWITCH, "keep_output": SWITCH, **dict.fromkeys(_IGNORED, TEXT)}
+_IGNORED: Final = ("grace", "tz", "failures", "keep_output", "rid", "took", "exit")
+_SCHEMAS: Final = {"values": SWITCH, **dict.fromkeys(_IGNORED, TEXT)}
 
 CHECK_PARAMETERS: Final = tuple(
     Parameter(name, "query", text, _SCHEMAS.get(name, _GIVEN))
