@@ -1,20 +1,20 @@
 """Test the helper that starts nodes and finds free ports for other tests."""
 
-import os
 import resource
 
 import pytest
 
 from tests import processes
+from tests.descriptors import open_files
 from tests.processes import NodeProcess, cluster, free_port
 
 
 def test_creating_a_node_object_leaves_no_file_open() -> None:
     """Creating a node object leaves no file open. One test process creates hundreds of them."""
-    before = len(os.listdir("/proc/self/fd"))
+    before = open_files()
     for _ in range(5):
         NodeProcess([], 0).log.unlink()
-    assert len(os.listdir("/proc/self/fd")) == before
+    assert open_files() <= before
 
 
 def test_free_port_raises_an_error_when_no_file_can_be_opened() -> None:

@@ -3,7 +3,6 @@
 Ordinary HTTP clients cannot send broken requests. This one can.
 """
 
-import os
 import ssl
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -37,11 +36,6 @@ async def eventually(condition: Callable[[], bool], within_s: float = PATIENCE_S
             await trio.sleep(0.005)
         return
     raise AssertionError(f"the condition did not become true within {within_s} s")
-
-
-def open_files() -> int:
-    """Return the number of files that this process has open."""
-    return len(os.listdir("/proc/self/fd"))
 
 
 def post(body: bytes, path: str = "/echo", *more: bytes) -> bytes:

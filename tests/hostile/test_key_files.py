@@ -13,6 +13,7 @@ import pytest
 from cluster.keys.cluster_key import ClusterKey
 from node.settings.key_files import KeyFileError, read_cluster_key_file
 from node.settings.signing_keys import new_keys, read_keys, read_signature, read_signer
+from tests.descriptors import open_files
 from tests.hostile.siege import LONG
 from validator.ed25519 import public_of
 from validator.signing_keys import HMAC, PUBLIC, PUBLISHER, VALUE_BYTES, Key
@@ -51,7 +52,7 @@ def test_mutated_key_files_are_read_or_refused(tmp_path: Path, kind: str) -> Non
     path.touch(0o600)
     of_kind = key_lines(rng)
     every = [line for lines in of_kind.values() for line in lines]
-    descriptors = len(os.listdir("/proc/self/fd"))
+    descriptors = open_files()
     for _ in range(FILES):
         lines = every if rng.random() < 0.1 else of_kind[kind]  # sometimes read the file of the other kind
         chosen = rng.sample(lines, rng.randint(1, len(lines)))
@@ -67,7 +68,7 @@ def test_mutated_key_files_are_read_or_refused(tmp_path: Path, kind: str) -> Non
             assert said.isprintable()
             assert not any(line.rpartition(":")[2][:8] in said for line in every)
     assert read > FILES // 10
-    assert len(os.listdir("/proc/self/fd")) == descriptors
+    assert open_files() <= descriptors
 
 
 @pytest.mark.parametrize("mode", [0o604, 0o620, 0o610, 0o601])

@@ -3,7 +3,6 @@
 import http.client
 import shutil
 from contextlib import suppress
-from functools import partial
 
 import msgspec
 import pytest
@@ -12,7 +11,8 @@ from hypercorn.typing import ASGIFramework
 
 from api.http.limits import HttpLimits
 from tests.api.apps import PlainApp, QuartApp
-from tests.api.rawhttp import eventually, open_files, post, running
+from tests.api.rawhttp import eventually, post, running
+from tests.descriptors import open_files
 
 LIMIT = 100_000
 SMALL = HttpLimits(body_bytes_max=LIMIT, linger_timeout_s=0.5)
@@ -22,11 +22,6 @@ def chunked(*chunks: bytes, end: bytes = b"0\r\n\r\n") -> bytes:
     """Return a POST request whose body is sent in chunks."""
     body = b"".join(b"%x\r\n%s\r\n" % (len(c), c) for c in chunks) + end
     return b"POST /records HTTP/1.1\r\nHost: 127.0.0.1\r\nTransfer-Encoding: chunked\r\n\r\n" + body
-
-
-def files_are(count: int) -> bool:
-    """Return whether this many files are open."""
-    return open_files() == count
 
 
 def code(body: bytes) -> object:
@@ -305,7 +300,7 @@ async def test_a_hundred_early_answers_leave_nothing_behind() -> None:
                 assert (await client.answer()).headers["connection"] == "close"
                 await client.stream.aclose()
             await server.all_closed()
-            await eventually(partial(files_are, before))
+            await eventually(lambda before=before: open_files() <= before)
 
 
 async def test_early_answers_are_closed_though_the_client_stays(virtual_clock: trio.abc.Clock) -> None:

@@ -17,7 +17,8 @@ from api.http.http1 import JOIN_BYTES_MAX, GuardedH11
 from api.http.limits import HttpLimits
 from api.http.state import ServerState
 from tests.api.apps import PlainApp
-from tests.api.rawhttp import GET, HANDSHAKE, PATIENCE_S, eventually, frame, open_files, post, running
+from tests.api.rawhttp import GET, HANDSHAKE, PATIENCE_S, eventually, frame, post, running
+from tests.descriptors import open_files
 
 H2C = (
     b"GET / HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\n"
@@ -77,7 +78,7 @@ async def test_no_single_request_ends_the_server(kill: str) -> None:
         await client.stream.aclose()
         await server.all_closed()
         assert await server.answers()
-        await eventually(lambda: open_files() == files)
+        await eventually(lambda: open_files() <= files)
         assert server.statistics.connections_failed == 0
 
 

@@ -22,11 +22,11 @@ from tests.api.rawhttp import (
     Running,
     eventually,
     frame,
-    open_files,
     post,
     running,
 )
 from tests.certificates import make_certificate
+from tests.descriptors import open_files
 
 
 @pytest.fixture(scope="module")
