@@ -48,7 +48,8 @@ class Machine:
         self.home = home
         self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
-        self.options = f"--name {home.name} --http 127.0.0.1:{self.port} --peer 127.0.0.1:{free_port()}"
+        self.peer = f"127.0.0.1:{free_port()}"
+        self.options = f"--name {home.name} --http 127.0.0.1:{self.port} --peer {self.peer}"
         self.environment = {
             "HOME": str(home),
             "XDG_CONFIG_HOME": str(home / ".config"),

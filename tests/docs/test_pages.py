@@ -1,14 +1,17 @@
 """The examples of the task pages work from the top, in their order, on nodes that `dayfly init` has closed.
 
-Checks, values, files and the first cluster have files of their own.
+Checks, values, files, security, the installation and the first cluster have files of their own.
 """
 
 import json
+import shlex
+import sys
 from contextlib import chdir
 
 import pytest
 
 from tests.docs.pages import Machine, closed_cluster, following
+from tests.doctor import PATIENT_DOCTOR
 from tests.foreign import need
 from tests.processes import ROOT, cluster, free_port, wait_until
 from tests.programs import hook, running
@@ -180,6 +183,22 @@ def test_observability(nas):
     with following("docs/observability.md", nas) as page:
         assert page.run("/metrics").startswith("dayfly_members 1.0\n")
         assert json.loads(page.run("wait=all"))["reach"]["ok"] == 1
+
+
+def test_troubleshooting(nas):
+    doctor = shlex.join([sys.executable, *PATIENT_DOCTOR, "--no-multicast"])
+    with following("docs/troubleshooting.md", nas, {"\ndayfly doctor": f"\n{doctor}"}) as page:
+        printed = page.run("dayfly status")
+    assert '"check": "access"' in printed
+    assert json.loads(printed.splitlines()[-1])["ok"]
+
+
+def test_http(nas):
+    (nas.home / "notes.txt").write_text("buy milk")
+    with following("docs/reference/http.md", nas, {"curl ": "curl --fail "}) as page:
+        assert '"raw":"buy milk"' in page.run("notes.txt")
+        assert '"warning":"`ttl` was ignored' in page.run("TTL: 0")
+        assert json.loads(page.run("-X DELETE"))["result"] == "retracted"
 
 
 def test_integrations(tmp_path):
