@@ -29,8 +29,8 @@ pytest_plugins = ["tests.durations"]
 
 LONGEST_FIRST = (
     "dashboard/",
-    "hosts/test_forwarding.py",
     "node/media/",
+    "hosts/test_forwarding.py",
     "hosts/test_members.py",
     "hosts/test_ten_hosts.py",
     "hosts/test_hub.py",

@@ -43,7 +43,7 @@ def run(tmp_path):
 def test_a_long_run_goes_on_after_a_failed_step_and_names_it_last(run, fails, step):
     done = run("--all", fails=fails)
     assert done.returncode == 1
-    assert "== hosts, browser and videos: ok" in done.stdout
+    assert "== browser and videos: ok" in done.stdout
     assert done.stderr.splitlines()[-1] == f"== FAILED: {step}"
 
 
