@@ -139,14 +139,13 @@ def _content(entry: RegistryEntry) -> tuple[int, History]:
 def _with_due_time(report: Report, check: Check | None) -> Report:
     """Return the report with the due time of a schedule that was stated after it.
 
-    A check that is late by both schedules keeps its due time, so that its alarm does not ring again.
+    A check that was late by then keeps its due time, because only a report ends an alarm.
     """
     if check is None or check.stated <= max(report.planned, report.stated):
         return report
-    due_at = check.schedule.due_ms(report.planned)
-    if max(due_at, report.due_at) <= check.stated:
-        due_at = report.due_at
-    return replace(report, due_at=due_at, stated=check.stated)
+    if report.due_at <= check.stated:
+        return replace(report, stated=check.stated)
+    return replace(report, due_at=check.schedule.due_ms(report.planned), stated=check.stated)
 
 
 def _run_of(plan: Plan) -> Run:
