@@ -49,8 +49,8 @@ _SIGNAL: Final = re.compile(
     r"(SIG)?(HUP|INT|QUIT|ILL|TRAP|ABRT|BUS|FPE|KILL|USR1|SEGV|USR2|PIPE|ALRM|TERM|STKFLT|XCPU|XFSZ|VTALRM|PROF"
     r"|IO|PWR|SYS|RTMIN\+[0-9]{1,2})"
 )
-# These are suffixes also in the ping that creates a check. Others, such as PWR, may be meant as its name.
-_COMMON_SIGNAL: Final = re.compile(r"(SIG)?(TERM|KILL|ABRT|SEGV)")
+# These signals hardly ever end a job, so in the ping that creates a check they are part of its name.
+_LIKELY_NAMES: Final = ("IO", "PROF", "PWR")
 
 _HEADERS: Final = {"cache-control": "no-store", "ping-body-limit": str(BODY_BYTES_KEPT)}
 _HEADER_TEXTS: Final = {"Ping-Body-Limit": "How many bytes from the end of the body a failure shows."}
@@ -70,7 +70,13 @@ _ping = operation(
         Parameter(
             "rid",
             "query",
-            "A UUID for this run of the job. It pairs `/start` with the end, and a repeat counts once.",
+            "A UUID for this run. It pairs `/start` with the end, and a retry within 50 s counts once.",
+            {**TEXT, "pattern": f"^{UUID}$"},
+        ),
+        Parameter(
+            "Dayfly-Run",
+            "header",
+            "In place of `rid`: a UUID that no other run has, so that a retry counts once at any time.",
             {**TEXT, "pattern": f"^{UUID}$"},
         ),
         Parameter("Dayfly-Took", "header", "The run time, such as `12.5s`, in place of a `/start`.", TEXT),
@@ -103,15 +109,14 @@ def make_blueprint(node: Node) -> Blueprint:
         of the body. So do other numbers and the names of signals, such as `/TERM`, but they get an error with
         the subcode `failure-posted`. `/start` begins the run time. Neither it nor `/log` is a report. A check
         that has the whole path as its name wins."""
-        may_create, rid = _parameters()
+        may_create, run = _parameters()
         body = await body_bytes()
         # No other task runs from here until the report is stored, so it cannot undo a retraction.
         target, known = await _find(node, _targets(name), may_create)
         refusal = _suffix_refusal(target, known is not None, may_create)
         try:
-            run = given_run(rid, request.headers.get("dayfly-took"), request.headers.get("dayfly-exit"))
+            run = _with_headers(run)
         except Problem as problem:
-            run = given_run(rid, None, None)
             refusal = refusal or problem
         run = _with_exit(run, target.suffix)
         failure = _failure(target, run, body)
@@ -138,8 +143,8 @@ def make_blueprint(node: Node) -> Blueprint:
     return routes
 
 
-def _parameters() -> tuple[bool, str | None]:
-    """Return `create` and `rid`, and refuse any other query.
+def _parameters() -> tuple[bool, GivenRun]:
+    """Return `create` and the run that `rid` names, and refuse any other query.
 
     borgmatic makes `NAME?in=1h/fail` of `NAME?in=1h`, which would be a success by its path.
     """
@@ -150,8 +155,15 @@ def _parameters() -> tuple[bool, str | None]:
             "the query of a ping may have only create, rid and auth, and no slash; put the suffix before it,"
             " give the token as http://x:TOKEN@HOST, and set the period with dayfly expect",
         )
-    given_run(query.get("rid"), None, None)  # for its refusal
-    return is_on(query, "create"), query.get("rid")
+    run = given_run(query.get("rid"), None, None)
+    return is_on(query, "create"), run._replace(is_id_reusable=bool(run.id))
+
+
+def _with_headers(run: GivenRun) -> GivenRun:
+    """Return the run with what the headers say about it. Raises Problem."""
+    headers = request.headers
+    given = given_run(headers.get("dayfly-run"), headers.get("dayfly-took"), headers.get("dayfly-exit"))
+    return given if given.id else run._replace(took_ms=given.took_ms, exit=given.exit)
 
 
 def _targets(path: str) -> list[Target]:
@@ -184,7 +196,7 @@ async def _find(node: Node, targets: list[Target], may_create: bool) -> tuple[Ta
     if not registry.is_ready:
         detail = "this node is still copying the checks of its peers; ask another node, or again in a moment"
         raise Problem("catching-up", detail, {"retry-after": "1"})
-    if _SIGNAL.fullmatch(targets[-1].suffix) and not _COMMON_SIGNAL.fullmatch(targets[-1].suffix):
+    if targets[-1].suffix in _LIKELY_NAMES:
         targets = [target for target in targets if not target.suffix]
     return _to_create(node, targets, may_create), None
 

@@ -29,11 +29,17 @@ class Options(NamedTuple):
 
 
 class GivenRun(NamedTuple):
-    """What a client says about a run. `exit` is an exit code or a signal's name, and counts for a failure."""
+    """What a client says about a run.
+
+    Attributes:
+        exit: an exit code or a signal's name. It counts only for a failure.
+        is_id_reusable: later runs may have this id too, as with the `rid` of a ping.
+    """
 
     id: str = ""
     took_ms: int | None = None
     exit: int | str = ""
+    is_id_reusable: bool = False
 
 
 NO_OPTIONS: Final = Options()

@@ -2,6 +2,7 @@
 
 A start is a hidden record, so that the end may reach another node. It is no report, sets no timer, and
 changes no entry. With a run's id, its own id follows from that. Without one, the newest start counts.
+So it does if a run's id is used again, because the store keeps the first record under an id.
 """
 
 from typing import Final
@@ -24,7 +25,9 @@ class Starts:
         self._store = store
         self._admission = admission
         self._lifetimes = Lifetimes(ttl_ms)
-        self._newest: dict[str, Record] = {}  # by the name of the check, of the starts without a run's id
+        self._newest: dict[
+            str, Record
+        ] = {}  # by the name of the check, of the starts under `_UNNAMED_PREFIX`
 
     def add(self, status: Status, run_id: str, at_ms: int, wall_ms: int) -> None:
         """Store a start. Its text is the check's name.
@@ -32,7 +35,9 @@ class Starts:
         It lives for two periods, but at least as long as a plan, so that frequent jobs do not fill the store.
         """
         name = status.name
-        id = _named_id(name, run_id) if run_id else _UNNAMED_PREFIX + token_of(at_ms, name)
+        id = _named_id(name, run_id)
+        if not run_id or self._admission.holds(id, wall_ms):
+            id = _unnamed_id(name, run_id, at_ms)
         period_ms = status.check.schedule.due_ms(wall_ms) - wall_ms
         life_ms = min(max(2 * period_ms, self._lifetimes.first_ms), self._lifetimes.ttl_ms)
         label = join_label({"ttl": str(max(life_ms // 1000, TTL_S_MIN))})
@@ -50,18 +55,26 @@ class Starts:
 
     def took_ms(self, status: Status, run_id: str, wall_ms: int) -> int | None:
         """Return the time since the start of the run that ends now, or None if it has no start."""
-        start = self._store.get(_named_id(status.name, run_id), wall_ms) if run_id else None
+        start = self._newest_pending(status, wall_ms)
+        if run_id and (start is None or start.id != _unnamed_id(status.name, run_id, start.time_stamp)):
+            start = self._store.get(_named_id(status.name, run_id), wall_ms) or start
         if start is None:
-            start = self._newest.get(status.name)
-            # A start before the last report belongs to that run.
-            if start is None or start.time_stamp <= status.report.planned:
-                return None
-            if start.ends_at(self._lifetimes.ttl_ms) <= wall_ms:
-                return None
+            return None
         if is_from_the_future(start.time_stamp, wall_ms):
             self.discard(status.name)
             return None
         return max(wall_ms - start.time_stamp, 0)
+
+    def _newest_pending(self, status: Status, wall_ms: int) -> Record | None:
+        """Return the newest start, unless it has expired or belongs to a run that has reported."""
+        start = self._newest.get(status.name)
+        if start is None or start.time_stamp <= status.report.planned:
+            return None
+        return start if wall_ms < start.ends_at(self._lifetimes.ttl_ms) else None
+
+
+def _unnamed_id(name: str, run_id: str, at_ms: int) -> str:
+    return _UNNAMED_PREFIX + token_of(at_ms, name, run_id)
 
 
 def _named_id(name: str, run_id: str) -> str:

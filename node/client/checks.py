@@ -218,7 +218,8 @@ class CheckRequests:
         The facts of the run are headers, because earlier releases refuse a ping with an unknown parameter.
         """
         exit = None if failure is None else run.exit()
-        facts = {"dayfly-took": run.took(), "dayfly-exit": exit}
+        rid = run.rid()
+        facts = {"dayfly-run": rid, "dayfly-took": run.took(), "dayfly-exit": exit}
         headers = {header: str(value) for header, value in facts.items() if value is not None}
         # The node begins the failure with the name and the exit code.
         if failure is None:
@@ -230,7 +231,7 @@ class CheckRequests:
         else:
             suffix, text = "fail", failure.removeprefix(f"{name} failed: ")
         # One slash would reach a check named `NAME/0`.
-        path = f"/v1/ping/{name_path(name)}//{suffix}?rid={run.rid()}"
+        path = f"/v1/ping/{name_path(name)}//{suffix}?rid={rid}"
         with self._ask("PUT", path, "pings", text.encode(errors="replace"), headers) as response:
             response.read()
             return response.headers.get("warning", "").removeprefix("299 - ").strip('"')

@@ -32,6 +32,7 @@ CLAIM_PREFIX = ".later/claim-v1/"
 
 _PAUSED = "the check is paused, so the failure was noted but not posted"
 _HELD = f"{_PAUSED}; it is posted when the pause ends, unless the job has succeeded by then"
+_STAYS_LATE = "the check stays late until its next report; to silence its reminders, pause it"
 
 
 class _Request(NamedTuple):
@@ -280,10 +281,14 @@ class Planner:
         """Report under a definition. A run that is repeated with its id counts once."""
         id, series = member(name, token_of(run.id, name, failure))
         posted = PostedRecord(check.raw, attributes=check.attributes | {"series": series})
-        due_ms = check.schedule.due_ms(self._wall_ms())
+        wall_ms = self._wall_ms()
+        due_ms = check.schedule.due_ms(wall_ms)
         report_id = id if run.id and failure else None
+        status = self._checks.status(name, wall_ms)
+        if run.is_id_reusable:
+            run = self.repeats.with_dated_id(name, status, run, failure, wall_ms)
         # A name that is expected has its definition already, or `check` is guessed from its plan.
-        is_guess = self._checks.status(name, self._wall_ms()) is not None
+        is_guess = status is not None
         return self.schedule(
             name,
             posted,
@@ -326,7 +331,7 @@ class Planner:
         plan = self._make(name, tagged_alarm, at_ms, schedule.due_ms(at_ms), wall_ms, expects=True)
         if isinstance(plan, Submission):
             return plan
-        is_new = self._checks.status(name, wall_ms) is None
+        before = self._checks.status(name, wall_ms)
         given = Check(schedule, plan.raw, back, own_attributes(plan.attributes), *options)
         check, warning = self._checks.fit(name, given)
         keys = self._checks.state(name, check, at_ms, wall_ms)
@@ -336,7 +341,11 @@ class Planner:
         last = self._index.get(name)
         if last is not None and last.expects and last.raw:
             self.scheduler.store(order.sent(last), wall_ms)
-        return Stated("created" if is_new else "changed", keys, plan.id, warning)
+        if before is None:
+            return Stated("created", keys, plan.id, warning)
+        if before.report.due_at <= wall_ms < schedule.due_ms(before.report.planned):
+            warning = "; ".join(filter(None, (warning, _STAYS_LATE)))
+        return Stated("changed", keys, plan.id, warning)
 
     def cancel_refusal(self, name: str) -> Submission | None:
         """Return the refusal that `cancel` would meet after `end_check`, unless the store is full."""

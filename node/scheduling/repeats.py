@@ -1,6 +1,12 @@
-"""Recognise a request that a client repeats, by the id of its record or by the id of its run."""
+"""Recognise a request that a client repeats, by the id of its record or by the id of its run.
+
+Dayfly's clients give each run an id of its own, so a report with a known id is a repeat at any time. But a
+script may send one `rid` with all its pings. So that id names one run only for `RETRY_WINDOW_MS`, and even
+then a success puts off the alarm.
+"""
 
 from collections.abc import Callable
+from typing import Final
 
 from node.admission import Admission, PostedRecord, Submission
 from node.checks.entries import GivenRun
@@ -15,9 +21,12 @@ from node.series.values import Values
 from storage import Store
 from validator.series import is_planned, name_of, rank_of
 
+# This covers the retries of runitor and of `curl --retry 5`, and is less than cron's shortest period.
+RETRY_WINDOW_MS: Final = 50_000
+
 
 class Repeats:
-    """`waiting_plan` is `Planner.get`."""
+    """Answers the requests that were carried out before. `waiting_plan` is `Planner.get`."""
 
     def __init__(
         self,
@@ -66,6 +75,25 @@ class Repeats:
             return None  # The failure has arrived without its plan.
         return Scheduled(plan, (held,))
 
+    def with_dated_id(
+        self, name: str, status: Status | None, run: GivenRun, failure: str, wall_ms: int
+    ) -> GivenRun:
+        """Return a run whose id is reusable with an id that only its retries share, and with its run time.
+
+        The id gets the number of the present window, or of the one before if the run was first sent then.
+        """
+        history = self._checks.reports.history(name)
+        window = wall_ms // RETRY_WINDOW_MS
+        recent_ids = {each.id for each in history.runs if wall_ms - each.at < RETRY_WINDOW_MS}
+        id = f"{run.id} {window - 1}"
+        if short_id(id) not in recent_ids:
+            id = f"{run.id} {window}"
+        known = history.find(short_id(id), has_failed=bool(failure))
+        took_ms = run.took_ms
+        if took_ms is None and status is not None:
+            took_ms = self._checks.starts.took_ms(status, run.id, wall_ms) if known is None else known.took
+        return run._replace(id=id, took_ms=took_ms)
+
     def is_known_run(self, name: str, run: GivenRun, *, has_failed: bool) -> bool:
         if not run.id:
             return False
@@ -82,6 +110,17 @@ class Repeats:
         posted_ms = status.streak.since if status.check.failures else last.at
         return wall_ms - posted_ms <= LIFE_MS_MIN and (newest is None or newest.time_stamp < posted_ms - 1)
 
+    def _replaces_known_run(self, status: Status, run: GivenRun, failure: str) -> bool:
+        """Return whether a report with a reusable id is carried out although the history has that id.
+
+        It may be a new run. If it is none, it still counts once, because it takes the place of the known one.
+        """
+        if failure:
+            # If each failure is posted, `of_record` has told a repeat by its text.
+            return not status.check.failures
+        # A retry must not end the failure of a later run.
+        return self._checks.reports.history(status.name).runs[-1].id == short_id(run.id)
+
     def of_run(
         self, status: Status | None, run: GivenRun, failure: str, wall_ms: int
     ) -> Scheduled | Submission | None:
@@ -90,6 +129,8 @@ class Repeats:
         The newest plan is stored again, so that the client still waits for the disk.
         """
         if status is None or not self.is_known_run(status.name, run, has_failed=bool(failure)):
+            return None
+        if run.is_id_reusable and self._replaces_known_run(status, run, failure):
             return None
         if failure and self._is_unposted(status, run, wall_ms):
             return None

@@ -238,6 +238,14 @@ async def test_a_first_run_that_is_killed_creates_a_failed_check():
         assert it.node.plans.names() == ["a", "b"]
 
 
+@pytest.mark.parametrize("signal", ["INT", "HUP", "PIPE", "BUS", "RTMIN+3", "SIGPWR"])
+async def test_no_signal_creates_a_check_of_its_own_name(signal):
+    async with private_node() as it:
+        assert await ping(it, f"a/{signal}?create=1") == 201
+        assert posted(it) == [f"a failed: signal {signal.removeprefix('SIG')}"]
+        assert it.node.plans.names() == ["a"]
+
+
 async def test_a_check_may_be_named_like_a_signal():
     async with private_node() as it:
         await define(it, "a", "a/TERM")

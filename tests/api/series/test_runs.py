@@ -75,6 +75,67 @@ async def test_a_run_counts_once_although_nothing_is_posted_for_it(suffix):
         assert posted(it) == []
 
 
+async def results(it):
+    return [run["result"] for run in (await check(it))["runs"]]
+
+
+async def test_each_run_of_a_script_with_a_constant_rid_counts_and_its_retry_does_not(pass_time):
+    async with private_node() as it:
+        await define(it, "in=5m")
+        for minutes in (1, 2, 3, 1):
+            await ping(it, f"a/b/start?rid={rid(1)}")
+            pass_time(it.node, minutes * 60)
+            for _ in range(2):
+                await ping(it, f"a/b?rid={rid(1)}")
+                pass_time(it.node, 20)
+        shown = await check(it)
+        assert [run["run_time_ms"] // 20_000 for run in shown["runs"]] == [3, 6, 9, 3]
+        assert len(shown["results"]) == 4
+        assert posted(it) == []
+
+
+async def test_a_constant_rid_that_comes_as_often_as_a_retry_keeps_its_check_up(pass_time):
+    async with private_node() as it:
+        await define(it, "in=1m")
+        for _ in range(12):
+            await ping(it, f"a/b?rid={rid(1)}")
+            pass_time(it.node, 20)
+        assert posted(it) == []
+        assert len(await results(it)) > 1
+
+
+async def test_a_constant_rid_fails_and_recovers(pass_time):
+    async with private_node() as it:
+        await define(it)
+        for suffix, log in (("0", b""), ("fail", b"one"), ("fail", b"two"), ("0", b"")):
+            await ping(it, f"a/b/{suffix}?rid={rid(1)}", log)
+        pass_time(it.node, 600)
+        await ping(it, f"a/b/fail?rid={rid(1)}", b"two")
+        assert posted(it) == ["a/b failed\none", "a/b failed\ntwo", "a/b reports again"]
+
+
+async def test_the_failures_of_a_constant_rid_count_in_a_row(pass_time):
+    async with private_node() as it:
+        await define(it, "in=1h&failures=3")
+        for _ in range(3):
+            assert posted(it) == []
+            await ping(it, f"a/b/1?rid={rid(1)}")
+            await ping(it, f"a/b/1?rid={rid(1)}")
+            pass_time(it.node, 60)
+        assert posted(it) == ["a/b failed: exit code 1"]
+
+
+@pytest.mark.parametrize(("seconds", "headers"), [(20, ()), (1800, (f"Dayfly-Run: {rid(1)}",))])
+async def test_a_retried_success_does_not_end_a_later_failure(pass_time, seconds, headers):
+    async with private_node() as it:
+        await define(it)
+        await ping(it, f"a/b?rid={rid(1)}", b"", *headers)
+        await ping(it, f"a/b/1?rid={rid(2)}")
+        pass_time(it.node, seconds)
+        await ping(it, f"a/b?rid={rid(1)}", b"", *headers)
+        assert await results(it) == ["ok", "failed"]
+
+
 async def test_only_the_nth_failure_is_posted_and_then_reminders_and_the_recovery(pass_time):
     async with private_node() as it:
         await define(it, "in=1d&failures=3&remind=4h")
@@ -193,6 +254,21 @@ async def test_a_late_check_that_never_ran_stays_late_and_quiet_when_it_is_chang
             assert (await define(it, query, b"silent"))["check"]["state"] == "late"
             pass_time(it.node, 60)
         assert posted(it) == ["silent"]
+
+
+async def test_a_longer_period_does_not_end_an_alarm(pass_time):
+    async with private_node() as it:
+        await define(it, "in=1h", b"silent")
+        await ping(it, "a/b")
+        pass_time(it.node, 2 * HOUR_S)
+        changed = await define(it, "in=8d", b"silent")
+        assert changed["check"]["state"] == "late"
+        assert "stays late until its next report" in changed["warning"]
+        pass_time(it.node, 60)
+        assert posted(it) == ["silent"]
+        await ping(it, "a/b")
+        pass_time(it.node, 2 * HOUR_S)
+        assert posted(it) == ["silent", "a/b reports again"]
 
 
 async def test_a_retracted_check_begins_without_runs():
