@@ -77,6 +77,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
         alarms: the id, the name and `planned` of each alarm among them, in case it proves false. Only
             a sender of 37ad6a8f needs that.
         category, level: the `LeakyBucket` after this request; empty if no rate limit counts it.
+            The category is the kind of record, with a priority other than 3 as in `others-5`.
         test: the id of the `TestRequest` that this success answers.
         is_remembered: its node has written the entries of `told`. Earlier releases do not.
         words: for `crossings`.

@@ -28,9 +28,9 @@ def test_every_route_is_described() -> None:
 
 
 def test_every_error_code_stands_with_its_status() -> None:
-    rows = [line for line in HTTP_PAGE.splitlines() if line.startswith("| `")]
+    rows = HTTP_PAGE.splitlines()
     for code, status in STATUS_BY_CODE.items():
-        assert any(f"`{code}`" in row and f"| {status} |" in row for row in rows), code
+        assert any(f"`{code}`" in row and row.startswith(f"| {status} |") for row in rows), code
 
 
 def test_the_generated_pages_are_current() -> None:
