@@ -13,6 +13,17 @@ simple bridge would post it to Dayfly again every day. So this one follows four 
 - It is not posted if it has less than 10 s to live. If it is stamped 10 s or more in the future, it waits.
 - A record of Dayfly is sent with a time stamp 24 hours before its end, so a short `ttl` works on both sides.
 - It is not sent if it has less than a minute to live, because clocks may differ by that much.
+
+Limits:
+
+- Only the id, the text and the end of a record cross. Titles and the bytes of files do not.
+- A text that is retracted in Dayfly stays in the original. It does not return to Dayfly.
+- A text of more than about 770 kB stays in Dayfly, and a record that Dayfly refuses stays in the original. If
+  both sides have different texts under one id, Dayfly keeps its own. These cases are logged.
+- Records can arrive late and in another order, because libp2p drops messages in a burst. Both sides repeat
+  them every 20 seconds.
+- If one side loses all its records, it gets them again after about five minutes.
+- A node of the original has a new address after each start, so `--peer` must then change too.
 """
 
 # Dayfly does not depend on py-libp2p. Only the functions that need it import it, so the rest works without.
