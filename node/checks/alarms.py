@@ -19,6 +19,7 @@ arrives. A report without a definition is not handled here: see `legacy`.
 """
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -26,12 +27,19 @@ from node.admission import Admission, PostResult
 from node.checks import failures, messages
 from node.checks.alert_schedule import AlertSchedule
 from node.checks.checks import Checks
-from node.checks.entries import LastAlert, Report
+from node.checks.entries import HeldFailure, LastAlert, Report
 from node.checks.state import Status
 from node.plans.index import PlanIndex
 from node.plans.plan import RETRY_MS, Draft, Plan, message_of
 from node.plans.timers import Timers
 from storage import Store
+
+
+class _Fired(NamedTuple):
+    """The store's answer to a record, and the alert to write to the registry for it, if any."""
+
+    result: PostResult
+    alert: LastAlert | None = None
 
 
 class Alarms:
@@ -93,45 +101,68 @@ class Alarms:
             if status is None:
                 self.due.clear(name)
                 continue
-            # The timer may be older than the status, so the times are checked again.
-            schedule = self._schedule(status)
-            if status.held is not None and status.trouble == "failed":
-                if status.paused_until:
-                    self.due.set(name, status.paused_until)
-                    continue
-                if status.check.failures:  # No reminder is to follow at once.
-                    self._checks.write_last_alerts({name: failures.reminded(horizon_ms)})
-                self.due.set(name, wall_ms + RETRY_MS)  # until the failure's entry moves the timer
-                time_stamp = schedule.keep_alive(status.held.planned, horizon_ms)
-                results.append(self._checks.held_failures.post(status, status.held, time_stamp, wall_ms))
-                continue
-            reminder_ms = failures.next_reminder_ms(status)
-            if reminder_ms is not None and reminder_ms < status.report.due_at:
-                if max(reminder_ms, status.paused_until) > horizon_ms:
-                    self.due.set(name, max(reminder_ms, status.paused_until))
-                    continue
-                time_stamp = schedule.keep_alive(failures.latest_reminder_ms(status, horizon_ms), horizon_ms)
-                results.append(self._remind_of_failure(status, time_stamp, wall_ms))
-                if results[-1] not in (PostResult.FULL, PostResult.REFUSED):
-                    fired[name] = failures.reminded(time_stamp)
-                continue
-            needed_ms = schedule.horizon_needed_ms(horizon_ms, wall_ms)
-            at_ms = max(status.report.due_at, status.paused_until, needed_ms)
-            if at_ms > horizon_ms:
-                self.due.set(name, at_ms)
-                continue
-            alert = self._avoid_taken_id(status.report, schedule.alert_at(horizon_ms), wall_ms)
-            result = self._fire(status, alert, wall_ms)
-            results.append(result)
-            if result is PostResult.FULL:
-                continue
-            if result is PostResult.REFUSED or alert == status.last_alert:
-                self._set_timer(name, wall_ms, not_before_ms=wall_ms + RETRY_MS)
-            else:
-                fired[name] = alert
+            outcome = self._fire_if_due(status, horizon_ms, wall_ms)
+            if outcome is not None:
+                results.append(outcome.result)
+                if outcome.alert is not None:
+                    fired[name] = outcome.alert
         if fired:
             self._checks.write_last_alerts(fired)
         return results
+
+    def _fire_if_due(self, status: Status, horizon_ms: int, wall_ms: int) -> _Fired | None:
+        """Store the record that this check posts next, or else move its timer and return None.
+
+        The timer may be older than the status, so each kind of record has its time checked again.
+        """
+        if status.held is not None and status.trouble == "failed":
+            return self._post_held_failure(status, status.held, horizon_ms, wall_ms)
+        reminder_ms = failures.next_reminder_ms(status)
+        if reminder_ms is not None and reminder_ms < status.report.due_at:
+            return self._remind_of_failure(status, reminder_ms, horizon_ms, wall_ms)
+        return self._alert(status, horizon_ms, wall_ms)
+
+    def _post_held_failure(
+        self, status: Status, held: HeldFailure, horizon_ms: int, wall_ms: int
+    ) -> _Fired | None:
+        if status.paused_until:
+            self.due.set(status.name, status.paused_until)
+            return None
+        if status.check.failures:  # No reminder is to follow at once.
+            self._checks.write_last_alerts({status.name: failures.reminded(horizon_ms)})
+        self.due.set(status.name, wall_ms + RETRY_MS)  # until the failure's entry moves the timer
+        time_stamp = self._schedule(status).keep_alive(held.planned, horizon_ms)
+        return _Fired(self._checks.held_failures.post(status, held, time_stamp, wall_ms))
+
+    def _remind_of_failure(self, status: Status, due_ms: int, horizon_ms: int, wall_ms: int) -> _Fired | None:
+        at_ms = max(due_ms, status.paused_until)
+        if at_ms > horizon_ms:
+            self.due.set(status.name, at_ms)
+            return None
+        latest_ms = failures.latest_reminder_ms(status, horizon_ms)
+        time_stamp = self._schedule(status).keep_alive(latest_ms, horizon_ms)
+        draft = messages.failure_reminder(status.name, status.check, status.report, status.streak, time_stamp)
+        result = self._fire(status.name, draft, wall_ms)
+        if result in (PostResult.FULL, PostResult.REFUSED):
+            return _Fired(result)
+        return _Fired(result, failures.reminded(time_stamp))
+
+    def _alert(self, status: Status, horizon_ms: int, wall_ms: int) -> _Fired | None:
+        """Store the alarm or a reminder of a late check."""
+        schedule = self._schedule(status)
+        needed_ms = schedule.horizon_needed_ms(horizon_ms, wall_ms)
+        at_ms = max(status.report.due_at, status.paused_until, needed_ms)
+        if at_ms > horizon_ms:
+            self.due.set(status.name, at_ms)
+            return None
+        alert = self._avoid_taken_id(status.report, schedule.alert_at(horizon_ms), wall_ms)
+        result = self._fire(status.name, self._draft(status, alert), wall_ms)
+        if result is PostResult.FULL:
+            return _Fired(result)
+        if result is PostResult.REFUSED or alert == status.last_alert:
+            self._set_timer(status.name, wall_ms, not_before_ms=wall_ms + RETRY_MS)
+            return _Fired(result)
+        return _Fired(result, alert)
 
     # --- timers -----------------------------------------------------------------------------------------
 
@@ -164,15 +195,9 @@ class Alarms:
 
     # --- the record -------------------------------------------------------------------------------------
 
-    def _fire(self, status: Status, alert: LastAlert, wall_ms: int) -> PostResult:
+    def _fire(self, name: str, draft: Draft, wall_ms: int) -> PostResult:
         """Store the record of an alert. The timer is set for a retry, until the alert's entry moves it."""
-        self.due.set(status.name, wall_ms + RETRY_MS)
-        return self._admission.store_own(*self._draft(status, alert), wall_ms).result
-
-    def _remind_of_failure(self, status: Status, time_stamp: int, wall_ms: int) -> PostResult:
-        """Store the reminder of a failed check. The timer is set as in `_fire`."""
-        self.due.set(status.name, wall_ms + RETRY_MS)
-        draft = messages.failure_reminder(status.name, status.check, status.report, status.streak, time_stamp)
+        self.due.set(name, wall_ms + RETRY_MS)
         return self._admission.store_own(*draft, wall_ms).result
 
     def _schedule(self, status: Status) -> AlertSchedule:
