@@ -23,13 +23,9 @@ from api.access.rules import Access
 from api.errors import Problem, refusal_problem
 from api.http.state import CURRENT_SLOT
 from node.admission import PostedRecord, PostResult, Submission
-from node.checks.entries import NO_OPTIONS, UNKNOWN_RUN, Check, GivenRun, Options
-from node.checks.schedule import Schedule
 from node.new_id import new_id
 from node.node import Node
-from node.plans.plan import Plan
 from node.reach import Reach
-from node.scheduling.results import Scheduled, Stated
 from node.waiting import TooManyWaiters, Waiter
 from validator import ID_BYTES_MAX, Record
 from validator.manifest import FILE_TYPE
@@ -40,9 +36,6 @@ SLICE_LINES = 200
 SLICE_BYTES = 256 * 1024
 
 RATE_POLL_S = 0.1
-
-# A plan exists to outlive its node, so its answer waits this long for one peer's copy.
-PLAN_COPY_S = 1.0
 
 _Piece = TypeVar("_Piece")
 
@@ -83,14 +76,6 @@ class Wait(NamedTuple):
 
     nodes: int | None
     timeout_s: float
-
-
-class Planned(NamedTuple):
-    """A plan that may be acknowledged. `warning` is for the client."""
-
-    plan: Plan
-    reach: Reach
-    warning: str
 
 
 def permitted(node: Node, posted: PostedRecord, grant: Grant | None = None) -> PostedRecord:
@@ -134,7 +119,7 @@ async def publish(node: Node, posted: PostedRecord) -> tuple[Record, bool]:
     record, is_new = accepted(node, node.submit_many((permitted(node, posted),))[0])
     error = await node.wait_until_safe((record,))
     if error:
-        raise _not_saved(error, take_warning(node, record))
+        raise not_saved(error, take_warning(node, record))
     return record, is_new
 
 
@@ -152,94 +137,10 @@ async def retract(node: Node, id: str, signature: str | None, wait: Wait | None 
     return await _settle(node, lambda: node.retract(id, signature), wait)
 
 
-async def schedule(
-    node: Node,
-    name: str,
-    posted: PostedRecord,
-    due_ms: int,
-    back: str = "",
-    wait: Wait | None = None,
-    failure: str = "",
-    report_id: str | None = None,
-    check_schedule: Schedule | None = None,
-    options: Options = NO_OPTIONS,
-    run: GivenRun = UNKNOWN_RUN,
-) -> Planned:
-    """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
-    if (grant := CURRENT_GRANT.get(None)) is not None:
-        grant.require_post(name)
-        grant.require_post(report_id or name)
-    if posted.id is not None:  # else the planner makes one for the name
-        permitted(node, posted)
-    return await _plan(
-        node,
-        lambda: node.plans.schedule(
-            name, posted, due_ms, back, failure, report_id, check_schedule, options=options, run=run
-        ),
-        wait,
-    )
-
-
-async def report(
-    node: Node,
-    name: str,
-    check: Check,
-    failure: str = "",
-    run: GivenRun = UNKNOWN_RUN,
-    wait: Wait | None = None,
-) -> Planned:
-    """Report to a defined check (see `Planner.report`). Otherwise it is like `schedule`."""
-    if (grant := CURRENT_GRANT.get(None)) is not None:
-        grant.require_post(name)
-    return await _plan(node, lambda: node.plans.report(name, check, failure, run), wait)
-
-
-async def define_check(
-    node: Node, name: str, alarm: PostedRecord, back: str, check_schedule: Schedule, options: Options
-) -> Stated:
-    """State a check without a report, and return when that may be acknowledged. Raises Problem."""
-    grant = CURRENT_GRANT.get(None)
-    if grant is not None:
-        grant.require_post(name)
-    stated = node.plans.define(name, alarm, back, check_schedule, options)
-    if isinstance(stated, Submission):
-        accepted(node, stated)
-        raise AssertionError("a check was refused without a reason; this is a bug")
-    await wait_for_registry(node)
-    if stated.keys and node.cluster.has_healthy_peer:
-        with trio.move_on_after(PLAN_COPY_S):
-            await node.cluster.registry.confirm(stated.keys)
-    return stated
-
-
 async def wait_for_registry(node: Node) -> None:
     """Wait until a change of the registry may be acknowledged. Raises Problem."""
     if error := await node.cluster.registry.wait_until_saved():
         raise Problem("not-durable", f"{error}; the change holds, but a restart of this node may undo it")
-
-
-async def _plan(node: Node, act: Callable[[], Scheduled | Submission], wait: Wait | None) -> Planned:
-    """Store a plan by `act`, and wait for the disk and for peers. Raises Problem."""
-    brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
-    with begin_wait(node, 1, wait or brief) as waiter:
-        assert waiter is not None
-        made = act()
-        if isinstance(made, Submission):
-            accepted(node, made)
-            raise AssertionError("a plan was refused without a reason; this is a bug")
-        digest = made.records[-1].digest
-        warning = take_warning(node, made.records[-1])
-        waiter.ask([digest])
-        error = await node.wait_until_safe(made.records, hand_off=_needs_handoff(wait))
-        if error:
-            raise _not_saved(error, warning)
-        if made.plan.expects:
-            await wait_for_registry(node)
-        if made.failure_refused is not None:
-            problem = Problem(made.failure_refused.code, made.failure_refused.reason)
-            raise partly_done(problem, "the check is failed, but the failure was not posted")
-        await waiter.wait()
-        return Planned(made.plan, waiter.reaches(timed=wait is not None)[digest], warning)
 
 
 async def publish_batch(
@@ -272,7 +173,7 @@ async def publish_batch(
                 finished.append(finish(receipts))
             if waiter is not None:
                 waiter.ask(list(dict.fromkeys(record.digest for record in records)))
-        if error := await node.wait_until_safe(stored, hand_off=_needs_handoff(wait)):
+        if error := await node.wait_until_safe(stored, hand_off=needs_handoff(wait)):
             pending = [_refuse_unsaved(node, receipts, error) for receipts in pending]
         if waiter is not None:
             await waiter.wait()
@@ -350,7 +251,7 @@ class Publisher:
             await self._node.wait_for_peers()
 
 
-# --- single steps, for uploads, which store their record themselves -----------------------------------------
+# --- single steps, for uploads and plans, which store their record themselves -------------------------------
 
 
 def accepted(node: Node, submission: Submission) -> tuple[Record, bool]:
@@ -370,9 +271,9 @@ async def wait_until_saved(node: Node, record: Record, wait: Wait | None = None,
     Raises Problem if the disk cannot be written. The node still holds the record in memory, so the text
     includes the record's warning. Pass that as `warning` if it is taken already.
     """
-    error = await node.wait_until_safe((record,), hand_off=_needs_handoff(wait))
+    error = await node.wait_until_safe((record,), hand_off=needs_handoff(wait))
     if error:
-        raise _not_saved(error, warning or take_warning(node, record))
+        raise not_saved(error, warning or take_warning(node, record))
 
 
 def partly_done(refusal: Problem, done: str) -> Problem:
@@ -425,11 +326,13 @@ async def _settle(node: Node, act: Callable[[], Submission], wait: Wait | None) 
     return view
 
 
-def _needs_handoff(wait: Wait | None) -> bool:
+def needs_handoff(wait: Wait | None) -> bool:
+    """Return whether to hand large records to a peer. A client that waits for peers has its own timeout."""
     return wait is None or wait.nodes == 1
 
 
-def _not_saved(error: str, warning: str) -> Problem:
+def not_saved(error: str, warning: str) -> Problem:
+    """Return the refusal for a record that is stored, but that the disk has not taken."""
     detail = f"{error}; the node holds the record in memory; repeat the request to learn whether it was saved"
     if warning:  # Such a record has had its effect, as that of ending a check.
         detail += f"; {warning}"
@@ -475,7 +378,7 @@ def _receipt(node: Node, submission: Submission) -> tuple[ReceiptView, Record]:
 
 def _refuse_unsaved(node: Node, receipts: list[Receipt], error: str) -> list[Receipt]:
     return [
-        (refusal(record.id, _not_saved(error, view.warning)), record)
+        (refusal(record.id, not_saved(error, view.warning)), record)
         if record is not None and node.commit_number((record,))
         else (view, record)
         for view, record in receipts

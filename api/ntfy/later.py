@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from api.errors import Problem
 from api.feeds.encodings import RecordView, record_view
 from api.ntfy.posting import NtfyParams
-from api.publish import schedule
 from api.routes.catching_up import await_registry
 from api.series.checks import period_ms
+from api.series.planning import schedule
 from node.admission import PostedRecord
 from node.checks.messages import back_text
 from node.checks.schedule import Schedule

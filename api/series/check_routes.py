@@ -12,7 +12,6 @@ from api.errors import Problem
 from api.http.params import ATTRIBUTE, TTL, Query
 from api.http.reply import json_response
 from api.openapi.declare import EXTENDED_RECORD, JSON, PLAIN, TEXT, Parameter, ResponseDoc, operation
-from api.publish import define_check
 from api.routes.catching_up import PREFER, misses_need_ready, require_ready, require_ready_if_preferred
 from api.routes.listing import PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.misplaced import warned, warning_of
@@ -20,6 +19,7 @@ from api.routes.posting import body_bytes, posted_text
 from api.routes.records import ID
 from api.series.checks import CHECK_PARAMETERS, requested_options, unheard_warning
 from api.series.later import IN, timing
+from api.series.planning import define_check
 from api.series.values import FRESH, as_value, check_name, page_limit, page_of
 from api.series.views import check_view
 from node.checks.messages import alarm_text, back_text

@@ -10,7 +10,8 @@ from api.access.topics import is_name
 from api.errors import Problem
 from api.http.params import Query
 from api.openapi.declare import TEXT, Parameter
-from api.publish import publish, report
+from api.publish import publish
+from api.series.planning import report
 from api.series.values import SWITCH, as_value, is_on
 from node.admission import PostedRecord
 from node.checks.entries import UNKNOWN_RUN, GivenRun, Options

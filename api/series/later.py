@@ -12,7 +12,7 @@ from api.http.fast_path import DELAY_HEADERS
 from api.http.params import Query, header_text
 from api.http.reply import json_response
 from api.openapi.declare import JSON, TEXT, Parameter, operation_of
-from api.publish import Wait, schedule
+from api.publish import Wait
 from api.routes.catching_up import await_registry
 from api.routes.misplaced import warned, warning_of
 from api.routes.posting import posted_text, requested_wait
@@ -24,6 +24,7 @@ from api.series.checks import (
     requested_schedule,
     unheard_warning,
 )
+from api.series.planning import schedule
 from api.series.values import as_value
 from api.series.views import PlanView, ScheduledView, check_view, plan_view
 from node.admission import PostedRecord

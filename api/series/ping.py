@@ -18,12 +18,12 @@ from api.access.topics import credentials_in
 from api.errors import Problem
 from api.http.params import Query
 from api.openapi.declare import BYTES, EXTENDED_RECORD, PLAIN, TEXT, Parameter, ResponseDoc, operation
-from api.publish import define_check, report
 from api.routes.catching_up import await_registry
 from api.routes.misplaced import warned
 from api.routes.posting import body_bytes
 from api.routes.records import ID
 from api.series.checks import UUID, given_run
+from api.series.planning import define_check, report
 from api.series.values import SWITCHES, check_name, is_on
 from node.admission import PostedRecord
 from node.checks.entries import NO_OPTIONS, Check, GivenRun

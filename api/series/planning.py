@@ -1,0 +1,125 @@
+"""Store a plan, a report or a definition, and return when it may be acknowledged.
+
+The rules are those of `api.publish`. In addition, the answer waits briefly for one peer's copy.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+import trio
+
+from api.access.grant import CURRENT_GRANT
+from api.errors import Problem
+from api.publish import (
+    Wait,
+    accepted,
+    begin_wait,
+    needs_handoff,
+    not_saved,
+    partly_done,
+    permitted,
+    take_warning,
+    wait_for_registry,
+)
+from node.admission import PostedRecord, Submission
+from node.checks.entries import NO_OPTIONS, UNKNOWN_RUN, Check, GivenRun, Options
+from node.checks.schedule import Schedule
+from node.node import Node
+from node.plans.plan import Plan
+from node.reach import Reach
+from node.scheduling.results import Scheduled, Stated
+
+# A plan exists to outlive its node, so its answer waits this long for one peer's copy.
+PLAN_COPY_S = 1.0
+
+
+class Planned(NamedTuple):
+    """A plan that may be acknowledged. `warning` is for the client."""
+
+    plan: Plan
+    reach: Reach
+    warning: str
+
+
+async def schedule(
+    node: Node,
+    name: str,
+    posted: PostedRecord,
+    due_ms: int,
+    back: str = "",
+    wait: Wait | None = None,
+    failure: str = "",
+    report_id: str | None = None,
+    check_schedule: Schedule | None = None,
+    options: Options = NO_OPTIONS,
+    run: GivenRun = UNKNOWN_RUN,
+) -> Planned:
+    """Store a plan (see `Planner.schedule`), and return it when it may be acknowledged. Raises Problem."""
+    if (grant := CURRENT_GRANT.get(None)) is not None:
+        grant.require_post(name)
+        grant.require_post(report_id or name)
+    if posted.id is not None:  # else the planner makes one for the name
+        permitted(node, posted)
+    return await _plan(
+        node,
+        lambda: node.plans.schedule(
+            name, posted, due_ms, back, failure, report_id, check_schedule, options=options, run=run
+        ),
+        wait,
+    )
+
+
+async def report(
+    node: Node,
+    name: str,
+    check: Check,
+    failure: str = "",
+    run: GivenRun = UNKNOWN_RUN,
+    wait: Wait | None = None,
+) -> Planned:
+    """Report to a defined check (see `Planner.report`). Otherwise it is like `schedule`."""
+    if (grant := CURRENT_GRANT.get(None)) is not None:
+        grant.require_post(name)
+    return await _plan(node, lambda: node.plans.report(name, check, failure, run), wait)
+
+
+async def define_check(
+    node: Node, name: str, alarm: PostedRecord, back: str, check_schedule: Schedule, options: Options
+) -> Stated:
+    """State a check without a report, and return when that may be acknowledged. Raises Problem."""
+    grant = CURRENT_GRANT.get(None)
+    if grant is not None:
+        grant.require_post(name)
+    stated = node.plans.define(name, alarm, back, check_schedule, options)
+    if isinstance(stated, Submission):
+        accepted(node, stated)
+        raise AssertionError("a check was refused without a reason; this is a bug")
+    await wait_for_registry(node)
+    if stated.keys and node.cluster.has_healthy_peer:
+        with trio.move_on_after(PLAN_COPY_S):
+            await node.cluster.registry.confirm(stated.keys)
+    return stated
+
+
+async def _plan(node: Node, act: Callable[[], Scheduled | Submission], wait: Wait | None) -> Planned:
+    """Store a plan by `act`, and wait for the disk and for peers. Raises Problem."""
+    brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
+    with begin_wait(node, 1, wait or brief) as waiter:
+        assert waiter is not None
+        made = act()
+        if isinstance(made, Submission):
+            accepted(node, made)
+            raise AssertionError("a plan was refused without a reason; this is a bug")
+        digest = made.records[-1].digest
+        warning = take_warning(node, made.records[-1])
+        waiter.ask([digest])
+        error = await node.wait_until_safe(made.records, hand_off=needs_handoff(wait))
+        if error:
+            raise not_saved(error, warning)
+        if made.plan.expects:
+            await wait_for_registry(node)
+        if made.failure_refused is not None:
+            problem = Problem(made.failure_refused.code, made.failure_refused.reason)
+            raise partly_done(problem, "the check is failed, but the failure was not posted")
+        await waiter.wait()
+        return Planned(made.plan, waiter.reaches(timed=wait is not None)[digest], warning)
