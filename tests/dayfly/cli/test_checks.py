@@ -18,22 +18,6 @@ heavy = pytest.mark.heavy
 FAILING = ("--", sys.executable, "-c", "print('ran'); exit(7)")
 
 
-@pytest.fixture(scope="module")
-def node():
-    with lone_node() as node:
-        yield node
-
-
-@pytest.fixture
-def client(node):
-    return Client(node.url)
-
-
-@pytest.fixture
-def run(node):
-    return lambda *arguments, **more: dayfly(*arguments, DAYFLY_NODE=node.url, **more)
-
-
 def check(client, name):
     return next((row.check for row in client.series(prefix=name) if row.name == name), None)
 

@@ -8,14 +8,7 @@ import pytest
 
 from dayfly import Client
 from dayfly.cli.series import wrapped
-from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly, on_terminal
-
-
-@pytest.fixture(scope="module")
-def node():
-    with lone_node() as node:
-        yield node
 
 
 @pytest.mark.parametrize(

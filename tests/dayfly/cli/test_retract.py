@@ -4,20 +4,7 @@ from io import BytesIO
 
 import pytest
 
-from node.client import Client
-from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly
-
-
-@pytest.fixture(scope="module")
-def node():
-    with lone_node() as node:
-        yield node
-
-
-@pytest.fixture
-def client(node):
-    return Client(node.url)
 
 
 @pytest.fixture

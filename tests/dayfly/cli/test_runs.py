@@ -14,29 +14,13 @@ from dayfly.cli.main import cli
 from dayfly.cli.series import retrying
 from node.inputs.names import UNSAFE
 from tests.api.nodes import lone_node
-from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
+from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.processes import ROOT
 
 heavy = pytest.mark.heavy
 
 SUCCEEDING = ("--", sys.executable, "-c", "import time; time.sleep(0.1); print('ran')")
 FAILING = ("--", sys.executable, "-c", "print('3 checksum errors on sdb'); exit(2)")
-
-
-@pytest.fixture(scope="module")
-def node():
-    with lone_node() as node:
-        yield node
-
-
-@pytest.fixture
-def client(node):
-    return Client(node.url)
-
-
-@pytest.fixture
-def run(node):
-    return lambda *arguments: dayfly(*arguments, DAYFLY_NODE=node.url)
 
 
 @pytest.fixture

@@ -26,22 +26,6 @@ from tests.releases.wheels import unpack
 heavy = pytest.mark.heavy
 
 
-@pytest.fixture(scope="module")
-def node():
-    with lone_node() as node:
-        yield node
-
-
-@pytest.fixture
-def client(node):
-    return Client(node.url)
-
-
-@pytest.fixture
-def run(node):
-    return lambda *arguments, **more: dayfly(*arguments, DAYFLY_NODE=node.url, **more)
-
-
 def texts(client, name):
     return [value.raw for value in client.history(name)][::-1]
 
