@@ -2,7 +2,7 @@
 
 import math
 import re
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -18,6 +18,7 @@ from node.checks.entries import UNKNOWN_RUN, GivenRun, Options
 from node.checks.messages import tagged
 from node.checks.schedule import DAY_MS, GRACE_MS_DEFAULT, SPAN_MS_MAX, Schedule
 from node.inputs.duration import duration_s
+from node.inputs.json_text import ignored_note
 from node.inputs.run import exit_of, failures_of
 from node.node import Node
 from validator.series import FAILED_TAG
@@ -73,7 +74,34 @@ def requested_schedule(query: Query, delay_ms: int | None) -> Schedule:
     return Schedule(0, cron, grace_ms, query.get("tz", ""), remind_ms, values)
 
 
-def requested_options(query: Query) -> Options:
+def run_and_options(query: Query) -> tuple[GivenRun, Options, list[str]]:
+    """Return what a report says about its run and about failures, and a note for each ignored parameter.
+
+    An earlier release ignored these names, so programs may send them with meanings of their own. A value that
+    cannot be used must not cost them the report.
+    """
+    usable: dict[str, str] = {}
+    notes = []
+    for name in query:
+        if name == "define":
+            notes.append(
+                ignored_note(name, "this route reports; to only state a check, use PUT /v1/checks/NAME")
+            )
+        elif name in ("rid", "took", "exit", "failures", "keep_output"):
+            try:
+                _read_report({name: query[name]})
+                usable[name] = query[name]
+            except Problem as problem:
+                notes.append(ignored_note(name, problem.detail))
+    run, options = _read_report(usable)
+    return run, options, notes
+
+
+def _read_report(query: Mapping[str, str]) -> tuple[GivenRun, Options]:
+    return given_run(query.get("rid"), query.get("took"), query.get("exit")), requested_options(query)
+
+
+def requested_options(query: Mapping[str, str]) -> Options:
     """Return what a query states about failures. Raises Problem."""
     try:
         failures = failures_of(query["failures"]) if "failures" in query else 0

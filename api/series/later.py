@@ -17,18 +17,17 @@ from api.routes.catching_up import await_registry
 from api.routes.misplaced import warned, warning_of
 from api.routes.posting import posted_text, requested_wait
 from api.series.checks import (
-    given_run,
     implies_back,
     post_failure,
-    requested_options,
     requested_schedule,
+    run_and_options,
     unheard_warning,
 )
 from api.series.planning import schedule
 from api.series.values import as_value
 from api.series.views import PlanView, ScheduledView, check_view, plan_view
 from node.admission import PostedRecord
-from node.checks.entries import NO_OPTIONS, UNKNOWN_RUN, GivenRun
+from node.checks.entries import NO_OPTIONS, UNKNOWN_RUN, GivenRun, Options
 from node.checks.messages import back_text
 from node.checks.schedule import Schedule
 from node.inputs.json_text import DELAY_NAMES
@@ -64,22 +63,28 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
     query = Query(request.query_string)
     posted = PostedRecord("", request.headers.get("dayfly-id"))
     await await_registry(node)
-    run = UNKNOWN_RUN
+    run, options = UNKNOWN_RUN, NO_OPTIONS
+    ignored: list[str] = []
     try:
         if "back" in query or implies_back(query):
-            run = given_run(query.get("rid"), query.get("took"), query.get("exit"))
+            run, options, ignored = run_and_options(query)
         posted = posted_text(body)
-        return await _answer(node, name, posted, query, run)
+        return await _answer(node, name, posted, query, run, options, ignored)
     except Problem as problem:
         await post_failure(node, name, query.get("failure", ""), posted, problem, run)
         raise
 
 
-async def _answer(node: Node, name: str, posted: PostedRecord, query: Query, run: GivenRun) -> Response:
+async def _answer(
+    node: Node,
+    name: str,
+    posted: PostedRecord,
+    query: Query,
+    run: GivenRun,
+    options: Options,
+    ignored: list[str],
+) -> Response:
     is_report = "back" in query or implies_back(query)
-    if is_report and "define" in query:  # An earlier release would ignore it, and take a success.
-        raise Problem("bad-request", "this route reports; to only state a check, use PUT /v1/checks/NAME")
-    options = requested_options(query) if is_report else NO_OPTIONS
     if options.failures and "failure" in query and posted.id and not run.id:
         run = run._replace(id=posted.id)  # A failure that is not posted leaves no record with it.
     due_ms, check_schedule = timing(query, node.wall_ms(), is_report=is_report)
@@ -108,7 +113,7 @@ async def _answer(node: Node, name: str, posted: PostedRecord, query: Query, run
         if check and check_schedule:
             own = msgspec.structs.asdict(check_schedule) | options._asdict() | {"failures_in_a_row": 0}
             check = replace(check, **own, last_report=shown.planned, due_at=shown.due_at, results=[])
-    notes = [made.warning]
+    notes = [*ignored, made.warning]
     if is_report:
         reserved = current_app.extensions["topic_paths"].reserved
         notes.append(unheard_warning(name, made.plan.id, reserved))

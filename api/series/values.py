@@ -1,7 +1,7 @@
 """Set, read and retract the values of one name. `name` is always from the path of the current request."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from typing import Final, TypeVar
 
@@ -47,7 +47,7 @@ def check_name(name: str) -> None:
         raise Problem("bad-id", "the name has a control character, such as a tab or a line break; remove it")
 
 
-def is_on(query: Query, name: str) -> bool:
+def is_on(query: Mapping[str, str], name: str) -> bool:
     text = query.get(name, "0")
     if text not in SWITCHES:
         raise Problem("bad-request", f"{name}={text[:40]!r} is not valid; write 1 or 0")

@@ -29,7 +29,7 @@ EXCUSED = [
     # A text of spaces counts as empty.
     ("PUT /v1/checks", 400, "`back` is empty"),
     # A plain value ignores the parameters of a report, as in earlier releases, so they have no pattern.
-    (r"\S+ /v1/(series|checks|ping)", 400, '"detail":"(rid=|took: |exit: |failures: |keep_output)'),
+    (r"\S+ /v1/(checks|ping)", 400, '"detail":"(rid=|took: |exit: |failures: |keep_output)'),
     # The name's pattern excludes this, but schemathesis sends it as valid.
     (r"PUT /v1/(series|pauses|checks)|\S+ /v1/folders", 400, "the name has a control character"),
     # A new check's name must be more than a suffix, and an exit code is at most 255.

@@ -290,9 +290,6 @@ async def test_a_retracted_check_begins_without_runs():
         ("PUT /v1/checks/a/b?in=2h&failure=x", "belongs to a report"),
         ("PUT /v1/checks/a/b?cron=61+*+*+*+*", "is not valid"),
         ("PUT /v1/checks/a/b", "needs its schedule"),
-        ("PUT /v1/series/a/b?in=2h&back=b&define=1", "PUT /v1/checks/NAME"),
-        ("PUT /v1/series/a/b?in=2h&back=b&took=long", "took: 'long' is not a duration"),
-        ("PUT /v1/series/a/b?in=2h&back=b&rid=7", "is not a UUID"),
     ],
 )
 async def test_a_bad_value_is_refused_and_the_check_stays(line, reason):

@@ -1,0 +1,34 @@
+"""A report that 37ad6a8f accepted still counts. That release ignored the parameters that it did not know."""
+
+import json
+
+import pytest
+
+from tests.api.live import live
+from tests.api.ntfy.test_routes import ask
+
+REPORT = "/v1/series/jobs/a?in=1h&back=back"
+
+
+@pytest.mark.parametrize(
+    "parameter",
+    ["rid=7", "rid=%81", "took=long", "took=", "exit=none", "failures=0", "keep_output=maybe", "define=1"],
+)
+async def test_a_parameter_that_cannot_be_used_is_ignored_with_a_warning(parameter):
+    ignored = f"`{parameter.partition('=')[0]}` was ignored"
+    async with live() as it:
+        for query, state in (("&failure=broke", "failed"), ("", "up")):
+            answer = await ask(it, "PUT", f"{REPORT}&{parameter}{query}", body=b"silent")
+            assert answer.status == 201
+            assert ignored in answer.headers["warning"]
+            view = json.loads(answer.body)
+            assert ignored in view["warning"]
+            assert view["check"]["state"] == state
+
+
+async def test_the_other_parameters_count():
+    async with live() as it:
+        await ask(it, "PUT", f"{REPORT}&rid=7&took=2s&failures=many&keep_output=1", body=b"silent")
+        check = json.loads((await ask(it, "GET", "/v1/checks/jobs/a")).body)
+        assert check["runs"][0]["run_time_ms"] == 2000
+        assert check["keep_output"]
