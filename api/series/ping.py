@@ -222,7 +222,7 @@ def _to_create(node: Node, targets: list[Target], may_create: bool) -> Target:
             " write fail, start, log or an exit code, or define the longer name with dayfly expect",
         )
     if not may_create:
-        fix = "define it with dayfly expect, or add ?create=1"
+        fix = "define it with dayfly expect and --within or --cron, or add ?create=1 to a ping"
         raise Problem("not-found", f"there is no check {allowed[-1].name!r}; {fix}")
     if not bare or _SUFFIX.fullmatch(bare):  # as from `/v1/ping/$UNSET/fail`
         raise Problem("bad-id", "the path has no name; write /v1/ping/NAME, and then the suffix")
