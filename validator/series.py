@@ -27,6 +27,8 @@ WHOLE: Final = "//"
 
 # The ids of plans (node/plans/plan.py), with the version of their format.
 PLAN_PREFIX: Final = ".later/plan-v1/"
+# The ids of the starts of runs (node/checks/starts.py).
+START_PREFIX: Final = ".later/start-v1/"
 # The ids of forwarding's log (node/notify/notification_log.py).
 NOTIFY_PREFIX: Final = ".later/notify-v1/"
 

@@ -14,9 +14,9 @@ from node.plans.plan import Lifetimes
 from storage import Store
 from validator import TTL_S_MIN, Record
 from validator.label import join_label
+from validator.series import START_PREFIX
 from validator.stored_time import is_from_the_future
 
-START_PREFIX: Final = ".later/start-v1/"
 _UNNAMED_PREFIX: Final = f"{START_PREFIX}unnamed/"
 
 

@@ -10,7 +10,6 @@ from cluster.protocol.table_messages import RegistryEntry
 from eventbus import Event, RecordStored
 from node.checks.alarms import Alarms
 from node.checks.checks import Changed, Checks
-from node.checks.starts import START_PREFIX
 from node.plans import order
 from node.plans.index import PlanIndex, size_of
 from node.plans.plan import Lifetimes, Plan, read_plan
@@ -20,7 +19,15 @@ from node.scheduling.next_tick import NextTick
 from node.series.values import Values
 from storage import Store, candidates_of
 from validator import ExtendedRecord, Record
-from validator.series import PLAN_PREFIX, ending_of, follows_from_plan, is_planned, name_of, rank_of
+from validator.series import (
+    PLAN_PREFIX,
+    START_PREFIX,
+    ending_of,
+    follows_from_plan,
+    is_planned,
+    name_of,
+    rank_of,
+)
 from validator.stored_time import is_set_back
 
 _LOAD_RECORDS = 10_000

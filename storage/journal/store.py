@@ -4,8 +4,8 @@ Insertion never waits for the disk: a thread writes behind it, and a post is ack
 reaches its `commit_number`. While the disk fails, reads go on, clients are refused, and records from peers
 are accepted until the write queue is full.
 
-A peer's record (see `_may_wait`) and the copy of a plan may wait for a later commit. Every other change is
-written at once.
+A peer's record (see `_may_wait`), the copy of a plan and the start of a run may wait for a later commit.
+Every other change is written at once.
 
 Expired rows are deleted by key range, after a grace for a wrong clock (see `Grace`). Rows with their own TTL,
 and those of files, are deleted by key.
@@ -26,7 +26,7 @@ from storage.journal.writer import JournalWriter
 from storage.memory.store import MemoryStore
 from validator import Record, key_bound
 from validator.manifest import FILE_TYPE
-from validator.series import PLAN_PREFIX
+from validator.series import PLAN_PREFIX, START_PREFIX
 
 # Rows whose grace is over that one `expire` hands to the writer (about 15 ms).
 RELEASE_ROWS_MAX = 10_000
@@ -180,7 +180,7 @@ class JournalStore(MemoryStore):
     def _insert(self, run: Mapping[int, Record], run_bytes: int) -> None:
         super()._insert(run, run_bytes)
         if self._writer is not None and run:
-            may_wait = _may_wait if self._from_peer else _is_copy_of_plan
+            may_wait = _may_wait if self._from_peer else _own_may_wait
             self._writer.add(run, defer=all(map(may_wait, run.values())))
             if self._unloaded:
                 ids = [r.id for r in run.values() if r.is_tombstone and r.id in self._unloaded]
@@ -191,6 +191,11 @@ class JournalStore(MemoryStore):
             if self._replaced:
                 self._writer.remove([row_key(record) for record in self._replaced])
                 self._replaced.clear()
+
+
+def _own_may_wait(record: Record) -> bool:
+    """Return whether no promise depends on this record of this node. A lost start costs only a run time."""
+    return record.id.startswith(START_PREFIX) or _is_copy_of_plan(record)
 
 
 def _is_copy_of_plan(record: Record) -> bool:
@@ -207,5 +212,5 @@ def _may_wait(record: Record) -> bool:
     Without a tombstone, its text would return. Without a file's record, a start would delete bytes that the
     node has announced. Without a note of a node, such as a receipt of forwarding, work would be repeated.
     """
-    is_note = record.id[0] == "." and not record.id.startswith(PLAN_PREFIX)
+    is_note = record.id[0] == "." and not record.id.startswith((PLAN_PREFIX, START_PREFIX))
     return bool(record.raw) and not is_note and FILE_TYPE not in record.label

@@ -12,7 +12,7 @@ from storage.journal.writer import DEFER_S_MAX
 from tests.cluster.peer import config
 from tests.storage.journals import T0, make_record, open_journal, rows, wait_durable
 from validator.manifest import FILE_TYPE
-from validator.series import NOTIFY_PREFIX, PLAN_PREFIX
+from validator.series import NOTIFY_PREFIX, PLAN_PREFIX, START_PREFIX
 
 
 class Holder:
@@ -55,6 +55,13 @@ async def test_copies_share_one_commit_when_their_time_is_up(holder, clock):
         holder.writer._work.notify()
     wait_durable(holder.writer, 12)
     assert holder.writer.commits == 2
+
+
+async def test_the_start_of_a_run_gets_no_commit_of_its_own(holder):
+    holder.receive(f"{START_PREFIX}copy")
+    holder.store.add(make_record(1, id=f"{START_PREFIX}own"), T0)
+    await trio.sleep(0.1)  # a writer that does not defer gets its turn
+    assert holder.writer.waiting == 2
 
 
 async def test_a_repeated_post_of_a_copy_gets_its_commit(holder):
