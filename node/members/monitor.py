@@ -37,7 +37,15 @@ from cluster.registry.machines import ABSENCE, MEMBER, NOTICE, Machine, Machines
 from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
 from node.checks.pauses import Pauses
-from node.members.notices import Absence, back_notice, down_notice, new_disk_notice, series_name, stamp_after
+from node.members.notices import (
+    LOST_CONTACT,
+    Absence,
+    back_notice,
+    down_notice,
+    new_disk_notice,
+    series_name,
+    stamp_after,
+)
 from node.plans import firing
 from node.plans.plan import Draft
 from validator.stored_time import is_from_the_future
@@ -221,7 +229,7 @@ class Monitor:
         if self._is_cut_off or (not contacts.peers and len(newly_missing) > 1 and newly_overdue):
             if self._is_paused(own.name, now):
                 return []
-            text = f"{names[own_id]} has lost contact with all other machines"
+            text = f"{names[own_id]} {LOST_CONTACT}"
             return [(own_id, self._absence(own_id, names[own_id], text, (newly_overdue or overdue)[0], now))]
         doubt = "" if contacts.peers else f", or {names[own_id]} is cut off"
         return [

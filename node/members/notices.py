@@ -16,6 +16,9 @@ from validator.stored_time import is_from_the_future
 PREFIX: Final = "nodes/"
 DOWN_ATTRIBUTES: Final = {"priority": "high", "tags": DOWN_TAG}
 
+# The end of the text by which a machine reports itself, because it misses several others.
+LOST_CONTACT: Final = "has lost contact with all other machines"
+
 
 class Absence(Struct, frozen=True):
     """The value of `absence/ID` and of `notice/ID`.
@@ -61,9 +64,11 @@ def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:
     span = rough_duration_text(time_stamp - absence.since)
     if absence.unseen:
         span = f"more than {span}"
-    text = f"{absence.name} is back after {span}"
-    if absence.since > time_stamp:  # It was noted by a clock that was ahead.
-        text = f"{absence.name} is back"
+    text = f"{absence.name} is back"
+    if absence.text.endswith(LOST_CONTACT):  # It has run all along, and the others may have been off.
+        text += " in contact with other machines"
+    if absence.since <= time_stamp:  # Otherwise it was noted by a clock that was ahead.
+        text += f" after {span}"
     return _draft(member_id, absence.name, absence.due_at + 1, text, {"tags": RECOVERED_TAG}, time_stamp)
 
 
