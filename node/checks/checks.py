@@ -64,6 +64,7 @@ class Checks:
 
     Attributes:
         warnings: by the digest of a posted record, what to tell its client, as that it has ended a check.
+        lead_ms: how far this node's clock is ahead of the slowest linked one. The scheduler keeps it current.
     """
 
     def __init__(
@@ -84,6 +85,7 @@ class Checks:
         self.future_reports = FutureReports()
         self.notices = NoticeQueue(admission, ttl_ms)
         self.warnings: dict[bytes, str] = {}
+        self.lead_ms = 0
         self._table = table
         self._write = write
         self._index = index
@@ -135,7 +137,8 @@ class Checks:
             report, last_alert = self.future_reports.read(name, check, stored, last_alert, wall_ms)
         elif last_alert is not None and not self._follows_report(name, last_alert, report, wall_ms):
             last_alert = None
-        status = status_of(name, check, report, last_alert, self.pauses.until(name, wall_ms), wall_ms)
+        paused_until = self.pauses.until(name, wall_ms)
+        status = status_of(name, check, report, last_alert, paused_until, wall_ms, self.lead_ms)
         if report is not stored:
             status = status._replace(fault=FAULT)
         if stored.has_failed:

@@ -37,11 +37,16 @@ class Status(NamedTuple):
     alerted_until: int = 0
 
 
-def state_of(report: Report, last_alert: LastAlert | None, paused_until: int, wall_ms: int) -> State:
-    """Return the first state that applies."""
+def state_of(
+    report: Report, last_alert: LastAlert | None, paused_until: int, wall_ms: int, lead_ms: int = 0
+) -> State:
+    """Return the first state that applies.
+
+    An alarm waits for the slowest linked clock, which is `lead_ms` behind this one. So does the state.
+    """
     if paused_until:
         return "paused"
-    if report.due_at <= wall_ms:
+    if report.due_at <= wall_ms - lead_ms:
         return "late"
     if last_alert is not None:
         # A node whose clock is ahead of this one has fired already.
@@ -55,11 +60,17 @@ def state_of(report: Report, last_alert: LastAlert | None, paused_until: int, wa
 
 
 def status_of(
-    name: str, check: Check, report: Report, last_alert: LastAlert | None, paused_until: int, wall_ms: int
+    name: str,
+    check: Check,
+    report: Report,
+    last_alert: LastAlert | None,
+    paused_until: int,
+    wall_ms: int,
+    lead_ms: int = 0,
 ) -> Status:
     """Return the status that follows from these entries."""
-    state = state_of(report, last_alert, paused_until, wall_ms)
+    state = state_of(report, last_alert, paused_until, wall_ms, lead_ms)
     fault = _FROM_THE_FUTURE if is_from_the_future(report.planned, wall_ms) else ""
-    unpaused = state_of(report, last_alert, 0, wall_ms)
+    unpaused = state_of(report, last_alert, 0, wall_ms, lead_ms)
     trouble = unpaused if unpaused in ("late", "failed") else None
     return Status(name, state, check, report, last_alert, paused_until, fault, trouble)

@@ -18,10 +18,18 @@ DIFFERENCE_S_MAX = 5.0
 # that does not end, delay an alarm but do not silence it.
 WAITING_S_MAX = 300.0
 
+# The time that a ping has travelled makes its sender's clock look behind, usually by far less than this.
+_OFFSET_ERROR_MS = 1_000
+
 
 def horizon_ms(contacts: Contacts, now: Now) -> int:
     """Return up to which time plans are due: by this node's clock, and by what each peer said of its own."""
     return min([now.wall_ms, *(peer.clock_ms - _margin_ms(contacts) for peer in contacts.peers)])
+
+
+def lead_ms(contacts: Contacts) -> int:
+    """Return how far this node's clock is surely ahead of the slowest linked one."""
+    return max([0, *(-peer.offset_ms - _OFFSET_ERROR_MS for peer in contacts.peers)])
 
 
 def is_informed(contacts: Contacts, now: Now, waiting_since_s: float) -> bool:

@@ -118,6 +118,7 @@ class Scheduler:
     def tick(self, contacts: Contacts, now: Now) -> Probe | None:
         """Retract, copy, erase and fire what is due. Return what to ask the peers, if anything."""
         self._follow_clock(now)
+        self.checks.lead_ms = firing.lead_ms(contacts)
         if self._admission.clock_error(now.wall_ms):
             return None
         self._false_alarms.retract_queued(now.wall_ms)
