@@ -5,7 +5,8 @@ which each node makes from their receipts. A day's heartbeats are set aside firs
 
 The rest is the *budget*. Each category must leave a share of it, its *reserve*, to those that matter more.
 A reserve shrinks to half in the course of the day, so a flood that has met it still gets a summary now and
-then. Notices about machines are never held back.
+then. First alarms and urgent messages do not stop at their reserve. They spread it over the time until
+midnight, because ntfy.sh would take nothing at all once it is spent. Notices about machines never wait.
 """
 
 from collections.abc import Iterable
@@ -25,8 +26,8 @@ REQUESTS_MAX: Final = 240
 BUDGET_MIN: Final = 40
 
 # The reserves at midnight, as shares of the budget.
-_RESERVE_OF_URGENT: Final = 0.15
-_RESERVE_OF_FIRST_ALARMS: Final = 0.3
+_RESERVE_OF_URGENT: Final = 0.05
+_RESERVE_OF_FIRST_ALARMS: Final = 0.15
 _RESERVE_OF_HIGH: Final = 0.5
 _RESERVE_OF_REST: Final = 0.6
 
@@ -93,7 +94,8 @@ class DailyLimit(NamedTuple):
         if kind == MACHINES or self.budget < BUDGET_MIN:
             return inf
         # A flood is chatter, even if it calls itself urgent.
-        if priority == HIGHEST_PRIORITY and bucket.level_at(wall_ms) < BURST / 2:
+        is_urgent = priority == HIGHEST_PRIORITY and bucket.level_at(wall_ms) < BURST / 2
+        if is_urgent:
             share = _RESERVE_OF_URGENT
         elif kind == NOTICES:
             share = _RESERVE_OF_FIRST_ALARMS
@@ -101,6 +103,13 @@ class DailyLimit(NamedTuple):
             share = _RESERVE_OF_HIGH
         else:
             share = _RESERVE_OF_REST
-        day_passed = wall_ms % DAY_MS / DAY_MS
-        reserve = self.budget * share * (1 - day_passed / 2)
-        return max(floor(self.budget - self.used - reserve), 0)
+        left = self.budget - self.used
+        until_midnight_ms = DAY_MS - wall_ms % DAY_MS
+        reserve = self.budget * share * (1 + until_midnight_ms / DAY_MS) / 2
+        if left - reserve >= 1:
+            return floor(left - reserve)
+        if left > 0 and (is_urgent or kind == NOTICES):
+            gap_ms = until_midnight_ms / (left + 1)
+            if wall_ms >= bucket.at + gap_ms:
+                return 1
+        return 0

@@ -58,6 +58,38 @@ def test_the_daily_count_covers_all_destinations_at_ntfy_sh_and_survives_the_sen
     cluster.wait_for(cluster.post(other, "smoke", priority="urgent"), 1)
 
 
+def spend(monkeypatch, requests):
+    """Return a cluster and its node, which has sent so many first alarms since midnight. 20 may go."""
+    monkeypatch.setattr("node.notify.daily_limit.REQUESTS_MAX", 20)
+    monkeypatch.setattr("node.notify.daily_limit.BUDGET_MIN", 0)
+    cluster = NotifyCluster((0,), NTFY_SH, ttl_s=DAY_S)
+    (host,) = cluster.first
+    cluster.skip(DAY_S - host.wall_ms() / 1000 % DAY_S)
+    cluster.run(5)
+    for n in range(requests):
+        cluster.wait_for(cluster.post(host, "failed", "jobs", series=f"n{n}", tags=FAILED_TAG), 6.5)
+    return cluster, host
+
+
+def test_first_alarms_spend_what_the_daily_count_keeps_from_chatter(monkeypatch):
+    cluster, host = spend(monkeypatch, 17)
+    chatter = cluster.post(host, priority="high")
+    cluster.run(10)
+    assert chatter not in cluster.receiver.records()
+    cluster.wait_for(cluster.post(host, "smoke", priority="urgent"), 1)
+
+
+def test_the_last_requests_of_a_day_go_to_first_alarms_and_are_spread_until_midnight(monkeypatch):
+    cluster, host = spend(monkeypatch, 17)
+    for n in range(2):
+        cluster.wait_for(cluster.post(host, "down", "nodes", series=f"nas{n}", tags=DOWN_TAG), 1)
+    alarm = cluster.post(host, "failed", "jobs", series="last", tags=FAILED_TAG)
+    cluster.run(10)
+    assert host.view().reason is Reason.DAILY_LIMIT
+    cluster.skip(DAY_S / 2)
+    cluster.wait_for(alarm, 10)
+
+
 @pytest.mark.heavy
 def test_days_of_flood_and_heartbeats_stay_under_the_250_of_ntfy_sh(monkeypatch):
     idle_rarely(monkeypatch, 600.0)
