@@ -158,17 +158,17 @@ class Backlog:
 
     def add_correction(self, record: Record, now: Now) -> None:
         """Add a message of `open_alerts`. It waits until it is sent or discarded, or a notice replaces it."""
-        news = news_in(record, is_alarm=False)
         name = name_of(record)
+        priority = priority_in(record.attributes)
         item = Item(
             record.time_stamp,
             record.digest[:KEY_BYTES],
             record,
-            self._categories.category_of(name),
+            self._categories.category_of(name, self._priority_for_category(priority)),
             Series(name, is_notice=True),
             Rank(record.time_stamp, record.time_stamp),
-            priority_in(record.attributes),
-            news=news,
+            priority,
+            news=news_in(record, is_alarm=False),
             is_correction=True,
         )
         self.corrections[name] = item
@@ -224,6 +224,19 @@ class Backlog:
         ]
         return sorted((item for item in heads if item is not None), key=self.place_of)
 
+    def heads_without(self, names: set[str], heads: list[Item], now: Now, *, is_away: bool) -> list[Item]:
+        """Return `heads` as they would be without the items of these names."""
+        found: list[Item] = []
+        for head in heads:
+            if head.name not in names:
+                found.append(head)
+                continue
+            waiting = self.all_of(head.category, now, is_away=is_away)
+            others = [item for item in waiting if item.name not in names]
+            if others:
+                found.append(min(others, key=self.place_of))
+        return sorted(found, key=self.place_of)
+
     def all_of(self, category: str, now: Now, *, is_away: bool) -> Iterator[Item]:
         """Yield the items of a category that may go, in no order."""
         for place in self._queues[category]:
@@ -274,8 +287,7 @@ class Backlog:
         level = self._priority_for_filter(record, name)
         if ending_of(record) or not any(self._rule.takes(each, level, notice) for each in (record.id, name)):
             return None
-        # No rate limit holds for a webhook, so priority does not change its order.
-        category_priority = DEFAULT_PRIORITY if self._rule.is_webhook else level
+        category_priority = self._priority_for_category(level)
         category = category_for(OTHERS, category_priority)
         if notice:
             if not is_from_the_future(record.time_stamp, now.wall_ms):
@@ -291,6 +303,10 @@ class Backlog:
         priority = priority_in(record.attributes)
         news = news_in(record, is_alarm=is_alarm) if notice else None
         return Item(record.time_stamp, key, record, category, series, rank, priority, is_alarm, news)
+
+    def _priority_for_category(self, priority: int) -> int:
+        # No rate limit holds for a webhook, so priority does not change its order.
+        return DEFAULT_PRIORITY if self._rule.is_webhook else priority
 
     def _priority_for_filter(self, record: Record, name: str) -> int:
         """Return the priority that `min_priority` is compared with.

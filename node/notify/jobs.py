@@ -41,15 +41,16 @@ class Job(NamedTuple):
 def for_person(
     backlog: Backlog,
     head: Item,
+    items: Sequence[Item],
     message_of: MessageOf,
     allowed: int,
     connect_s: float,
     now: Now,
-    *,
-    is_away: bool,
 ) -> Job:
-    """Return the job for `head`, or a summary of its category if more wait than the `allowed` requests."""
-    items = list(backlog.all_of(head.category, now, is_away=is_away))
+    """Return the job for `head`, or a summary of `items` if they are more than the `allowed` requests.
+
+    `items` are all of its category that may go.
+    """
     if not backlog.is_deprioritized(head):
         items = [item for item in items if not backlog.is_deprioritized(item)]
     if len(items) <= allowed:

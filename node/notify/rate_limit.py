@@ -122,7 +122,7 @@ class NoticeCategories:
         length = streak.length + 1 if time_stamp - streak.last_ms < STREAK_GAP_MS else 1
         self._streaks[name] = _Streak(max(streak.last_ms, time_stamp), length)
 
-    def category_of(self, name: str, priority: int = DEFAULT_PRIORITY) -> str:
+    def category_of(self, name: str, priority: int) -> str:
         if self._streaks.get(name, _Streak()).length > STREAK_MAX:
             return category_for(REPEATS, priority)
         if name.startswith(notices.PREFIX):

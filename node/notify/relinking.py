@@ -2,8 +2,8 @@
 
 When the line of a house is cut, its nodes miss the machines outside, and their jobs. They cannot send that.
 When the line returns, a retry usually comes before the links do, which disprove it all. So a sender that
-could not connect first only probes. When that succeeds, it waits until no watched machine is missing, or
-until each has been dialled again.
+could not connect holds such alarms back. It sends what else waits, or else only probes. Once it gets a
+connection, it waits until no watched machine is missing, or until each has been dialled again.
 """
 
 from math import inf
@@ -27,25 +27,30 @@ class Relinking:
     def __init__(self, machines: Machines) -> None:
         self._machines = machines
         self._unconnected_s = -inf  # when a request last got no connection, unless one has since
-        self._probed_s = -inf  # when a probe last got one
+        self._reconnected_s = -inf  # when a request first got one after that
 
-    def note_result(self, failure: Failure | None, now: Now, *, is_probe: bool) -> None:
-        self._unconnected_s = now.s if failure is not None and failure.unconnected else -inf
-        if is_probe and failure is None:
-            self._probed_s = now.s
+    def note_result(self, failure: Failure | None, now: Now) -> None:
+        if failure is not None and failure.unconnected:
+            self._unconnected_s = now.s
+        elif self.is_unconnected(now):
+            self._unconnected_s = -inf
+            self._reconnected_s = now.s
 
     def reset(self) -> None:
         """Forget the failure, because another node has sent."""
         self._unconnected_s = -inf
-        self._probed_s = -inf
+        self._reconnected_s = -inf
 
-    def needs_probe(self, backlog: Backlog, now: Now) -> bool:
-        return now.s < self._unconnected_s + _UNCONNECTED_S_MAX and self._links_may_disprove(backlog)
+    def is_unconnected(self, now: Now) -> bool:
+        return now.s < self._unconnected_s + _UNCONNECTED_S_MAX
 
-    def waits_for_links(self, backlog: Backlog, now: Now) -> bool:
-        return now.s < self._probed_s + RELINK_S_MAX and self._links_may_disprove(backlog)
+    def names_in_doubt(self, backlog: Backlog, now: Now) -> set[str]:
+        """Return the checks and machines that have an alarm in the backlog which a link may disprove.
 
-    def _links_may_disprove(self, backlog: Backlog) -> bool:
-        if not any(item.news and item.news.state in ("late", "down") for item in backlog):
-            return False
-        return any(each.value.down_after_ms and not each.is_present for each in self._machines.others())
+        All items of such a name must wait, or the end of an alarm would overtake it.
+        """
+        if not self.is_unconnected(now) and now.s >= self._reconnected_s + RELINK_S_MAX:
+            return set()
+        if not any(each.value.down_after_ms and not each.is_present for each in self._machines.others()):
+            return set()
+        return {item.name for item in backlog if item.news and item.news.state in ("late", "down")}

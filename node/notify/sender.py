@@ -159,10 +159,11 @@ class RuleSender:
             return Reason.BACKING_OFF
         if self._settling.waits_for_comparison(cluster.contacts, now):
             return Reason.COMPARING
-        if self._relinking.needs_probe(self.backlog, now):
-            return jobs.for_probe()
-        if self._relinking.waits_for_links(self.backlog, now):
-            return Reason.RELINKING
+        in_doubt = self._relinking.names_in_doubt(self.backlog, now)
+        if in_doubt:
+            due = self.backlog.heads_without(in_doubt, due, now, is_away=cluster.is_away)
+            if not due:
+                return jobs.for_probe() if self._relinking.is_unconnected(now) else Reason.RELINKING
 
         # What?
         if self._drop_untrue(due, now):
@@ -171,7 +172,7 @@ class RuleSender:
             due = [item for item in due if not says_down(item)]
             if not due:
                 return Reason.GATHERING
-        return self._job_for(due, cluster, now)
+        return self._job_for(due, in_doubt, cluster, now)
 
     def _why_nothing_is_due(
         self, heads: list[Item], due: list[Item], cluster: ClusterState, now: Now, *, may_beat: bool
@@ -214,7 +215,7 @@ class RuleSender:
     def _next_heartbeat_ms(self) -> int:
         return self._retry.last_success_ms + self.rule.every_ms
 
-    def _job_for(self, due: list[Item], cluster: ClusterState, now: Now) -> Job:
+    def _job_for(self, due: list[Item], in_doubt: set[str], cluster: ClusterState, now: Now) -> Job:
         may_give_way = len(self._election.line) > 1 and not self._retry.own_failures
         connect_s = jobs.CONNECT_S if may_give_way else jobs.PATIENT_CONNECT_S
         if self.rule.every_ms:
@@ -225,10 +226,11 @@ class RuleSender:
         folded = self._cut_off.items(now) if says_down(due[0]) else []
         if len({item.name for item in folded}) > 1:
             return Job(self._cut_off.message(folded), connect_s, folded, due[0].category)
-        allowed = self._allowed(due[0].category, now)
-        return jobs.for_person(
-            self.backlog, due[0], message_of, allowed, connect_s, now, is_away=cluster.is_away
-        )
+        category = due[0].category
+        waiting = self.backlog.all_of(category, now, is_away=cluster.is_away)
+        items = [item for item in waiting if item.name not in in_doubt]
+        allowed = self._allowed(category, now)
+        return jobs.for_person(self.backlog, due[0], items, message_of, allowed, connect_s, now)
 
     def wait_s(self, now: Now) -> float:
         """Return how long no `tick` is needed unless a record arrives. 0 asks the caller to poll."""
@@ -244,7 +246,7 @@ class RuleSender:
     def done(self, job: Job, failure: Failure | None, now: Now) -> None:
         """Record the result of a job: receipts after a success, and a new ticket after a failure."""
         self.is_busy = False
-        self._relinking.note_result(failure, now, is_probe=job.message.is_probe)
+        self._relinking.note_result(failure, now)
         if failure is None:
             if not job.message.is_probe:
                 self._record_success(job, now)

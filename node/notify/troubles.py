@@ -211,7 +211,8 @@ def _of_check(status: Status) -> Truth:
         alert = status.last_alert
         attributes = tagged(status.check.attributes, MISSING_TAG)
         posted_ms = report.due_at if alert is None else alert.time_stamp
-        return Truth("late", status.check.raw, attributes, report.due_at, posted_ms, is_paused, alert is None)
+        is_pending = alert is None
+        return Truth("late", status.check.raw, attributes, report.due_at, posted_ms, is_paused, is_pending)
     if status.trouble == "failed":
         attributes = tagged(status.check.attributes, FAILED_TAG)
         is_pending = status.held is not None

@@ -106,6 +106,8 @@ class House(NotifyCluster):
                     needless["repeated records"] += 1
                 elif is_correction and word == words.get(name, ("up",))[0]:
                     needless["needless corrections"] += 1
+                elif word == "up" == words.get(name, ("up",))[0]:
+                    needless["ends without trouble"] += 1
                 seen.add(record.digest)
                 words[name] = word, number
         return words, needless

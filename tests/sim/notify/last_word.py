@@ -53,6 +53,7 @@ class LastWordRun:
         self._ends = []  # of the faults that last
         self._backups = {host.machine: [(self.house.backup(host), 0)] for host in self.house.first}
         self._knowers = []  # for each message, the machines that can know of it
+        self._erased = set()  # the nodes whose disks were replaced. A request of theirs may still arrive.
         self.receiver.on_accept = self._note_message
         for name, schedule in SCHEDULES.items():
             self.house.watch(self.house.first[0], name, schedule, self._failures)
@@ -121,6 +122,7 @@ class LastWordRun:
             house.stop(host, "kill" if fault == "kill" else "power")
             if fault == "old disk":
                 self._restore(host.machine)
+                self._erased.add(host)
             self._ends.append(partial(self._start, host.machine))
         elif fault == "clock":
             error_ms = rng.choice((-1000, 1000)) * rng.choice(CLOCK_ERRORS_S)
@@ -191,7 +193,7 @@ class LastWordRun:
         linked = {
             each.machine for each in links if each.alive and self.world.passes(host.address, each.address)
         }
-        self._knowers.append({host.machine, *linked})
+        self._knowers.append(linked if host in self._erased else {host.machine, *linked})
 
     def _wait_for_agreement(self):
         world = self.world

@@ -9,9 +9,11 @@ import pytest
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.shares import SHARES
 from node.delivery.failure import Failure
+from node.notify.reasons import Reason
+from node.notify.relinking import RELINK_S_MAX
 from node.notify.rule import RULE
 from tests.sim.lasting.cluster import DAY_S, every
-from tests.sim.notify.cluster import WEBHOOK
+from tests.sim.notify.cluster import NTFY, WEBHOOK
 from tests.sim.notify.house import House
 from tests.sim.notify.last_word import CalmLastWordRun, LastWordRun
 from validator.series import NOTIFY_PREFIX
@@ -26,8 +28,18 @@ def _poll_rarely(monkeypatch):
     monkeypatch.setattr("node.notify.forwarder.POLL_S", 0.5)
 
 
-# In seed 267, only a node that is not the sender knows of a crossing, because its clock was behind.
-@pytest.mark.parametrize("seed", [*SEEDS, pytest.param(267, marks=pytest.mark.heavy, id="behind")])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        *SEEDS,
+        # Only a node that is not the sender knows of a crossing, because its clock was behind.
+        pytest.param(267, marks=pytest.mark.heavy, id="behind"),
+        # A clock is ahead by more than the period of a check.
+        pytest.param(348, marks=pytest.mark.heavy, id="ahead"),
+        # A request arrives after its node has died, and its only disk was replaced.
+        pytest.param(406, marks=pytest.mark.heavy, id="unknowable"),
+    ],
+)
 def test_the_last_word_agrees_with_the_status(seed):
     LastWordRun(seed).run()
 
@@ -67,7 +79,7 @@ def test_trouble_whose_records_have_expired_is_sent_by_a_node_that_is_alone():
     ]
 
 
-@pytest.mark.parametrize("url", ["ntfy+https://ntfy.example/topic", WEBHOOK])
+@pytest.mark.parametrize("url", [NTFY, WEBHOOK])
 def test_a_failure_that_a_success_beyond_a_cut_has_ended_gets_its_end(url):
     house, nas, pi = house_with("weekly", url=url)
     house.cut(pi)
@@ -265,4 +277,57 @@ def test_when_the_line_returns_the_phone_hears_nothing_that_the_links_disprove(c
         house.run(5)
     first, second = house.phone()
     assert first == "vps has lost contact with all other machines"
-    assert second.startswith("vps is back after")
+    assert second.startswith("vps is back")
+
+
+@pytest.mark.parametrize("url", [NTFY, WEBHOOK])
+def test_when_the_line_returns_only_what_links_may_disprove_waits_for_them(url):
+    house, nas, pi = house_with("weekly", url=url)
+    house.watch(nas, "poll", every(15))
+    house.watch(nas, "flaky", every(15))
+    house.receiver.is_away = True
+    house.stop(pi, "power")
+    house.run(25)
+    house.report(nas, "flaky")
+    house.watch(nas, "flaky", WEEKLY)
+    house.report(nas, "weekly", "exit 1")
+    house.post(nas, "smoke")
+    house.receiver.is_away = False
+    assert house.world.run_until(house.phone, 60, every_s=0.1)
+    house.run(2)
+    assert sorted(house.phone()) == ["smoke", "weekly failed\nexit 1"]
+    assert nas.view().reason is Reason.RELINKING
+    house.run(RELINK_S_MAX)
+    assert "pi is down, or nas is cut off" in house.phone()
+    assert "poll has not reported for 15 s" in house.phone()
+    assert [text for text in house.phone() if "flaky" in text][:2] == [
+        "flaky has not reported for 15 s",
+        "flaky reports again",
+    ]
+
+
+def test_a_machine_that_has_lost_all_others_says_that_it_is_in_contact_again():
+    house, nas, pi, _ = house_with("weekly", offsets_ms=(0, 0, 0))
+    house.stop(nas, "power")
+    house.stop(pi, "power")
+    house.run(30)
+    house.start(nas.machine)
+    house.start(pi.machine)
+    house.run(20)
+    lost, back = house.phone()
+    assert lost == "vps has lost contact with all other machines"
+    assert back.startswith("vps is back in contact with other machines after ")
+
+
+def test_a_clock_that_is_ahead_neither_shows_nor_ends_a_lateness_that_cannot_ring():
+    house, slow, fast = house_with("poll", every(20), offsets_ms=(0, 30_000))
+    house.run(5)
+    house.report(slow, "poll")
+    house.run(5)
+    assert fast.state("poll") == "up"
+    house.report(fast, "poll")
+    house.run(5)
+    assert house.phone() == []
+    house.run(50)
+    assert fast.state("poll") == "late"
+    assert house.phone() == ["poll has not reported for 20 s"]
