@@ -21,10 +21,11 @@ Every node runs these stages for each rule:
                     daily_limit        which of them ntfy.sh still takes today
                     retry              how long to wait after a failure
                     settling           how long to wait for receipts that are on their way
-                    relinking          how long to wait for links, after a time without a way out
+                    relinking          how long alarms wait for links, after a time without a way out
     what            backlog            the records that wait
                     open_alerts        the corrections that wait, where `troubles` and `told` differ
                     jobs               which of them go into the next request; `message` has the words
+                    delay_notes        what a late message says of its delay
                     cut_off            one message for all, if most machines go missing at once
     what was sent   notification_log   tickets and receipts
                     told               the last message about each check and machine

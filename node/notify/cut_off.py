@@ -33,7 +33,9 @@ class CutOff:
 
     def gathers(self, due: list[Item], now: Now) -> bool:
         """Return whether to hold back the notices that machines are down, because more are about to come."""
-        items = self.items(now) if any(map(says_down, due)) else []
+        if not any(says_down(item) for item in due):
+            return False
+        items = self.items(now)
         if not items or not self._awaited(items, now):
             return False
         return 0 <= now.wall_ms - min(item.time_stamp for item in items) < GATHER_S * 1000

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from cluster.protocol.engine_io import Now
 from node.checks.messages import token_of
 from node.delivery.failure import Failure
-from node.inputs.duration import rough_duration_text
+from node.notify import delay_notes
 from node.notify.backlog import LATE_MS, Backlog, Item
 from node.notify.context import NodeContext, reaches_no_watched
 from node.notify.crossings import Crossings
@@ -32,14 +32,11 @@ from node.notify.rule import Rule
 from node.notify.told import ToldEntries
 from node.notify.troubles import News, State, Troubles, Truth, takes
 from validator import Record, write_label
-from validator.series import REMINDER_TAG, is_planned, member, tags_in
+from validator.series import member
 from validator.stored_time import is_from_the_future
 
 # Entries overtake records, so a notice may be on its way for a while after the state has changed.
 GRACE_S: Final = 10.0
-
-# A message that is older says so. Clocks may differ by less.
-DELAYED_MS: Final = 120_000
 
 # Besides the statuses below 500, this one says that the service took nothing. A gateway's error does not.
 _UNAVAILABLE: Final = 503
@@ -172,40 +169,15 @@ class OpenAlerts:
     def message_of(self, item: Item, now: Now) -> Message:
         """Return the message for an item. If it is late, it says so, and how long the trouble has lasted."""
         message = message_of(item.record)
-        if item.is_correction:
-            # A webhook finds the name in the id.
-            message = replace(message, id=f"{item.name}~{token_of(message.id)}", record=None)
-            return with_note(message, self._correction_note(item, now))
-        if self._rule.is_webhook:
+        if self._rule.is_webhook and not item.is_correction:
             return message
-        return with_note(message, self._delay_note(item, now))
-
-    def _correction_note(self, item: Item, now: Now) -> str:
-        truth = self._troubles.truth_of(item.name, now.wall_ms)
-        if truth.state == "up":
-            return ""
-        note = f"delayed; {_lasted(truth, now)}"
-        own_name = self._context.name
-        is_in_doubt = truth.state != "failed" and reaches_no_watched(self._context.machines)
-        if is_in_doubt and own_name not in truth.text.split():  # The text may have that doubt already.
-            return f"{note}, or {own_name} is cut off"
-        return note
-
-    def _delay_note(self, item: Item, now: Now) -> str:
-        delay_ms = now.wall_ms - item.time_stamp
-        note = f"delayed by {rough_duration_text(delay_ms)}" if delay_ms > DELAYED_MS else ""
-        news = item.news
-        if news is None or news.state == "up" or REMINDER_TAG in tags_in(item.record.attributes):
-            return note
-        truth = self._troubles.truth_of(news.name, now.wall_ms)
-        if truth.state == "up":
-            return f"{note}; now over" if note and not truth.is_gone else note
-        lasted_ms = now.wall_ms - truth.since_ms
-        # An alarm that is due for longer than a record lives has a later time stamp.
-        is_moved = truth.state == news.state and is_planned(item.record) and lasted_ms > DELAYED_MS
-        if is_moved or (note and abs(lasted_ms - delay_ms) <= DELAYED_MS):
-            return f"delayed; {_lasted(truth, now)}"
-        return f"{note}; {_lasted(truth, now)}" if note else ""
+        truth = self._troubles.truth_of(item.news.name, now.wall_ms) if item.news else None
+        if truth is None or not item.is_correction:
+            return with_note(message, delay_notes.for_record(item, truth, now.wall_ms))
+        # A webhook finds the name in the id.
+        message = replace(message, id=f"{item.name}~{token_of(message.id)}", record=None)
+        cut_off = self._context.name if reaches_no_watched(self._context.machines) else ""
+        return with_note(message, delay_notes.for_correction(truth, cut_off, now.wall_ms))
 
     def begin(self, items: Iterable[Item], now: Now) -> None:
         """Note that a request for these items is about to be made."""
@@ -268,11 +240,6 @@ class OpenAlerts:
                     if name not in waiting and self._needs_message(name, truth, now)
                 }
             )
-
-
-def _lasted(truth: Truth, now: Now) -> str:
-    word = "failing" if truth.state == "failed" else truth.state
-    return f"{word} for {rough_duration_text(now.wall_ms - truth.since_ms)}"
 
 
 def _correction_key(name: str, planned: int) -> bytes:
