@@ -12,7 +12,7 @@ from node.notify.reasons import Reason
 from tests.sim.lasting.promises import CheckPromises
 from tests.sim.notify.cluster import NotifyCluster
 from tests.sim.notify.host import NotifyHost
-from validator.series import name_of, rank_of, tags_in
+from validator.series import ENDED_TAG, name_of, rank_of, tags_in
 
 WORDS = {"report-missing": "late", "command-failed": "failed", "node-down": "down"}
 
@@ -96,6 +96,7 @@ class House(NotifyCluster):
     def last_words(self):
         """Return the last word on each name with the number of its message, and the needless messages."""
         words, seen, needless = {}, set(), Counter()
+        troubled = set()
         for number, delivery in enumerate(self.receiver.got["phone"]):
             for record in sorted(delivery.records, key=lambda each: (rank_of(each)[0], each.time_stamp)):
                 tags = tags_in(record.attributes)
@@ -106,8 +107,12 @@ class House(NotifyCluster):
                     needless["repeated records"] += 1
                 elif is_correction and word == words.get(name, ("up",))[0]:
                     needless["needless corrections"] += 1
-                elif word == "up" == words.get(name, ("up",))[0]:
+                elif word == "up" and name not in troubled:
                     needless["ends without trouble"] += 1
+                if word != "up":
+                    troubled.add(name)
+                elif ENDED_TAG not in tags:  # After "no longer watched", it is news that a check reports.
+                    troubled.discard(name)
                 seen.add(record.digest)
                 words[name] = word, number
         return words, needless
