@@ -30,6 +30,7 @@ import msgspec
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.tokens.entry import Entry, key_of
 from node.client.connection import fingerprint_of
+from node.notify.notification_log import Delivered, Ticket, Word
 from tests.processes import NodeProcess, cluster, wait_until
 
 DATA = Path(__file__).with_name("data")
@@ -70,6 +71,29 @@ REGISTRY = [
     RegistryEntry("member/" + "f" * 16, 2**42, b""),
     RegistryEntry("later/tür", 1, '{"größe":1}'.encode()),
 ]
+# `data/forwarding-v1.json` holds these: the log of a destination with all its fields, and its open alerts.
+FORWARDING_LOG = [
+    Ticket("d" * 32, "cellar", 1, 2, True, "503", 3, 4, 5, "a-test", 6, b"k" * 12, 7),
+    Delivered(
+        "d" * 32,
+        8,
+        b"k" * 12,
+        (("jobs/a~1", "jobs/a", 9),),
+        "notices-5",
+        1.5,
+        "a-test",
+        is_remembered=True,
+        words=(Word("jobs/a", "late", "second", ("first",)),),
+        missed="403: the bot was blocked",
+    ),
+]
+OPEN_ALERTS = {
+    "told/phone/": {"state": "up"},
+    "told/phone/jobs/a": {"state": "late"},
+    "told/phone/jobs/b": {"state": "failed"},
+    "told/phone/jobs/c": {"state": "maybe"},
+    "told/phone/nodes/cellar": {"state": "down"},
+}
 WRITE_REGISTRY = """
 import pathlib, sys, msgspec
 from cluster.protocol.table_messages import RegistryEntry

@@ -65,11 +65,10 @@ class House(NotifyCluster):
     promises_type = NoPromises
     names = ("nas", "pi", "vps", "shed")
 
-    def watch(self, host, name, schedule, failures=0):
+    def watch(self, host, name, schedule, failures=0, attributes=None):
         """Define a check with the texts that `dayfly expect` gives it."""
-        host.plans.report(
-            name, Check(schedule, alarm_text(name, schedule.within_ms), back_text(name), {}, failures)
-        )
+        text = alarm_text(name, schedule.within_ms)
+        host.plans.report(name, Check(schedule, text, back_text(name), attributes or {}, failures))
         host.save()
 
     def report(self, host, name, failure=""):

@@ -4,14 +4,17 @@ import json
 import os
 from base64 import b64encode
 
+import msgspec
 import pytest
 
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.shares import SHARES
 from node.delivery.failure import Failure
+from node.notify.notification_log import Entry
 from node.notify.reasons import Reason
 from node.notify.relinking import RELINK_S_MAX
 from node.notify.rule import RULE
+from tests.releases.write_data import DATA, FORWARDING_LOG, OPEN_ALERTS
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.cluster import NTFY, WEBHOOK
 from tests.sim.notify.house import House
@@ -198,17 +201,32 @@ def test_what_an_earlier_release_has_sent_is_not_repeated_but_ended():
     assert house.phone() == ["weekly is no longer watched"]
 
 
-def test_the_first_format_of_the_entries_is_read():
+def test_the_first_format_of_the_log_and_the_open_alerts_is_read():
+    sample = json.loads((DATA / "forwarding-v1.json").read_text())
+    assert msgspec.convert(sample["log"], list[Entry]) == FORWARDING_LOG
+    assert sample["registry"] == OPEN_ALERTS
+    house, nas = house_with("weekly", offsets_ms=(0,))
+    for entry in sample["log"]:
+        id = f"{NOTIFY_PREFIX}phone/{entry['type']}"
+        nas.admission.store_own(id, json.dumps(entry), "", nas.wall_ms(), nas.wall_ms())
+    nas.write([RegistryEntry(key, 1, json.dumps(value).encode()) for key, value in OPEN_ALERTS.items()])
+    house.run(1)
+    assert nas.view().missed == "403: the bot was blocked"
+    house.run(30)
+    names = ("cellar", "jobs/a", "jobs/b", "jobs/c")
+    assert sorted(house.phone()) == [f"{name} is no longer watched" for name in names]
+
+
+def test_the_first_format_of_a_held_failure_is_read():
     house, nas = house_with("weekly", offsets_ms=(0,))
     house.hold(nas, "weekly", 5)
     house.report(nas, "weekly", "exit 1")
     planned = nas.status("weekly").report.planned
     held = b'{"planned":%d,"follows_alert":true}' % planned
     nas.write([RegistryEntry("held/weekly", planned + 1, held)])
-    nas.write([RegistryEntry("told/phone/gone", 1, b'{"state":"late"}')])
     assert nas.status("weekly").held.follows_alert
     house.run(30)
-    assert house.phone() == ["weekly failed\nexit 1", "gone is no longer watched"]
+    assert house.phone() == ["weekly failed\nexit 1"]
 
 
 def test_records_that_expired_while_the_node_was_off_are_counted():
@@ -233,6 +251,18 @@ def test_beyond_its_share_of_the_registry_nothing_is_repeated(monkeypatch):
     house.run(90)
     assert len(house.phone()) == 5
     assert len(told(nas)) == 2
+
+
+def test_a_correction_has_the_rate_limit_of_its_priority():
+    house, nas = house_with("weekly", offsets_ms=(0,))
+    house.watch(nas, "boiler", WEEKLY, attributes={"priority": "urgent"})
+    house.receiver.is_away = True
+    house.report(nas, "boiler", "exit 1")
+    house.run(1)
+    (nas,) = house.blackout(DAY_S)
+    house.run(30)
+    (correction,) = nas.sender().backlog
+    assert correction.category == "notices-5"
 
 
 def test_a_laptop_that_is_away_corrects_nothing():
