@@ -1,7 +1,10 @@
 """`node.cluster.registry`: write entries, and learn how far they have come.
 
-Each change is appended to a log on the disk, unless it is lazy. The whole table is written, and the log
-emptied, at the start and the stop, every `FLUSH_S`, soon after a text is removed, and when the log is long.
+Each change is appended to a log on the disk. To *fold* is to write the whole table and empty the log. That
+happens at the start and the stop, every `FLUSH_S`, soon after a text is removed, and when the log is long.
+
+A report that this node derives from its journal waits for the next fold. One that is written with a
+definition, or comes from a peer, joins the next append, because the journal may not have its plan.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,7 +18,7 @@ from cluster.engine.engine import Engine
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import PROFILE_FEATURES_MAX, REGISTRY_FEATURE
 from cluster.protocol.table_messages import REGISTRY_ENTRIES_MAX, KeyVersion, RegistryEntry, RegistryPoll
-from cluster.registry.loss import Loss
+from cluster.registry.loss import Loss, Repair
 from cluster.registry.machines import Machines
 from cluster.registry.table import RegistryTable
 from cluster.status import PeerView
@@ -66,7 +69,9 @@ class Registry(TableService[RegistryEntry]):
         self.machines: Machines = engine.machines
         self.listeners: list[Callable[[Sequence[RegistryEntry]], None]] = []
         self._log: RegistryDisk | None = None
-        self._must_write_all = True
+        self._unsaved_keys: dict[str, None] = {}  # of the entries for the next append, in order
+        self._is_fold_due = True
+        self._repair: Repair | None = None  # while damage is reported
 
     @property
     def is_ready(self) -> bool:
@@ -95,6 +100,7 @@ class Registry(TableService[RegistryEntry]):
         return {node.hex() for node, its in features.items() if REGISTRY_FEATURE not in its}
 
     def _changed(self, effect: io.TableChanged) -> None:
+        self._unsaved_keys.update(dict.fromkeys(entry.key for entry in effect.entries))
         for listener in self.listeners:
             listener(effect.entries)
 
@@ -104,57 +110,61 @@ class Registry(TableService[RegistryEntry]):
         """Like `use_disk`, but changes are appended."""
         self._log = disk
         self.use_disk(disk)
+        if disk.loss is not None:
+            self._repair = Repair(disk.loss, self.table)
+            self._exchange.on_compared = self._repair.note_comparison
 
     @property
     def has_lost_entries(self) -> bool:
         """Whether the saved registry was damaged, and neither a peer nor the user has dealt with that."""
-        if self._log is None or self._log.loss is None:
-            return False
-        exchange = self._exchange
-        if not exchange.has_peers_table:
-            return True
-        return not self._log.loss.is_made_up(self.table, has_news=exchange.has_news)
+        return self._repair is not None and not self._repair.is_complete()
 
     def dismiss_loss(self) -> None:
         """Stop reporting the damage. `wait_until_saved` tells when that outlasts a restart."""
-        if self._log is not None and self._log.loss is not None:
+        if self._log is not None and self._repair is not None:
             self._log.loss = None
-            self.table.version += 1
-            self._write_all_soon()
+            self._repair = None
+            self.table.version += 1  # A disk is written only if the version has changed.
+            self._fold_soon()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._write_all_in_time)
+            nursery.start_soon(self._fold_in_time)
             await super().run(task_status)
 
-    async def _write_all_in_time(self) -> None:
+    async def _fold_in_time(self) -> None:
         while True:
             flush_s = trio.current_time() + FLUSH_S
             while trio.current_time() < flush_s and not self.table.has_removed_texts:
                 await trio.sleep(ERASE_S)
-                if not self.has_lost_entries:
-                    self.dismiss_loss()
+                self._dismiss_repaired_loss()
             self.table.has_removed_texts = False
-            self._write_all_soon()
+            self._fold_soon()
 
-    def _write_all_soon(self) -> None:
-        self._must_write_all = True
+    def _dismiss_repaired_loss(self) -> None:
+        if not self.has_lost_entries:
+            self.dismiss_loss()
+
+    def _fold_soon(self) -> None:
+        self._is_fold_due = True
         self._saver.changed.notify()
 
     def _next_write(self) -> Callable[[], None] | None:
-        table = self.table
-        changes = list(table.unsaved.values())
-        table.unsaved.clear()
-        if self._log is None:
-            table.flush()
-            return super()._next_write()
-        if self._log.loss is not None and not self.has_lost_entries:
-            self.dismiss_loss()
-        if self._running and self._log.can_append and not self._must_write_all:
-            is_saved = table.version == self._polls.saved_version
-            return None if is_saved else partial(self._log.append, changes)
-        self._must_write_all = False
-        table.flush()
-        if self._log.has_log:
-            table.version += 1
+        self._dismiss_repaired_loss()
+        log = self._log
+        if log is not None and log.can_append and self._running and not self._is_fold_due:
+            return self._next_append(log)
+        self._is_fold_due = False
+        self._unsaved_keys.clear()
+        self.table.flush()
+        if log is not None and log.has_log:
+            self.table.version += 1  # The log is to be emptied, although nothing may have changed.
         return super()._next_write()
+
+    def _next_append(self, log: RegistryDisk) -> Callable[[], None] | None:
+        """Return what appends the changes, or None without any. If it fails, the next write is a fold."""
+        if self.is_saved:
+            return None
+        changes = [self.table.get(key) for key in self._unsaved_keys]
+        self._unsaved_keys.clear()
+        return partial(log.append, [entry for entry in changes if entry is not None])

@@ -37,9 +37,11 @@ MERGED_BYTES_MAX = 2 * BYTES_MAX
 
 # The kind of the lazy entries: the newest report of each check (`node.checks`).
 REPORT = "report"
+# The kind of the destinations (`node.notify.rule`).
+RULE = "rule"
 
 # The values of these kinds hold what users have written, which must leave the disk when it is removed.
-_KINDS_WITH_TEXTS = ("check", "member", "output", "rule")
+_KINDS_WITH_TEXTS = ("check", "member", "output", RULE)
 
 # No entry has this key. A poll that asks for it is answered only by nodes that obey the pause of everything.
 PAUSES_EVERYTHING = KeyVersion("can/pause-everything", 0)
@@ -62,7 +64,6 @@ class RegistryTable(Table[RegistryEntry]):
 
     Attributes:
         is_ignoring: an entry of a peer has found no room, and nothing has been deleted since.
-        unsaved: by key, the changes that are not lazy. Whoever saves them empties it.
         has_removed_texts: a text has been deleted or replaced. Whoever erases it from the disk resets this.
     """
 
@@ -75,7 +76,6 @@ class RegistryTable(Table[RegistryEntry]):
         self._bytes = 0
         self._used = Counter[str]()  # by kind, the bytes that count against its share
         self.is_ignoring = False
-        self.unsaved: dict[str, RegistryEntry] = {}
         self.has_removed_texts = False
         super().__init__(entries)
 
@@ -188,8 +188,6 @@ class RegistryTable(Table[RegistryEntry]):
     def _insert(self, entry: RegistryEntry) -> None:
         super()._insert(entry)
         self._bytes += _size(entry)
-        if not self.is_lazy(entry):
-            self.unsaved[entry.key] = entry
         if entry.value:
             kind, _, name = entry.key.partition("/")
             self._kinds.setdefault(kind, {})[name] = entry
@@ -200,7 +198,6 @@ class RegistryTable(Table[RegistryEntry]):
     def _remove(self, entry: RegistryEntry) -> None:
         super()._remove(entry)
         self._bytes -= _size(entry)
-        self.unsaved.pop(entry.key, None)
         if entry.value:
             kind, _, name = entry.key.partition("/")
             self._kinds[kind].pop(name, None)  # the keys `a` and `a/` have one kind and name

@@ -28,8 +28,8 @@ class Exchange(Generic[E]):
 
     Attributes:
         awaited: the peers whose tables have not yet arrived, of those for which `link_up` was told to wait.
-        has_peers_table: the whole table of some peer has arrived since the start.
-        has_news: since the start, a peer has sent an entry that this node lacked, and that is not lazy.
+        on_compared: is called once for each link, when the peer's table has arrived. It gets the peer and the
+            hashes in its `Hello`.
     """
 
     def __init__(self, node_id: bytes, table: Table[E], interval_s: float) -> None:
@@ -41,8 +41,8 @@ class Exchange(Generic[E]):
         self._peers: dict[bytes, float] = {}  # when each may next be answered
         self.polls = Polls(node_id, self.table, self._peers.keys())
         self.awaited: set[bytes] = set()
-        self.has_peers_table = False
-        self.has_news = False
+        self.on_compared: Callable[[bytes, bytes], None] = lambda _peer, _hashes: None
+        self._first_hashes: dict[bytes, bytes] = {}  # by peer, until its table has arrived
         self.deadline_s: float | None = None  # when the peers next get the hash; None without peers
 
     def relay_sparingly(
@@ -69,11 +69,13 @@ class Exchange(Generic[E]):
         if self.deadline_s is None:
             self.deadline_s = now.s + self._interval_s
         self.polls.introduce(event.ours)
-        differing = self.table.differing(self.table.hashes_in(event.hello))
+        self._first_hashes[peer] = self.table.hashes_in(event.hello)
+        differing = self.table.differing(self._first_hashes[peer])
         return [self._send(peer, differing), *self.polls.link_up(peer, now)]
 
     def link_down(self, peer: bytes) -> None:
         self._peers.pop(peer, None)
+        self._first_hashes.pop(peer, None)
         self.awaited.discard(peer)
 
     def tick(self, now: Now) -> list[Effect]:
@@ -117,9 +119,9 @@ class Exchange(Generic[E]):
             entries = [self.table.from_wire(wire) for wire in message.entries]
         except ValueError as error:
             return [io.CloseLink(peer, "protocol", f"the peer sent an invalid entry: {error}")]
-        if not message.more:
+        if not message.more and peer in self._first_hashes:
             self.awaited.discard(peer)
-            self.has_peers_table = True
+            self.on_compared(peer, self._first_hashes.pop(peer))
         return self._merge(entries, peer)
 
     def _merge(self, entries: Sequence[E], sender: bytes | None) -> list[Effect]:
@@ -138,8 +140,6 @@ class Exchange(Generic[E]):
         name = self.table.feature
         if all(map(self.table.is_lazy, changed)):
             return [io.TableChanged(name, changed, replaced)]
-        if sender is not None:
-            self.has_news = True
         pushes = [io.SendEntries(peer, name, wire) for peer in self._targets(changed, sender)]
         return [
             io.TableChanged(name, changed, replaced),

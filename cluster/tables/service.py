@@ -137,6 +137,16 @@ class TableService(ABC, Generic[E]):
 
     # --- the disk ---------------------------------------------------------------------------------------
 
+    @property
+    def is_saved(self) -> bool:
+        """Whether the disk has all changes but the lazy ones."""
+        return self._table.version == self._polls.saved_version
+
+    @property
+    def save_error(self) -> str:
+        """Why the last attempt to save has failed, or an empty text."""
+        return self._saver.error
+
     def use_disk(self, disk: Disk[E]) -> None:
         """Load the saved entries, and save all changes from now on. Call this before `run`."""
         self._disk = disk
@@ -189,7 +199,7 @@ class TableService(ABC, Generic[E]):
 
     def _next_write(self) -> Callable[[], None] | None:
         """Return what brings the disk up to date, or None if it is. It runs in a thread, on a copy."""
-        if self._disk is None or self._table.version == self._polls.saved_version:
+        if self._disk is None or self.is_saved:
             return None
         return partial(self._disk.write, list(self._table))
 

@@ -3,9 +3,13 @@
 Both are JSON lines: a header, and then `[key, version, value in base64, crc]` for each entry.
 
 - The *snapshot* has all entries. Release 0.3.0 reads it, and ignores the fields that it does not know. The
-  header lists the CRC-32 of each key, so a reader knows which entries a damaged file has lost.
+  header lists the `Mark` of each entry, so a reader knows what a damaged file has lost.
 - The *log* has the changes since the snapshot. Its header says how many bytes of it were acknowledged, so a
   cut is told from a torn write. That header keeps its size, and is overwritten in place.
+
+Before its CRC, a line of the log has the mark of the line before it, and the header has that of the last
+line. So a reader knows the last entry of each gap. That stands for the gap, because a peer that has got a
+change from this node has also got the earlier ones.
 
 Each header has the fingerprints of the cluster keys, and a CRC of its own. The CRC of a line covers those
 fingerprints too. So even without its header, a file brings no entries into another cluster.
@@ -13,6 +17,7 @@ fingerprints too. So even without its header, a file brings no entries into anot
 
 import re
 import struct
+from base64 import b64decode
 from collections.abc import Sequence
 from contextlib import suppress
 from hashlib import sha256
@@ -23,13 +28,18 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.protocol.table_messages import RegistryEntry
-from cluster.registry.loss import Loss, key_crc
+from cluster.registry.loss import Loss, Mark, mark_of
 
 VERSION: Final = 1
 
+_MARK: Final = struct.Struct(">IQ")
+# Stands for the line before the first one of a log.
+NO_MARK: Final = Mark(0, 0)
+
 # Matching ignores line ends, so that a damaged one costs no entry.
-_ENTRY: Final = rb'(\["(?:[^"\\\n]|\\.){1,1024}",[0-9]{1,19},"[A-Za-z0-9+/=]*")'
-_LINE: Final = re.compile(_ENTRY + rb",([0-9]{1,10})\]")
+_ENTRY: Final = rb'\["(?:[^"\\\n]|\\.){1,1024}",[0-9]{1,19},"[A-Za-z0-9+/=]*"'
+_PREVIOUS: Final = rb'(?:,"(?P<previous>[A-Za-z0-9+/]{16})")?'
+_LINE: Final = re.compile(rb"(?P<start>" + _ENTRY + _PREVIOUS + rb"),(?P<crc>[0-9]{1,10})\]")
 _LINE_WITHOUT_CRC: Final = re.compile(_ENTRY + rb"\]")
 _DECODER: Final = msgspec.json.Decoder(RegistryEntry)
 # The digits of the log's length and of the header's CRC.
@@ -37,12 +47,12 @@ _LOG_DIGITS: Final = 30
 
 
 class _SnapshotHeader(msgspec.Struct):
-    """Release 0.3.0 writes neither `index` nor `crc`."""
+    """Release 0.3.0 writes neither `marks` nor `crc`."""
 
     version: int
     sha256: str = ""
     keys: list[str] = []
-    index: bytes = b""
+    marks: bytes = b""
     crc: int | None = None
 
 
@@ -50,6 +60,7 @@ class _LogHeader(msgspec.Struct):
     version: int
     keys: list[str]
     length: int
+    last: bytes
     crc: int | None = None
 
 
@@ -64,43 +75,46 @@ class Content(NamedTuple):
     loss: Loss | None = None
 
 
-def encode_lines(entries: Sequence[RegistryEntry], keys: list[str]) -> bytes:
-    seed = _seed(keys)
-    # One call for each entry, so that this thread lets the event loop run in between.
-    starts = (msgspec.json.encode(entry).removesuffix(b"]") for entry in entries)
-    return b"".join([b"%b,%d]\n" % (start, crc32(start, seed)) for start in starts])
-
-
 def encode_snapshot(entries: Sequence[RegistryEntry], keys: list[str]) -> bytes:
-    body = encode_lines(entries, keys)
-    index = b"".join([struct.pack(">I", key_crc(entry.key)) for entry in entries])
-    return _sealed(_SnapshotHeader(VERSION, sha256(body).hexdigest(), keys, index)) + b"\n" + body
+    body = _snapshot_lines(entries, keys)
+    marks = b"".join([_MARK.pack(*mark_of(entry)) for entry in entries])
+    return _sealed(_SnapshotHeader(VERSION, sha256(body).hexdigest(), keys, marks)) + b"\n" + body
 
 
-def encode_log_header(keys: list[str], length: int) -> bytes:
+def encode_log_lines(entries: Sequence[RegistryEntry], keys: list[str], previous: Mark) -> bytes:
+    """Return the lines that follow the one with the mark `previous`."""
+    seed = _seed(keys)
+    lines = []
+    for entry in entries:
+        lines.append(_line((entry.key, entry.version, entry.value, _MARK.pack(*previous)), seed))
+        previous = mark_of(entry)
+    return b"".join(lines)
+
+
+def encode_log_header(keys: list[str], length: int, last: Mark) -> bytes:
     """Return the header for `length` bytes of lines. Its size depends only on the keys."""
-    size = len(msgspec.json.encode(_LogHeader(VERSION, keys, 0, 0))) + _LOG_DIGITS
-    return _sealed(_LogHeader(VERSION, keys, length)).ljust(size) + b"\n"
+    header = _LogHeader(VERSION, keys, length, _MARK.pack(*last))
+    size = len(msgspec.json.encode(replace(header, length=0, crc=0))) + _LOG_DIGITS
+    return _sealed(header).ljust(size) + b"\n"
 
 
 def decode_snapshot(data: bytes, own_keys: list[str]) -> Content:
     """Return what is whole in a snapshot. `own_keys` are tried if its header is damaged."""
     first, _, body = data.partition(b"\n")
     header = _parse(first, _SnapshotHeader)
-    has_digest = header is not None and header.sha256 == sha256(body).hexdigest()
-    if header is not None and first == _sealed(header):
-        if has_digest:
-            return Content(header.keys, _DECODER.decode_lines(body))
-        entries = _whole_lines(body, header.keys)
-        listed = {crc for (crc,) in struct.iter_unpack(">I", header.index)}
-        return Content(header.keys, entries, Loss(frozenset(listed - {key_crc(e.key) for e in entries})))
-    if header is not None and header.crc is None and not _LINE.search(body):
-        if has_digest:
+    if header is not None:
+        is_sealed = first == _sealed(header)
+        is_of_earlier_release = header.crc is None and not _LINE.search(body)
+        if (is_sealed or is_of_earlier_release) and header.sha256 == sha256(body).hexdigest():
             with suppress(ValueError):
                 return Content(header.keys, _DECODER.decode_lines(body))
-        return Content(header.keys, _unchecked_lines(body), Loss(has_unknown=True))
+        if is_sealed:
+            entries = _whole_entries(body, header.keys)
+            return Content(header.keys, entries, _loss_of(header.marks, entries))
+        if is_of_earlier_release:
+            return Content(header.keys, _unchecked_entries(body), Loss(has_unknown=True))
     content = _without_header(data, header, own_keys)
-    if content.entries and body == encode_lines(content.entries, content.keys):
+    if content.entries and body == _snapshot_lines(content.entries, content.keys):
         return content._replace(loss=Loss())  # Only the header is damaged.
     return content
 
@@ -109,13 +123,35 @@ def decode_log(data: bytes, own_keys: list[str]) -> Content:
     """Like `decode_snapshot`, for a log. Whole lines of a write that was not acknowledged count too."""
     first, _, body = data.partition(b"\n")
     header = _parse(first, _LogHeader)
-    if header is None or not data.startswith(encode_log_header(header.keys, header.length)):
+    if header is None or len(header.last) != _MARK.size:
         return _without_header(data, header, own_keys)
-    acknowledged = _whole_lines(body[: header.length], header.keys)
-    lines = encode_lines(acknowledged, header.keys)
-    is_whole = len(lines) == header.length and body.startswith(lines)
-    entries = acknowledged + _whole_lines(body[header.length :], header.keys)
-    return Content(header.keys, entries, None if is_whole else Loss(has_unknown=True))
+    if not data.startswith(encode_log_header(header.keys, header.length, Mark(*_MARK.unpack(header.last)))):
+        return _without_header(data, header, own_keys)
+    entries = _whole_entries(body, header.keys)
+    acknowledged = body[: header.length]
+    lines = _whole_lines(acknowledged, header.keys)
+    if len(acknowledged) == header.length and acknowledged == b"".join(line[0] + b"\n" for line in lines):
+        return Content(header.keys, entries)
+    marks = header.last + b"".join(b64decode(line["previous"] or b"") for line in lines)
+    return Content(header.keys, entries, _loss_of(marks, entries))
+
+
+def _line(fields: object, seed: int) -> bytes:
+    """Return a JSON array with its CRC as a further item."""
+    start = msgspec.json.encode(fields).removesuffix(b"]")
+    return b"%b,%d]\n" % (start, crc32(start, seed))
+
+
+def _snapshot_lines(entries: Sequence[RegistryEntry], keys: list[str]) -> bytes:
+    seed = _seed(keys)
+    # One call for each entry, so that this thread lets the event loop run in between.
+    return b"".join([_line(entry, seed) for entry in entries])
+
+
+def _loss_of(marks: bytes, whole: list[RegistryEntry]) -> Loss:
+    """Return the loss of a file that should have the entries with these packed marks."""
+    listed = frozenset(Mark(*fields) for fields in _MARK.iter_unpack(marks))
+    return Loss(listed - {NO_MARK, *map(mark_of, whole)})
 
 
 def _parse(line: bytes, kind: type[_Header]) -> _Header | None:
@@ -140,20 +176,27 @@ def _seed(keys: list[str]) -> int:
 def _without_header(data: bytes, header: _Header | None, own_keys: list[str]) -> Content:
     """Return the lines that are whole under the node's keys, or else under those of the damaged header."""
     keys = own_keys
-    entries = _whole_lines(data, keys)
+    entries = _whole_entries(data, keys)
     if not entries and header is not None:
-        entries = _whole_lines(data, header.keys)
+        entries = _whole_entries(data, header.keys)
         keys = header.keys if entries else own_keys
     return Content(keys, entries, Loss(has_unknown=True))
 
 
-def _whole_lines(data: bytes, keys: list[str]) -> list[RegistryEntry]:
+def _whole_lines(data: bytes, keys: list[str]) -> list[re.Match[bytes]]:
     seed = _seed(keys)
-    lines = (line for line in _LINE.finditer(data) if int(line[2]) == crc32(line[1], seed))
-    return [_DECODER.decode(line[1] + b"]") for line in lines]
+    return [line for line in _LINE.finditer(data) if int(line["crc"]) == crc32(line["start"], seed)]
 
 
-def _unchecked_lines(data: bytes) -> list[RegistryEntry]:
+def _whole_entries(data: bytes, keys: list[str]) -> list[RegistryEntry]:
+    entries = []
+    for line in _whole_lines(data, keys):
+        with suppress(ValueError):  # An entry beyond this release's limits must not stop the start.
+            entries.append(_DECODER.decode(line[0]))
+    return entries
+
+
+def _unchecked_entries(data: bytes) -> list[RegistryEntry]:
     """Return what looks whole in a damaged file of release 0.3.0, whose lines have no CRC.
 
     Any of them may be wrong. So they get the lowest version, and each peer's copy replaces them.

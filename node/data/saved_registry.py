@@ -16,13 +16,12 @@ import msgspec
 import structlog
 
 from cluster.protocol.table_messages import RegistryEntry
-from cluster.registry.loss import Loss
+from cluster.registry.loss import Loss, mark_of
 from cluster.registry.shares import kind_of
-from cluster.registry.table import REPORT
+from cluster.registry.table import REPORT, RULE
 from node.data import registry_format
-from node.data.registry_format import Content
+from node.data.registry_format import NO_MARK, Content
 from node.data.saved_table import UNREADABLE
-from node.notify.rule import RULE
 from storage import system
 from storage.data_dir import (
     MEMBER_NAME,
@@ -60,6 +59,7 @@ class SavedRegistry:
         # The keys in the log's header. None until this process has written it, and after a failed write.
         self._log_keys: list[str] | None = None
         self._log_bytes = 0
+        self._last_mark = NO_MARK  # of the log's last line
         self._snapshot_bytes = 0
 
     # --- reading ----------------------------------------------------------------------------------------
@@ -193,11 +193,12 @@ class SavedRegistry:
         snapshot = registry_format.encode_snapshot(sorted(entries, key=_is_report), keys)
         replace_file(self.path, snapshot)
         if not is_log_empty:
-            replace_file(self._log_path, registry_format.encode_log_header(keys, 0))
+            replace_file(self._log_path, registry_format.encode_log_header(keys, 0, NO_MARK))
         if loss is None:
             self._loss_path.unlink(missing_ok=True)
         self._snapshot_bytes = len(snapshot)
         self._log_bytes = 0
+        self._last_mark = NO_MARK
         self._log_keys = keys
         self.has_log = False
 
@@ -208,8 +209,10 @@ class SavedRegistry:
             raise OSError("an earlier write has failed")
         self._log_keys = None
         self.has_log = True
-        lines = registry_format.encode_lines(entries, keys)
-        header = registry_format.encode_log_header(keys, self._log_bytes + len(lines))
+        lines = registry_format.encode_log_lines(entries, keys, self._last_mark)
+        if entries:
+            self._last_mark = mark_of(entries[-1])
+        header = registry_format.encode_log_header(keys, self._log_bytes + len(lines), self._last_mark)
         with open(system.open_file(self._log_path, os.O_RDWR), "r+b") as file:
             # The lines are durable before the header counts them, or a power cut would look like damage.
             for offset, data in ((len(header) + self._log_bytes, lines), (0, header)):

@@ -6,13 +6,16 @@ import pytest
 from structlog.testing import capture_logs
 
 from cluster.protocol.table_messages import RegistryEntry as Entry
+from cluster.registry.loss import Repair
 from cluster.registry.table import RegistryTable
+from node.data.registry_format import decode_log, decode_snapshot
 from node.data.saved_registry import SavedRegistry
 from storage import system
 
 SNAPSHOT = [Entry("rule/a", 5, b'{"url":"x"}'), Entry('check/tür ["', 6, b"{}"), Entry("pause/\\", 7, b"")]
 LOG = [Entry("check/b", 8, b'{"a":1}'), Entry("rule/c", 9, b""), Entry("member/d", 10, b"{}")]
 FILES = {"registry.jsonl": SNAPSHOT, "registry-log.jsonl": LOG}
+DECODERS = {"registry.jsonl": decode_snapshot, "registry-log.jsonl": decode_log}
 
 
 @pytest.fixture
@@ -39,6 +42,13 @@ def start(folder, files=None, keys="one"):
         return set(saved.read()), saved.loss
 
 
+def is_repaired(loss, entries, by):
+    """Return whether the comparison with a peer that has the entries `by` makes up for the loss."""
+    repair = Repair(loss, RegistryTable([*entries, *by]))
+    repair.note_comparison(b"peer", RegistryTable(by).hashes)
+    return repair.is_complete()
+
+
 def damages(data):
     """Yield the file cut at each byte, and with each byte changed in two ways."""
     rng = Random(1)
@@ -50,15 +60,22 @@ def damages(data):
 
 @pytest.mark.parametrize("name", FILES)
 def test_any_damage_is_reported_and_costs_only_the_damaged_entries(name, files, tmp_path):
-    lines = files[name].splitlines()[1:]
-    for damaged in damages(files[name]):
-        lost = {entry for entry, line in zip(FILES[name], lines, strict=True) if line not in damaged}
-        entries, loss = start(tmp_path, files | {name: damaged})
+    header, *lines = files[name].splitlines(keepends=True)
+    others = {*SNAPSHOT, *LOG} - set(FILES[name])
+    for count, damaged in enumerate(damages(files[name])):
+        lost = {entry for entry, line in zip(FILES[name], lines, strict=True) if line.strip() not in damaged}
+        _, found, loss = DECODERS[name](damaged, ["one"])
+        entries = others | set(found)
         assert entries == {*SNAPSHOT, *LOG} - lost, damaged
         assert loss is not None, damaged
-        assert loss.is_made_up(RegistryTable([*SNAPSHOT, *LOG]), has_news=True)
+        if count % 20 == 0:  # Real files take most of the time.
+            assert start(tmp_path, files | {name: damaged}) == (entries, loss), damaged
+        assert is_repaired(loss, entries, by=[*SNAPSHOT, *LOG]), damaged
         if lost:
-            assert not loss.is_made_up(RegistryTable(entries), has_news=False), damaged
+            assert not is_repaired(loss, entries, by=[Entry("member/new", 99, b"{}")]), damaged
+        if lost and damaged.startswith(header):
+            outdated = [Entry(entry.key, entry.version - 1, b"{}") for entry in lost]
+            assert not is_repaired(loss, entries, by=[*entries, *outdated]), damaged
 
 
 @pytest.mark.parametrize("name", FILES)
@@ -83,7 +100,10 @@ def test_a_torn_write_is_no_damage(files, tmp_path):
 def test_a_damaged_header_brings_no_entry_into_another_cluster(files, tmp_path):
     data = files["registry.jsonl"]
     header, _, body = data.partition(b"\n")
-    for damaged in (*damages(header), header.replace(b'"one"', b'"two"')):
+    for damaged in damages(header):
+        keys, entries, _ = decode_snapshot(damaged + b"\n" + body, ["two"])
+        assert keys == ["one"] or not entries, damaged
+    for damaged in (header[:9], header.replace(b'"one"', b'"two"'), header.replace(b"sha", b"shb")):
         assert start(tmp_path, {"registry.jsonl": damaged + b"\n" + body}, "two")[0] == set()
 
 

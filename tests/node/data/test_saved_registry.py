@@ -4,7 +4,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from cluster.protocol.table_messages import RegistryEntry
-from cluster.registry.loss import Loss
+from cluster.registry.loss import Loss, Mark
 from cluster.registry.machines import MemberValue
 from cluster.registry.table import read_value
 from node.data.saved_registry import SavedRegistry, read_member_id
@@ -93,7 +93,7 @@ def test_the_first_format_of_a_loss_opens(folder):
     (folder / "registry-loss.json").write_bytes((DATA / "registry-loss-v1.txt").read_bytes())
     saved = SavedRegistry(folder, "one".split)
     assert saved.read() == REGISTRY
-    assert saved.loss == Loss(frozenset({7}))
+    assert saved.loss == Loss(frozenset({Mark(7, 8)}))
 
 
 def test_a_start_with_a_wrong_key_after_a_crash_loses_nothing_of_the_log(tmp_path):
