@@ -30,7 +30,7 @@ from node.schema.notify import (
     WarningsView,
     name_error,
 )
-from node.status.registry import DAMAGE, room_warnings
+from node.status.registry import DAMAGE, registry_warnings
 
 # A node may first have to finish another request. Each ends within 30 s.
 TEST_S_MAX: Final = 65.0
@@ -74,7 +74,7 @@ def make_blueprint(node: Node) -> Blueprint:
         views = shown_to(current_grant(), rule_views(node))
         registry = node.cluster.registry
         damage = DAMAGE if registry.has_lost_entries else None
-        found = WarningsView(warnings(node, views), room_warnings(registry.table), damage)
+        found = WarningsView(warnings(node, views), registry_warnings(registry), damage)
         return json_response(found, _HEADERS)
 
     return routes

@@ -24,7 +24,7 @@ from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, St
 from node.status.clocks import clock_warnings
 from node.status.details import failure_text
 from node.status.links import link_warnings
-from node.status.registry import DAMAGE, room_warnings
+from node.status.registry import DAMAGE, registry_warnings
 from node.status.rows import bad_first, check_row, machine_row
 from node.status.summary import Condition, summarize
 from validator.stored_time import is_from_the_future
@@ -120,10 +120,12 @@ class Board:
             refusal = refusal or "the store is full"
         registry = node.cluster.registry
         disks = with_failing_disk(registry.table, registry.machines)
+        if registry.save_error and not refusal:
+            disks.append(node.name)
         condition = Condition(
             node.name, node.ready, bool(refusal), is_cut_off, registry.has_lost_entries, disks
         )
-        found = link_warnings(cluster, is_cut_off) + room_warnings(registry.table)
+        found = link_warnings(cluster, is_cut_off) + registry_warnings(registry)
         found += clock_warnings(node.cluster.clock_disputes.disputing_members(node.now()))
         return _Facts(condition, refusal, found, machines, rule_views(node))
 

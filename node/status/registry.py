@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from cluster.registry.service import Registry
 from cluster.registry.shares import SHARES
 from cluster.registry.table import RegistryTable
 from node.schema.notify import WarningView
@@ -10,6 +11,15 @@ DAMAGE: Final = WarningView(
     "this node's saved registry was damaged, so checks, pauses or destinations may be missing",
     "start another node of the cluster; or add what is missing, and run: dayfly doctor --dismiss-damage",
 )
+
+
+def registry_warnings(registry: Registry) -> list[WarningView]:
+    """Return the warnings about room, and one if the registry cannot be saved."""
+    found = room_warnings(registry.table)
+    if registry.save_error:
+        unsaved = f"the registry cannot be saved, so a restart would undo changes: {registry.save_error}"
+        found.append(WarningView(unsaved, "make room on the disk of the data directory, or check that disk"))
+    return found
 
 
 def room_warnings(table: RegistryTable) -> list[WarningView]:

@@ -16,7 +16,7 @@ class Condition(NamedTuple):
     Attributes:
         is_cut_off: it has lost all watched machines, or has never reached its cluster.
         has_lost_entries: its saved registry was damaged, so rows may be missing.
-        failing_disks: the other machines that cannot write to their disks.
+        failing_disks: the machines that cannot write to their disks.
     """
 
     name: str
@@ -49,7 +49,7 @@ def summarize(
         wrong.append(f"{node.name} refuses posts")
     # A client hears only of the machines that it may read, and a pause holds for a disk too.
     up = {machine.name for machine in machines if machine.state == "up"}
-    failing_disks = [name for name in node.failing_disks if name in up]
+    failing_disks = [name for name in node.failing_disks if name in up or name == node.name]
     if failing_disks:
         wrong.append(f"{_named(failing_disks, 'machine')} cannot write to disk")
     if node.has_lost_entries:
