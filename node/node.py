@@ -55,6 +55,7 @@ from node.schema.node import JournalView
 from node.series.values import Values
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature
+from node.spare_file import SpareFile
 from node.version import VERSION
 from node.waiting import Waiters
 from storage import Kind, Store, StoreLimits, StoreStatistics, candidates_of, durability_of, open_store
@@ -134,6 +135,7 @@ class Node(StoreReplica):
         if data_dir is not None:
             self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
             self.cluster.registry.use_log(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
+        self._spare_file = self._open_spare_file()
         registry = self.cluster.registry
         index = PlanIndex()
         self.checks: Checks = Checks(registry.table, registry.write, index, store, admission, config.ttl_ms)
@@ -152,6 +154,14 @@ class Node(StoreReplica):
         self.uploads = Uploads(self.files, self.admission, self.wall_ms, self.series)
         self.videos = Videos(config, self._store, self.admission, self.uploads, self.cluster, clock)
         self.files.on_record, self.files.on_whole = self.videos.note, self.videos.notify
+
+    def _open_spare_file(self) -> SpareFile | None:
+        """Return the spare file, if the node has a disk, and merge what it holds."""
+        if self._data_dir is None or self._durability is None:
+            return None
+        spare_file = SpareFile(self._data_dir, self.cluster, self._store, self._durability.writer)
+        spare_file.restore(self.admission, self.wall_ms())
+        return spare_file
 
     def _make_planner(self, index: PlanIndex) -> Planner:
         """Return the planner, with its scheduler. Call this after the registry is loaded."""
@@ -225,6 +235,8 @@ class Node(StoreReplica):
                 nursery.start_soon(run_forwarder, self.forwarder, self.cluster, self.bus, self._clock)
                 nursery.start_soon(self.clock_watch.run)
                 nursery.start_soon(saved_clock.keep)
+                if self._spare_file is not None:
+                    nursery.start_soon(self._spare_file.keep, self.wall_ms)
                 nursery.start_soon(self._saved_peers.keep, self.cluster.addresses)
                 nursery.start_soon(self._saved_peers.keep_callers, self.cluster.has_callers)
                 task_status.started()
@@ -276,7 +288,9 @@ class Node(StoreReplica):
 
     def _tell_of_disk(self) -> None:
         registry = self.cluster.registry
-        is_failing = self._durability is not None and bool(self._durability.writer.trouble)
+        is_failing = self._durability is not None and bool(
+            self._durability.writer.trouble or registry.save_error
+        )
         member_id = registry.machines.own_id
         entries = own_disk_entries(registry.table, member_id, self.id.hex(), is_failing, self.wall_ms())
         if entries:

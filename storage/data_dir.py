@@ -17,6 +17,7 @@ registry-log.jsonl                       its changes since that file was written
 registry-unreadable.jsonl                the last damaged registry; likewise registry-log-unreadable.jsonl
 registry-loss.json                       what that damage has cost, until it is made up for or dismissed
 registry-other-key-1f2e3d4c.jsonl        one that was saved under another cluster key, until that key is back
+spare.txt                                room to note the alerts that are sent while the disk is full
 member.json                              the id under which the cluster remembers this machine
 clock.json                               the last time that the node believed
 signature.txt                            the validator that the records have passed
@@ -39,6 +40,7 @@ TOKENS_NAME = "tokens.jsonl"
 REGISTRY_NAME = "registry.jsonl"
 REGISTRY_LOG_NAME = "registry-log.jsonl"
 REGISTRY_LOSS_NAME = "registry-loss.json"
+SPARE_NAME = "spare.txt"
 MEMBER_NAME = "member.json"
 NODE_FILE_NAME = "name.txt"
 # Marks a file that is not yet renamed into place. Leftovers are removed at the next start.
@@ -94,7 +96,7 @@ class DataDir:
 
     def _check_writable(self) -> None:
         """Check that the directory can be written, remove partial files, and make the journal private."""
-        small = PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME, TOKENS_NAME, MEMBER_NAME
+        small = PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME, TOKENS_NAME, MEMBER_NAME, SPARE_NAME
         registry = REGISTRY_NAME, REGISTRY_LOG_NAME, REGISTRY_LOSS_NAME
         for name in (JOURNAL_NAME, RESTORED_NAME, *small, *registry):
             remove_partial(partial_of(self.path / name))

@@ -2,6 +2,8 @@
 
 import json
 import resource
+import shutil
+from random import Random
 
 import pytest
 
@@ -9,11 +11,15 @@ from cluster.keys.cluster_key import ClusterKey
 from dayfly import Client
 from node.data.registry_format import decode_log, decode_snapshot
 from storage.data_dir import replace_file
+from tests.dayfly.cli.test_notify import receiver  # noqa: F401 - a fixture
 from tests.dayfly.commands import dayfly
+from tests.mounts import mounted
 from tests.processes import ROOT, cluster, wait_until
 from tests.releases.wheels import unpack
 
 pytestmark = pytest.mark.heavy
+
+NEVER_S = 3_600.0
 
 
 @pytest.fixture
@@ -58,14 +64,18 @@ def test_a_change_is_appended_and_a_removed_text_leaves_the_disk(nodes, tmp_path
     node = add(nodes, "pi", tmp_path).wait_ready()
     define(node, "jobs/a")
     define(node, "jobs/b")
-    assert b"check/jobs/b" in (tmp_path / "pi/registry-log.jsonl").read_bytes()
-    assert b"report/" not in (tmp_path / "pi/registry-log.jsonl").read_bytes()
+    assert node.ask("GET", "/v1/ping/jobs/a").status == 200
+    define(node, "jobs/c")
+    log = (tmp_path / "pi/registry-log.jsonl").read_bytes()
+    assert b"check/jobs/b" in log
+    assert log.count(b"report/jobs/b") == 1, "without its first report, a definition would look late"
+    assert log.count(b"report/jobs/a") <= 1, "later reports are lazy"
     node.kill()
     node.start().wait_ready()
     assert b"secret of jobs/b" in saved_values(tmp_path / "pi")
     assert node.ask("DELETE", "/v1/series/jobs/b").status == 200
     wait_until(lambda: b"secret of jobs/b" not in saved_values(tmp_path / "pi"), "the text is gone", 10)
-    assert list(schedules(node)) == ["jobs/a"]
+    assert list(schedules(node)) == ["jobs/a", "jobs/c"]
 
 
 def test_damage_costs_one_entry_and_is_reported_until_a_peer_has_sent_it(nodes, tmp_path):
@@ -89,6 +99,58 @@ def test_damage_costs_one_entry_and_is_reported_until_a_peer_has_sent_it(nodes, 
     assert schedules(pi) == before
     assert schedules(nas) == before
     wait_until(lambda: not (tmp_path / "pi/registry-loss.json").exists(), "a restart would be fine too")
+
+
+def test_only_a_peer_that_has_the_lost_changes_repairs_a_damaged_log(nodes, tmp_path):
+    nodes.constants["cluster.registry.service.ERASE_S"] = NEVER_S
+    pi, nas, laptop = (add(nodes, name, tmp_path) for name in ("pi", "nas", "laptop"))
+    nodes.wait_linked()
+    stop(laptop)
+    assert pi.ask("PUT", "/v1/pauses/jobs/?for=1h").status == 200
+    wait_until(lambda: bool(Client(nas.url).pauses()), "the nas has the pause")
+    pi.kill()
+    stop(nas)
+    spoil(tmp_path / "pi/registry-log.jsonl", "pause/jobs/")
+    pi.start().wait_ready()
+    laptop.start().wait_ready()
+    assert laptop.ask("PUT", "/v1/pauses/news/?for=1h").status == 200
+    wait_until(lambda: bool(Client(pi.url).pauses()), "the laptop has sent all that it has")
+    assert "pi has a damaged registry" in Client(pi.url).status().summary
+    nas.start().wait_ready()
+    wait_until(lambda: "damaged" not in Client(pi.url).status().summary, "the nas has filled the gap")
+    assert [pause.name for pause in Client(pi.url).pauses()] == ["jobs/", "news/"]
+
+
+def test_a_node_starts_from_files_that_are_cut_or_changed_anywhere(nodes, tmp_path):
+    """`test_registry_damage.py` tries every byte, without a node."""
+    nodes.constants["cluster.registry.service.ERASE_S"] = NEVER_S
+    node = add(nodes, "pi", tmp_path).wait_ready()
+    names = {"registry.jsonl": ["a/", "b/", "c/"], "registry-log.jsonl": ["d/", "e/", "f/"]}
+    for name in names["registry.jsonl"]:
+        assert node.ask("PUT", f"/v1/pauses/{name}?for=1h").status == 200
+    stop(node)
+    node.start().wait_ready()
+    for name in names["registry-log.jsonl"]:
+        assert node.ask("PUT", f"/v1/pauses/{name}?for=1h").status == 200
+    node.kill()
+    folder = tmp_path / "pi"
+    whole = shutil.copytree(folder, tmp_path / "whole")
+    rng = Random(1)
+    for file in names:
+        data = (whole / file).read_bytes()
+        cut, changed = rng.sample(range(len(data)), 2)
+        flipped = data[:changed] + bytes([data[changed] ^ 1]) + data[changed + 1 :]
+        for damaged in (data[:cut], flipped):
+            shutil.rmtree(folder)
+            shutil.copytree(whole, folder)
+            (folder / file).write_bytes(damaged)
+            files = b"".join((folder / name).read_bytes() for name in names)
+            lines = b"".join((whole / name).read_bytes() for name in names).splitlines()
+            kept = {json.loads(line)[0] for line in lines if line.startswith(b'["pause/') and line in files}
+            node.start().wait_ready()
+            assert {f"pause/{pause.name}" for pause in Client(node.url).pauses()} == kept, damaged
+            assert Client(node.url).status().summary == "pi has a damaged registry", damaged
+            node.kill()
 
 
 def test_a_lone_node_reports_damage_until_the_user_dismisses_it(nodes, tmp_path):
@@ -125,6 +187,49 @@ def test_the_other_machines_tell_of_a_disk_that_cannot_be_written(nodes, tmp_pat
     assert list(schedules(nas)) == ["jobs/gone"]
     resource.prlimit(nas.pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
     wait_until(lambda: Client(pi.url).status().ok, "the disk works again")
+
+
+def test_a_registry_that_cannot_be_saved_is_not_fine(nodes, tmp_path):
+    nodes.constants["node.node.SWEEP_S_MAX"] = 0.1
+    nodes.constants["cluster.tables.service.SAVE_AGAIN_S"] = 0.1
+    pi, nas = (add(nodes, name, tmp_path) for name in ("pi", "nas"))
+    nodes.wait_linked()
+    define(pi, "jobs/gone")
+    # The journal still works, as on a disk that has no room for a second snapshot.
+    (tmp_path / "nas/registry.jsonl.partial").mkdir()
+    assert pi.ask("DELETE", "/v1/series/jobs/gone").status == 200
+    for node in (nas, pi):
+        client = Client(node.url)
+        wait_until(lambda c=client: c.status().summary == "nas cannot write to disk", "the node tells", 30)
+    (tmp_path / "nas/registry.jsonl.partial").rmdir()
+    wait_until(lambda: Client(pi.url).status().ok and Client(nas.url).status().ok, "the disk works again")
+
+
+def test_a_node_with_a_full_disk_repeats_no_alarm_after_a_restart(nodes, receiver, tmp_path):  # noqa: F811
+    nodes.constants["node.notify.open_alerts.GRACE_S"] = 0.0
+    (tmp_path / "disk").mkdir()
+
+    def wait_until_all_is_sent():
+        wait_until(lambda: any("secret" in record["raw"] for record in node.listing()), "the alarm is stored")
+        # The answer to a test shows that the sender has caught up.
+        assert dayfly("notify", "test", "phone", "--node", node.url).code == 0
+        wait_until(lambda: Client(node.url).status().destinations[0].waiting == 0, "nothing waits")
+
+    with mounted(tmp_path / "disk", "size=8m") as disk:
+        node = add(nodes, "pi", disk).wait_ready()
+        assert dayfly("notify", "add", "phone", f"{receiver.origin}/hook", "--node", node.url).code == 0
+        wait_until((disk / "pi/spare.txt").exists, "the node has reserved room")
+        define(node, "jobs/late", "in=10s")
+        stop(node)
+        with pytest.raises(OSError, match="No space"):
+            (disk / "filler").write_bytes(bytes(9 << 20))
+        for _ in range(2):
+            node.start().wait_ready()
+            wait_until_all_is_sent()
+            assert "pi refuses posts" in Client(node.url).status().summary
+            assert sum("secret of jobs/late" in body for _, body in receiver.requests) == 1
+            wait_until(lambda: b'"told/' in (disk / "pi/spare.txt").read_bytes(), "it is noted")
+            node.kill()
 
 
 def test_a_data_directory_goes_forward_back_and_forward_again(nodes, tmp_path):
