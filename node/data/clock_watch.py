@@ -53,6 +53,7 @@ class ClockWatch:
         self._store = store
         self._admission = admission
         self._cluster = cluster
+        self._bus = bus
         self._ttl_ms = ttl_ms
         self._on_drop = on_drop
         self._suspended = suspended
@@ -116,10 +117,27 @@ class ClockWatch:
                 await self._reload()
             if self._suspects and self._cluster.clock_disputes.has_witness:
                 await self._restamp()
-            elif self._suspects and self._last.s - self._steady_since_s >= self._ttl_ms / 1000:
+            elif self._suspects and self._is_steady_for_a_ttl() and not self.is_in_doubt():
                 await self._drop()
             with trio.move_on_after(CHECK_REFUSING_S if self._refusing else CHECK_S) as self._pause:
                 await trio.sleep_forever()
+
+    def restore(self, saved: Sequence[Record]) -> int:
+        """Store those of the journal's records that the store lacks, and return their number."""
+        wall_ms = self.check().wall_ms
+        missing = [record for record in saved if not self._store.has(record.digest)]
+        copies = [WireRecord(r.id, r.raw, r.signature, r.time_stamp, r.label) for r in missing]
+        count = len(self._admission.admit(copies, _JOURNAL, wall_ms).stored)
+        # Admission ignores records from the future. They were acknowledged, and a start would load them too.
+        ahead = [record for record in missing if record.time_stamp > wall_ms + FUTURE_MS_MAX]
+        for record, answer in zip(ahead, self._store.add_many(ahead, wall_ms), strict=True):
+            if isinstance(answer, Inserted):
+                self._bus.publish(RecordStored(answer.seq, record, _JOURNAL))
+                count += 1
+        return count
+
+    def _is_steady_for_a_ttl(self) -> bool:
+        return self._last.s - self._steady_since_s >= self._ttl_ms / 1000
 
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
@@ -184,9 +202,7 @@ class ClockWatch:
             durability.read_saved, last, self._last.wall_ms, PAGE_RECORDS
         ):
             last = page[-1]
-            missing = [r for r in page if not self._store.has(r.digest)]
-            copies = [WireRecord(r.id, r.raw, r.signature, r.time_stamp, r.label) for r in missing]
-            count += len(self._admission.admit(copies, _JOURNAL, self.check().wall_ms).stored)
+            count += self.restore(page)
         if count:
             _log.info("records that a clock which was ahead had ended were read again", records=count)
 

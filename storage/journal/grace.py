@@ -19,12 +19,14 @@ class Grace:
 
     Attributes:
         sure_ms: a Unix time that has passed even if the doubted readings were wrong; 0 if there is none.
+        is_held: nothing may leave the disk, because the clock is in dispute.
         steady_from_ms: the wall time of the start or of the latest jump. A record stamped since then has
             really lived as long as the wall clock says, so it needs no grace.
     """
 
     def __init__(self, now_s: float, wall_ms: int) -> None:
         self.sure_ms = 0
+        self.is_held = False
         self.steady_from_ms = wall_ms
         self._held_until_s = -math.inf
         self._offset_ms = wall_ms - now_s * 1000
@@ -44,7 +46,8 @@ class Grace:
                 self._doubts.append((now_s + CLEAN_AFTER_S, before_ms))
         while self._doubts and self._doubts[0][0] <= now_s:
             self._doubts.popleft()
-        if now_s < self._held_until_s:
+        self.is_held = now_s < self._held_until_s
+        if self.is_held:
             self.sure_ms = 0
             return
         self.sure_ms = int(max(min([wall_ms, *(now_s * 1000 + offset for _, offset in self._doubts)]), 0))

@@ -80,7 +80,7 @@ class JournalStore(MemoryStore):
         self._writer.remove([row_key(record) for record in (*restorer.replaced, *self._replaced)])
         self._replaced.clear()
         # A heap of the rows that wait for the end of a grace. Only records from before the start or before a
-        # jump of the clock get here, so it does not grow with the load.
+        # jump of the clock get here, so it grows with the load only while the clock is in dispute.
         self._over = [Ending.of(record, ttl_ms) for record in restorer.over] + restorer.left_out
         heapq.heapify(self._over)
 
@@ -147,7 +147,7 @@ class JournalStore(MemoryStore):
         for record in expired:
             if record.cut_ms or FILE_TYPE in record.label:
                 ending = Ending.of(record, self._ttl_ms)
-                is_steady = record.time_stamp >= self._grace.steady_from_ms
+                is_steady = record.time_stamp >= self._grace.steady_from_ms and not self._grace.is_held
                 if ending.end_ms <= (wall_ms if is_steady else self._grace.sure_ms):
                     due.append(ending)
                 else:

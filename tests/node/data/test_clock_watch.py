@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 from api.errors import Problem
 from api.publish import publish
 from cluster.keys.cluster_key import ClusterKey
-from cluster.membership.clock_disputes import PLAUSIBLE_FROM_MS
+from cluster.membership.clock_disputes import PLAUSIBLE_FROM_MS, DisputingMember
 from cluster.protocol.engine_io import Now
 from cluster.protocol.messages import WireRecord
 from node.admission import PostedRecord
@@ -294,6 +294,16 @@ async def test_only_own_posts_are_dropped_after_one_ttl(tmp_path, autojump_clock
         node.clock.offset_ms = -48 * HOUR_MS
         await trio.sleep(3_620)
         assert (node.get("kept"), node.get("own")) == (record, None)
+
+
+async def test_no_post_is_dropped_while_a_member_disputes_the_clock(tmp_path, autojump_clock):
+    async with nodes(tmp_path) as start:
+        node = await start()
+        record = node.submit("own", "x", None).record
+        node.cluster.clock_disputes.disputing_members = lambda now: [DisputingMember("pi", 48 * HOUR_MS)]
+        node.clock.offset_ms = -48 * HOUR_MS
+        await trio.sleep(3_620)
+        assert node.get("own") == record
 
 
 async def test_a_whole_cluster_that_is_behind_keeps_its_stamps(tmp_path):

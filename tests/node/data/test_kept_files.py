@@ -171,6 +171,22 @@ async def test_a_node_that_has_long_run_deletes_nothing_while_a_member_disputes_
     await machine.check_whole()
 
 
+async def test_what_was_posted_since_the_start_stays_on_the_disk_until_a_dispute_is_over(machine, mock_clock):
+    async with machine.node(ttl="5m") as node:
+        await upload(node, "a", DATA["d"])
+        node.admission.submit_many([PostedRecord("text", "short", attributes={"ttl": "60"})], node.wall_ms())
+        disputing = [DisputingMember("pi", -HOUR_MS)]
+        node.cluster.clock_disputes.disputing_members = lambda now: disputing
+        await machine.wait(700)
+        await trio.sleep(0.1)  # for deletions that were queued
+        assert len(node) == 0
+        assert {record.id for record in node._durability.read_saved(None, 0, 10)} >= {"a", "short"}
+        assert folders(machine.path)
+        disputing.clear()
+        await machine.wait(700)
+        await machine.until_empty(node)
+
+
 @pytest.mark.heavy
 async def test_nothing_is_deleted_while_peers_refuse_the_clock(machine, mock_clock):
     await machine.fill()

@@ -100,9 +100,12 @@ async def test_a_second_restart_does_not_make_a_clock_credible_that_is_years_ahe
         assert not accepts(nas)
 
 
-async def test_records_that_only_the_journal_has_return_when_the_clock_is_set_back(tmp_path):
+@pytest.mark.parametrize("stamped_ahead_ms", [0, HOUR_MS])
+async def test_records_that_only_the_journal_has_return_when_the_clock_is_set_back(
+    tmp_path, stamped_ahead_ms
+):
     house = House(tmp_path, None)
-    async with house.node("nas") as nas:
+    async with house.node("nas", stamped_ahead_ms) as nas:
         record = nas.submit("kept", "x", None).record
     async with house.node("nas", YEARS_MS) as nas:
         assert len(nas) == 0

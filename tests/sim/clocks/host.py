@@ -6,7 +6,6 @@ from functools import partial
 from msgspec import structs
 
 from cluster.membership.clock_disputes import ClockDisputes
-from cluster.protocol.messages import WireRecord
 from node.data.clock_watch import CHECK_S, ClockWatch
 from tests.sim.notify.house import HouseHost
 from tests.sim.wire import dial
@@ -56,9 +55,7 @@ class ClockHost(HouseHost):
         super()._sweep()
 
     def _reload(self):
-        missing = [record for record in self.journal() if not self.store.has(record.digest)]
-        copies = [WireRecord(r.id, r.raw, r.signature, r.time_stamp, r.label) for r in missing]
-        self.admission.admit(copies, "journal", self.wall_ms())
+        self.watch.restore(self.journal())
 
     def _check_clock(self):
         self.watch.error()
