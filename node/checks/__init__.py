@@ -31,7 +31,7 @@ Each question has one module:
     starts          How long did a run take, by its pings?
     outputs         When is a failure's output kept, and erased?
     held_failures   What becomes of a failure during a pause?
-    future_reports  What if the last report is stamped in the future?
+    future_reports  What if a wrong clock has stamped the last report?
     recovery        When is a recovery posted?
     schedule        When is the next report due?
     alert_schedule  Which time stamp does an alert get?

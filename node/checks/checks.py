@@ -82,7 +82,7 @@ class Checks:
         self.starts = Starts(store, admission, ttl_ms)
         self.held_failures = HeldFailures(table, write, store, admission, self.outputs)
         self.legacy = LegacyPlans(table, index, self.pauses, partial(self.define, is_guess=True))
-        self.future_reports = FutureReports()
+        self.future_reports = FutureReports(table, self.reports)
         self.notices = NoticeQueue(admission, ttl_ms)
         self.warnings: dict[bytes, str] = {}
         self.lead_ms = 0
@@ -180,7 +180,7 @@ class Checks:
         report = read_value(self._table.of_kind(REPORT).get(plan.name), Report)
         if report is None or plan.planned <= report.planned:
             return False
-        return any(time_ms == plan.planned for time_ms, _ in report.results)
+        return self.reports.history(plan.name).has_replaced(plan.planned, plan.since)
 
     def _report(self, name: str, check: Check) -> Report:
         """Return the newest report. Until one has arrived, the time of the definition stands for it."""
@@ -366,15 +366,25 @@ class Checks:
         for name in has_reported:
             if has_reported[name]:
                 self._follow_guess(name)
-                self.reports.follow(name)
+                self.reports.follow(name, wall_ms)
             self.outputs.follow(name, wall_ms)
-            if self.definition(name) is None:
+            check = self.definition(name)
+            if check is not None and has_reported[name]:
+                self.future_reports.note_entry(name, self._report(name, check), wall_ms)
+            if check is None:
                 self._names.discard(name)
                 self.future_reports.discard(name)
                 self.starts.discard(name)
             else:
                 self._names.add(name)
         return Changed(list(has_reported), [name for name in has_reported if has_reported[name]])
+
+    def note_jump(self, from_ms: int, wall_ms: int) -> None:
+        """Judge the times of all reports anew, after the clock has jumped from `from_ms`."""
+        for name in self.names("", ""):
+            check = self.definition(name)
+            if check is not None:
+                self.future_reports.note_jump(name, self._report(name, check), from_ms, wall_ms)
 
     def _follow_guess(self, name: str) -> None:
         """When a definition replaces a guess, let its schedule count from a report made under that guess."""
@@ -416,10 +426,16 @@ class Checks:
         """Return the entry for the report in this plan, or None if that changes nothing."""
         held = self._table.get(f"{REPORT}/{plan.name}")
         previous = read_value(held, Report)
+        if self.has_replaced(plan):
+            return None
         if is_from_the_future(plan.planned, wall_ms):
-            # After a crash, only the journal may have it. A higher version shows that it has been counted.
-            is_counted = held is not None and held.version >= plan.planned
-            return None if is_counted else self.reports.with_newest(plan, previous)
-        if previous is None or self.future_reports.is_newer(plan.name, plan.planned, previous, wall_ms):
-            return self.reports.with_newest(plan, previous)
+            # After a crash, only the journal may have it. A higher version shows that it is not the newest.
+            if held is None or held.version < plan.planned:
+                return self.reports.with_newest(plan, previous)
+            return None if previous is None else self.reports.with_earlier(plan, previous)
+        if previous is None:
+            return self.reports.with_newest(plan, None)
+        if self.future_reports.is_newer(plan, previous, wall_ms):
+            replaced = self.future_reports.replaced_by(plan, previous, wall_ms)
+            return self.reports.with_newest(plan, previous, replaced)
         return self.reports.with_earlier(plan, previous)

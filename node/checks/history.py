@@ -25,6 +25,9 @@ from node.inputs.run import RUNS_MAX
 # Reports that two nodes take at once can change places by a few milliseconds.
 _SLACK_MS: Final = 1_000
 
+# Room for the runs of one history, and a few more.
+_REPLACED_MAX: Final = RUNS_MAX + 10
+
 
 class Run(Struct, frozen=True, array_like=True, gc=False):
     """A run that ended at `at`. The other fields are those of `node.plans.plan.RunNote`."""
@@ -55,7 +58,8 @@ class Streak(NamedTuple):
 class History(Struct, frozen=True, omit_defaults=True):
     """`runs` has the newest last. `after` is when an earlier check of this name was retracted, or 0.
 
-    `later` has the runs that do not count yet, because they are later than the newest report.
+    `later` has the runs that do not count yet, because they are later than the newest report. `replaced`
+    has the times of reports that lay in the future when an earlier time took their place (`future_reports`).
     """
 
     runs: list[Run] = []
@@ -64,6 +68,7 @@ class History(Struct, frozen=True, omit_defaults=True):
     failed_since: TimeMs = 0
     after: TimeMs = 0
     later: list[Run] = []
+    replaced: list[TimeMs] = []
 
     @property
     def streak(self) -> Streak:
@@ -72,6 +77,16 @@ class History(Struct, frozen=True, omit_defaults=True):
         success_ms = 0 if self.success is None else self.success.at
         length = len([run for run in self.runs if run.at > success_ms])
         return Streak(length, self.failed_since, self.failure.exit)
+
+    def times_after(self, after_ms: int) -> list[int]:
+        """Return the times of the runs after this one, also of those that do not count yet."""
+        return [run.at for run in (*self.runs, *self.later) if run.at > after_ms]
+
+    def has_replaced(self, planned: int, since: int) -> bool:
+        """Return whether a report is among `replaced`, or the first of its series of punctual reports is."""
+        if planned in self.replaced:
+            return True
+        return since in self.replaced and planned < self.replaced[-1]
 
     def find(self, id: str, *, has_failed: bool) -> Run | None:
         """Return the run with this id and this outcome."""
@@ -108,7 +123,11 @@ def joined(first: History, second: History, newest_ms: int, runs_max: int = RUNS
     tolerated_ms = {run.at for run in runs if run.is_tolerated}
     starts_ms = (counted_ms | {first.failed_since, second.failed_since}) - tolerated_ms
     failed_since = min((at for at in starts_ms if at > success_ms and at in valid_ms), default=0)
-    return History(runs[-runs_max:], success, failure, failed_since, after, later)
+
+    replaced = sorted({*first.replaced, *second.replaced})[-_REPLACED_MAX:]
+    if replaced and replaced[-1] <= newest_ms:
+        replaced = []  # None of them can pass for the newest any more.
+    return History(runs[-runs_max:], success, failure, failed_since, after, later, replaced)
 
 
 def _last_of_each(runs: list[Run]) -> tuple[Run | None, Run | None]:

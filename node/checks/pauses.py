@@ -10,6 +10,10 @@ from validator.stored_time import is_from_the_future
 # Pauses that are over are deleted only beyond this number. To a clock that is ahead, every pause is over.
 ENDED_KEPT_MAX = 100
 
+# A pause that is stamped in the future was written by a clock that was ahead, or the clock is behind now. Its
+# end does not count, but it holds for up to this long: a machine that boots behind waits minutes for NTP.
+FUTURE_PAUSE_MS_MAX: Final = 600_000
+
 # The name of the pause of all checks and machines. It is not `*`, which can be the name of a check.
 EVERYTHING: Final = ""
 
@@ -17,6 +21,8 @@ EVERYTHING: Final = ""
 class Pauses:
     def __init__(self, table: RegistryTable) -> None:
         self._table = table
+        # By name, each pause from the future and the time at which this node noticed it.
+        self._noticed: dict[str, tuple[Pause, int]] = {}
 
     def over(self, name: str, wall_ms: int) -> dict[str, Pause]:
         """Return the pauses that hold for this name now, by their own names."""
@@ -25,7 +31,7 @@ class Pauses:
             return {}
         prefixes = [name[: at + 1] for at, char in enumerate(name) if char == "/"]
         pauses = {each: read_value(entries.get(each), Pause) for each in (EVERYTHING, *prefixes, name)}
-        return {each: pause for each, pause in pauses.items() if pause and _holds(pause, wall_ms)}
+        return self._holding({each: pause for each, pause in pauses.items() if pause is not None}, wall_ms)
 
     def since(self, name: str, wall_ms: int) -> int | None:
         """Return when the name's first pause began, or None if it is not paused."""
@@ -37,7 +43,7 @@ class Pauses:
 
     def active(self, wall_ms: int) -> dict[str, Pause]:
         """Return all pauses that hold now, by name."""
-        return {name: pause for name, pause in self._all().items() if _holds(pause, wall_ms)}
+        return self._holding(self._all(), wall_ms)
 
     def to_pause(self, name: str, until_ms: int, wall_ms: int) -> list[RegistryEntry]:
         """Return the entries to write for a pause: its own, and tombstones for the pauses that are over."""
@@ -59,9 +65,21 @@ class Pauses:
         pauses = {name: read_value(entry, Pause) for name, entry in self._table.of_kind(PAUSE).items()}
         return {name: pause for name, pause in pauses.items() if pause is not None}
 
+    def _holding(self, stored: dict[str, Pause], wall_ms: int) -> dict[str, Pause]:
+        pauses = {name: self._read(name, pause, wall_ms) for name, pause in stored.items()}
+        return {name: pause for name, pause in pauses.items() if pause.until > wall_ms}
 
-def _holds(pause: Pause, wall_ms: int) -> bool:
-    return pause.until > wall_ms and not is_from_the_future(max(pause.since, pause.renewed), wall_ms)
+    def _read(self, name: str, stored: Pause, wall_ms: int) -> Pause:
+        """Return the pause with times that count. One from the future begins when it is first read."""
+        written_ms = max(stored.since, stored.renewed)
+        if not is_from_the_future(written_ms, wall_ms):
+            self._noticed.pop(name, None)
+            return stored
+        noticed, since_ms = self._noticed.get(name, (None, 0))
+        if noticed != stored or is_from_the_future(since_ms, wall_ms):
+            since_ms = wall_ms
+            self._noticed[name] = stored, since_ms
+        return Pause(since_ms, since_ms + min(stored.until - written_ms, FUTURE_PAUSE_MS_MAX))
 
 
 def is_prefix(name: str) -> bool:

@@ -7,6 +7,7 @@ Release 0.3.0 derives the entry too. It adds to `results`, and copies `history` 
 newer than the history counts as a run, and this release writes one version higher, which wins the tie.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec import field
@@ -17,6 +18,7 @@ from cluster.registry.table import REPORT, RegistryTable, read_value
 from node.checks.entries import CHECK, RESULTS_MAX, Check, Outcome, Report, outcome_of, report_of
 from node.checks.history import History, Run, joined
 from node.plans.plan import Plan
+from validator.stored_time import is_from_the_future
 
 _EXITS: Final[dict[Outcome, int | str]] = {"ok": 0, "failed": ""}
 
@@ -38,10 +40,10 @@ class Reports:
     def history(self, name: str) -> History:
         return _history_in(self._table.get(f"{REPORT}/{name}"))
 
-    def with_newest(self, plan: Plan, previous: Report | None) -> RegistryEntry:
-        """Return the entry in which this plan is the newest report."""
-        report = report_of(plan, previous)
-        return self._entry(plan.name, report, self.history(plan.name), History([_run_of(plan)]))
+    def with_newest(self, plan: Plan, previous: Report | None, replaced: Sequence[int] = ()) -> RegistryEntry:
+        """Return the entry in which this plan is the newest report, and has replaced those of these times."""
+        added = History([_run_of(plan)], replaced=list(replaced))
+        return self._entry(plan.name, report_of(plan, previous), self.history(plan.name), added)
 
     def with_earlier(self, plan: Plan, newest: Report) -> RegistryEntry | None:
         """Return the entry with the run of a plan that has arrived late, or None if that changes nothing."""
@@ -52,13 +54,15 @@ class Reports:
         run = _run_of(plan)
         if run in history.runs:
             return None
-        added = History([run])
+        added = History([run], replaced=[run.at] if run.at > newest.planned else [])
         if joined(history, added, newest.planned) == history:
             return None
         return self._entry(plan.name, newest, history, added)
 
     def as_stated(self, name: str, report: Report, check: Check) -> RegistryEntry:
         """Return the entry with the due time that a definition without a report gives to this one."""
+        # The former `stated` may be from a clock that was ahead, and would then outrank this one.
+        report = replace(report, stated=min(report.stated, max(check.stated - 1, 0)))
         return self._entry(name, report, self.history(name), History(), check)
 
     def merge(self, entry: RegistryEntry) -> None:
@@ -66,7 +70,7 @@ class Reports:
         self._table.merge(entry, bounded=False)
         self._seen[entry.key] = entry
 
-    def follow(self, name: str) -> None:
+    def follow(self, name: str, wall_ms: int) -> None:
         """Mend the entry after a peer has replaced it, or the definition has changed."""
         key = f"{REPORT}/{name}"
         held = self._table.get(key)
@@ -78,7 +82,11 @@ class Reports:
         is_replaced = seen is not None and seen != held
         if not is_replaced and _with_due_time(report, self._definition(name)) == report:
             return
-        entry = self._entry(name, report, _history_in(held), _history_in(seen))
+        former = _history_in(seen)
+        ahead_ms = former.times_after(max(report.planned, wall_ms))
+        if ahead_ms and is_from_the_future(max(ahead_ms), wall_ms):
+            former = replace(former, replaced=[*former.replaced, *ahead_ms])
+        entry = self._entry(name, report, _history_in(held), former)
         # Past the share, each node may keep another part of the history. They must not take turns.
         if _content(entry) != _content(held) and self._table.fits(key, len(entry.value)):
             self.merge(entry)

@@ -60,8 +60,9 @@ class FalseAlarms:
         plans = [plan for plan in self._index.evidence(name) if not is_from_the_future(plan.planned, wall_ms)]
         post = self._values.last_member(name)
         if report is not None and is_notice(message):
-            # Only a report disproves the alarm of a check.
-            return [*(plan for plan in plans if plan.expects), report], None
+            # Only a report disproves the alarm of a check. One after the newest is from a wrong clock.
+            reports = [plan for plan in plans if plan.expects and plan.planned <= report.planned]
+            return [*reports, report], None
         if report is not None:
             return [*plans, report], post
         if post is not None and ending_of(post) and self._checks.was_ended(name) and is_notice(message):

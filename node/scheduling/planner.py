@@ -183,7 +183,8 @@ class Planner:
         name, posted = request.name, request.posted
         planned = self._rank(name, wall_ms)
         # Nodes would take a report for one from a clock that was ahead, if it had the same time.
-        taken_ms = {at for at, _ in before.report.results} if before else set()
+        history = self._checks.reports.history(name)
+        taken_ms = {*history.replaced, *history.times_after(planned - 1)}
         while planned in taken_ms or planned + 1 in taken_ms:
             planned += 1
         notice = None
@@ -430,8 +431,10 @@ class Planner:
         )
         if verdict is not None:
             return self._admission.refuse(verdict)
-        last_report = self._checks.last_plan(name, wall_ms) if expects else None
-        since, gap = order.continuity(last_report or self._index.get(name), planned)
+        previous = self._index.get(name)
+        if expects and self._checks.definition(name) is not None:
+            previous = self._checks.last_plan(name, wall_ms)
+        since, gap = order.continuity(previous, planned)
         return Plan(name, planned, since, gap, due_ms, message.id, message.raw, label, expects)
 
     def _rank(self, name: str, wall_ms: int) -> int:

@@ -139,10 +139,10 @@ class Scheduler:
         return firing.probe(contacts, now, due_ms, min(self._waiting_since_s, now.s))
 
     def _follow_clock(self, now: Now) -> None:
-        has_jumped = self._last is not None and wall_clock_jumped(self._last, now)
+        last = self._last
         self._last = now
-        if has_jumped:
-            self.tracker.on_clock_jump()
+        if last is not None and wall_clock_jumped(last, now):
+            self.tracker.on_clock_jump(last.wall_ms)
 
     def store(self, plan: Plan, wall_ms: int) -> Submission:
         """Store the plan's first record, or the copy that is due at this time."""

@@ -91,9 +91,9 @@ class PlanTracker:
         """Note the entries of the registry that have changed."""
         self._note_entries(self._checks.follow((entry.key for entry in entries), self._wall_ms()))
 
-    def on_clock_jump(self) -> None:
+    def on_clock_jump(self, from_ms: int) -> None:
         """Set the timers of all checks anew, because other stored times count now."""
-        self._checks.future_reports.clear()
+        self._checks.note_jump(from_ms, self._wall_ms())
         self._alarms.reset(list(self._checks.names("", "")), self._wall_ms())
 
     def filter_incoming(self, records: list[Record], wall_ms: int) -> list[Record]:
@@ -326,7 +326,8 @@ class PlanTracker:
             self._next_tick.wake()
 
     def _wake_for_checks(self) -> None:
-        if self._checks.notices:
+        # If the tick is overdue, the clock has jumped. The scheduler must see that before it jumps back.
+        if self._checks.notices or self._next_tick.at_ms < self._wall_ms():
             self._next_tick.wake()
             return
         alert_ms = self._alarms.due.first_ms()

@@ -113,18 +113,17 @@ class Run:
         assert record in cluster.receiver.records()
         words = {name: word for name, (word, _) in cluster.last_words()[0].items() if name not in limited}
         assert SILENT in limited or words.pop(SILENT, None) == "late", cluster.phone()
-        words.pop(PAUSED, None)  # To a clock that is ahead, its pause is over.
+        if self.ahead_s_max > HOUR_S:
+            words.pop(PAUSED, None)  # By that clock, the pause was over.
         assert set(words.values()) <= {"up"}, cluster.phone()
 
     def _check_records(self):
         hosts = self.world.living()
         for record, wrong_by_s in self.posts:
             holders = [host for host in hosts if host.store.has(record.digest)]
-            has_expired = wrong_by_s <= -DAY_S
-            # If a clock that was further ahead has ended a record from the future, only the disk has it.
-            needs_restart = 0 < wrong_by_s <= self.ahead_s_max - DAY_S
-            if not has_expired and not needs_restart:
+            if wrong_by_s > -DAY_S:  # Otherwise it has expired by its stamp.
                 assert holders, f"lost: {record}"
-            if wrong_by_s == 0:
+            if -DAY_S < wrong_by_s <= 0:
                 assert holders == hosts, f"not everywhere: {record}"
-                assert record in self.cluster.receiver.records(), f"not forwarded: {record}"
+            if wrong_by_s <= 0:
+                assert record in self.cluster.receiver.records(), f"not forwarded: {record} {wrong_by_s}"

@@ -9,8 +9,9 @@ from tests.sim.clocks.seeds import Run
 COUNT = int(os.environ.get("CLOCK_SEEDS", "12"))
 QUICK = 3
 SEEDS = [*range(QUICK), *(pytest.param(n, marks=pytest.mark.heavy) for n in range(QUICK, COUNT))]
-# In this seed, a report has the same millisecond as one from a clock that was ahead.
-SEEDS.append(312)
+# In these, the time of a report from a clock that was ahead comes: it seems to disprove an alarm, to be a new
+# report, or to be the same as a new one.
+SEEDS += [seed for seed in (200, 237, 312) if seed >= COUNT]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

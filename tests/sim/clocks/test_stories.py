@@ -155,18 +155,37 @@ def test_a_late_check_stays_late_for_a_clock_that_is_behind():
     assert host.state(NAME) == "late"
 
 
-def test_a_pause_from_the_future_does_not_hold_and_ends_no_other():
+@pytest.mark.parametrize(("pause_s", "held_s"), [(120, 120), (DAY_S, 600)])
+def test_a_pause_from_the_future_holds_ten_minutes_at_most_and_ends_no_other(pause_s, held_s):
     cluster = ClockCluster(1)
     (host,) = cluster.first
     for name in (NAME, "jobs/b"):
         cluster.define(host, name, every(60))
     cluster.hold(host, "jobs/b", HOUR_S)
     cluster.set_clocks(YEAR_S)
-    cluster.hold(host, NAME, HOUR_S)
-    correct(cluster)
-    cluster.run(70)
-    assert host.state(NAME) == "late"
+    cluster.hold(host, NAME, pause_s)
+    cluster.run(0.1)
+    _, corrected_s = correct(cluster)
+    cluster.run(held_s - 20)
+    assert host.state(NAME) == "paused"
+    cluster.run(40)
+    assert [text.split()[0] for text in cluster.heard(corrected_s)] == ["missing"]
     assert host.state("jobs/b") == "paused"
+
+
+@pytest.mark.parametrize("behind_s", [40 * 60, MONTH_S])
+def test_a_pause_holds_while_the_nodes_wait_for_the_right_time(behind_s):
+    cluster = ClockCluster()
+    cluster.define(cluster.first[0], NAME, every(60))
+    cluster.hold(cluster.first[0], NAME, HOUR_S)
+    cluster.run(5)
+    cluster.set_clocks(-behind_s)
+    host = cluster.restart()[0]
+    cluster.run(140)
+    assert host.state(NAME) == "paused"
+    correct(cluster)
+    assert host.state(NAME) == "paused"
+    assert cluster.phone() == []
 
 
 def test_a_check_that_was_retracted_in_the_future_can_be_defined_again():
@@ -263,5 +282,82 @@ def test_an_alarm_is_sent_although_a_clock_that_was_behind_dates_it_before_the_d
     cluster.run(10)
     cluster.ping(host, NAME)
     _, corrected_s = correct(cluster)
-    cluster.run(30)
+    cluster.run(90)
     assert [text.split()[0] for text in cluster.heard(corrected_s)] == ["missing"]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("behind_s", [40 * 60, MONTH_S])
+def test_a_report_by_clocks_that_were_behind_rings_no_false_alarm_at_the_correction(behind_s, restarts):
+    cluster = ClockCluster()
+    cluster.define(cluster.first[0], NAME, every(120))
+    cluster.run(5)
+    cluster.set_clocks(-behind_s)
+    host = cluster.restart()[0]
+    cluster.run(10)
+    cluster.ping(host, NAME)
+    cluster.run(10)
+    host.save()
+    host, _ = correct(cluster, restarts)
+    cluster.run(60)
+    assert host.state(NAME) == "up"
+    assert cluster.phone() == []
+    cluster.run(80)
+    assert cluster.phone() == ["missing"]
+
+
+@pytest.mark.parametrize(("count", "reports_again"), [(3, True), (40, True), (40, False)])
+def test_reports_that_a_node_took_alone_and_ahead_do_not_count_when_their_time_comes(count, reports_again):
+    cluster = ClockCluster()
+    cluster.define(cluster.first[0], NAME, every(30))
+    cluster.stop(cluster.first[1])
+    cluster.set_clocks(400, cluster.machines[:1])
+    (nas,) = cluster.restart(cluster.machines[:1])
+    for _ in range(count):
+        cluster.run(3)
+        cluster.ping(nas, NAME)
+    cluster.start(cluster.machines[1])
+    _, corrected_s = correct(cluster)
+    for _ in range(12 if reports_again else 0):
+        cluster.run(2)
+        cluster.ping(nas, NAME)
+    cluster.run(60)
+    while cluster.world.now_s < corrected_s + 420:
+        assert {host.state(NAME) for host in cluster.world.living()} == {"late"}
+        cluster.run(10)
+
+
+def test_a_check_that_has_rung_stays_late_after_a_restart_at_the_time_of_its_report():
+    cluster = ClockCluster(1)
+    cluster.set_clocks(200)
+    cluster.define(cluster.first[0], NAME, every(60))
+    cluster.run(5)
+    correct(cluster)
+    cluster.run(150)
+    (host,) = cluster.restart()
+    assert host.state(NAME) == "late"
+    cluster.run(150)
+    assert cluster.phone() == ["missing"]
+
+
+def test_small_jumps_do_not_put_off_the_alarm_of_a_report_from_the_future():
+    cluster = ClockCluster(1)
+    cluster.set_clocks(YEAR_S)
+    cluster.define(cluster.first[0], NAME, every(120))
+    correct(cluster)
+    for step in range(1, 4):
+        cluster.run(30)
+        cluster.set_clocks(20 * step)
+    assert cluster.phone() == ["missing"]
+
+
+def test_a_schedule_can_be_changed_after_it_was_changed_in_the_future():
+    cluster = ClockCluster(1)
+    (host,) = cluster.first
+    cluster.define(host, NAME, every(DAY_S))
+    cluster.set_clocks(HOUR_S)
+    cluster.state(host, NAME, every(2 * DAY_S))
+    correct(cluster)
+    cluster.state(host, NAME, every(60))
+    cluster.run(70)
+    assert cluster.phone() == ["missing"]
