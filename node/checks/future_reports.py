@@ -66,8 +66,13 @@ class FutureReports:
 
     def note_jump(self, name: str, stored: Report, from_ms: int, wall_ms: int) -> None:
         """Judge the stored report anew, after the clock has jumped from `from_ms`."""
-        if is_from_the_future(stored.planned, from_ms) and not is_from_the_future(stored.planned, wall_ms):
-            self.discard(name)  # The report was right, and the clock was behind.
+        if not is_from_the_future(stored.planned, wall_ms):
+            if is_from_the_future(stored.planned, from_ms):
+                self.discard(name)  # The report was right, and the clock was behind.
+        elif wall_ms > from_ms and self.includes(name, stored, wall_ms):
+            # The skipped time is no part of the period. It is rounded up to a step.
+            moved_ms = self._noticed[name].at_ms + wall_ms - from_ms + _STEP_MS - 1
+            self._notice(name, stored, min(moved_ms, wall_ms))
         if self._last_replaced_ms(name, stored, wall_ms) > from_ms:
             self._notice(name, stored, wall_ms)
 

@@ -114,6 +114,9 @@ class OpenAlerts:
         created = self._rule.created
         if truth.posted_ms >= created or is_from_the_future(created, now.wall_ms):
             return False
+        status = self._context.checks.status(name, now.wall_ms)
+        if status is not None and status.fault:
+            return False  # A wrong clock may have dated the trouble.
         # If runs are later than the newest report, its clock may have been behind, and the trouble be new.
         return not self._context.checks.reports.history(name).later
 

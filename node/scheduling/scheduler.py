@@ -142,7 +142,7 @@ class Scheduler:
         last = self._last
         self._last = now
         if last is not None and wall_clock_jumped(last, now):
-            self.tracker.on_clock_jump(last.wall_ms)
+            self.tracker.on_clock_jump(last.wall_ms + round((now.s - last.s) * 1000))
 
     def store(self, plan: Plan, wall_ms: int) -> Submission:
         """Store the plan's first record, or the copy that is due at this time."""

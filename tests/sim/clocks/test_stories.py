@@ -343,12 +343,37 @@ def test_a_check_that_has_rung_stays_late_after_a_restart_at_the_time_of_its_rep
 def test_small_jumps_do_not_put_off_the_alarm_of_a_report_from_the_future():
     cluster = ClockCluster(1)
     cluster.set_clocks(YEAR_S)
-    cluster.define(cluster.first[0], NAME, every(120))
+    cluster.define(cluster.first[0], NAME, every(60))
     correct(cluster)
-    for step in range(1, 4):
+    for step in range(1, 5):
         cluster.run(30)
         cluster.set_clocks(20 * step)
     assert cluster.phone() == ["missing"]
+
+
+def test_a_large_jump_does_not_bring_forward_the_alarm_of_a_report_from_the_future():
+    cluster = ClockCluster(1)
+    cluster.set_clocks(YEAR_S)
+    cluster.define(cluster.first[0], NAME, every(60))
+    cluster.set_clocks(-2 * DAY_S)
+    cluster.run(10)
+    host, _ = correct(cluster)
+    assert host.state(NAME) == "up"
+    cluster.run(70)
+    assert cluster.phone() == ["missing"]
+
+
+def test_an_alarm_that_has_expired_unsent_at_the_correction_is_sent():
+    cluster = ClockCluster(1)
+    cluster.define(cluster.first[0], NAME, every(60))
+    cluster.set_clocks(-MONTH_S)
+    cluster.run(10)
+    cluster.receiver.is_away = True
+    cluster.run(80)
+    correct(cluster)
+    cluster.receiver.is_away = False
+    cluster.run(120)
+    assert [text.split()[0] for text in cluster.phone()] == ["missing"]
 
 
 def test_a_schedule_can_be_changed_after_it_was_changed_in_the_future():
