@@ -9,7 +9,8 @@ Invariants:
 
 1. A receipt is stored only after the service has accepted the message, and outlives the records in it. So a
    fault can repeat a message, but not lose it.
-2. A node that fails, starts or wakes takes a new ticket, behind all others. It never displaces a sender.
+2. A node that fails, starts or wakes takes a new ticket, behind all others. It displaces no sender,
+   except to finish a request that is still open.
 3. A sender has one request open for each rule.
 4. While a receipt may be on its way, the sender waits. That wait is bounded.
 5. A destination's last message about a check or a machine comes to agree with its state (`open_alerts`).

@@ -288,7 +288,8 @@ class RuleSender:
     def _stand_in_line(self, cluster: ClusterState, now: Now, *, is_caught_up: bool) -> None:
         """Take or renew this node's ticket if that is due, and form the line."""
         election = self._election
-        if election.has_woken(cluster) and election.own_ticket is not None:
+        # While a request is open, the node keeps its place, or the next one would repeat the message.
+        if not self.is_busy and election.has_woken(cluster) and election.own_ticket is not None:
             self._take_ticket(now)  # another node may have taken over meanwhile
         if is_caught_up and not self.cannot_send:
             own = election.own_ticket

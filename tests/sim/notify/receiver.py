@@ -27,6 +27,7 @@ class Receiver:
     refusals: by rule, the answer in place of a success.
     refusals_of: the same by machine.
     banned: texts that it refuses.
+    thinks_s: how long it takes to answer.
     on_accept: is called with the sender of each accepted message.
     """
 
@@ -35,6 +36,7 @@ class Receiver:
         self.is_away = self.loses_answers = False
         self.unreachable, self.refusals, self.banned = set(), {}, set()
         self.refusals_of = {}
+        self.thinks_s = 0.0
         self.on_accept = lambda host: None
 
     def texts(self, rule="phone"):
@@ -69,7 +71,7 @@ class Receiver:
             if self.loses_answers or host.address in world.dark:
                 answer(ANSWER_S, Failure("no answer", away=True))
             else:
-                answer(way_s, refusal)
+                answer(way_s + self.thinks_s, refusal)
 
         if self.is_away or host.machine in self.unreachable:
             answer(job.connect_s, Failure("cannot connect", away=True, unconnected=True))

@@ -92,6 +92,19 @@ def test_a_sender_that_wakes_goes_to_the_end_of_the_line():
     each_came_once(cluster)
 
 
+def test_a_sender_that_stalls_keeps_its_place_until_its_request_has_ended():
+    cluster = NotifyCluster()
+    sender, *others = cluster.in_line()
+    cluster.receiver.thinks_s = 12
+    cluster.wait_for(cluster.post(sender), 1)
+    cluster.pause(sender, suspend=True)
+    cluster.run(3.5)
+    cluster.resume(sender)
+    cluster.run(15)
+    assert cluster.in_line() == [*others, sender]
+    each_came_once(cluster)
+
+
 @pytest.mark.heavy
 def test_a_sender_that_returns_from_a_split_waits_for_the_receipts():
     cluster = NotifyCluster(url=WEBHOOK)
