@@ -99,6 +99,7 @@ class Endpoint:
         self.outbox = Outbox(host.replica, PAGE_BYTES)
         self.spoilt = False
         self.heard_bye = False
+        self.lingers = False  # A node that stops keeps its socket open until the peer has closed its end.
         self.peer_end: Endpoint
         self.peer_name = ""
         self._full = False  # writing waits for the peer to read
@@ -148,7 +149,7 @@ class Endpoint:
     def _carried(self, data: bytes) -> None:
         if self.peer_end.host.alive:
             self.peer_end.host.do(partial(self.peer_end.read, data))
-        elif data:
+        elif data and not self.peer_end.lingers:
             self.host.do(partial(self.end, "connection reset"))
 
     def read(self, data: bytes) -> None:
@@ -277,6 +278,7 @@ class Endpoint:
     def close(self, code: str, reason: str) -> None:
         """Send `Bye` and close. The engine asked for this, so it is not told."""
         self._send(encode(Bye(code, reason)))
+        self.lingers = code == "leaving"
         self._over()
 
     def end(self, reason: str) -> None:

@@ -6,6 +6,7 @@ from collections import Counter
 import pytest
 
 from cluster.engine.contacts import WAKING_S
+from cluster.protocol import engine_io as io
 from tests.sim.host import Host
 from tests.sim.members.fleet import TOLD_S, Fleet, FleetRun
 from tests.sim.members.host import Disk
@@ -119,3 +120,15 @@ def test_eight_of_twelve_die_then_a_ninth_and_seven_return():
     fleet.check_end()
     assert fleet.tiers() == {"partial"}
     assert len(fleet.said()) == 16
+
+
+def test_a_goodbye_is_heard_by_peers_that_are_still_sending():
+    fleet = Fleet(6, mesh_max=4, delay_s=(0.005, 0.1))
+    leaving = fleet.boxes[-1].host
+    peers = [endpoint.peer_end.host for endpoint in leaving.links.values()]
+    for peer in peers:
+        peer.feed(io.Probe([leaving.node_id], []))
+    fleet.stop(leaving.box, how="leave")
+    fleet.run(1)
+    for peer in peers:
+        assert leaving in peer.goodbyes
