@@ -284,6 +284,11 @@ class Engine:
         effects = self.registry.handle(io.ChangeTable(m.REGISTRY_FEATURE, tombstones), now)
         return effects + self._follow_registry(now)
 
+    def _leave(self, now: Now) -> list[Effect]:
+        self._own_entry.is_leaving = True
+        self._suspicions.is_leaving = True
+        return self._publish(now, leaving=True) + self._follow_registry(now)
+
     def _forget_closed(self, effects: list[Effect], now: Now) -> list[Effect]:
         """Take down the links that `effects` close, and drop what would be sent on them afterwards."""
         closed: dict[bytes, io.LinkDown] = {}
@@ -334,8 +339,7 @@ class Engine:
                 effects = self._pings.probe(event.ping, self._lag_ms, now)
                 effects += self._reconciliation.compare(event.compare, now)
             case io.Stopping():
-                self._suspicions.is_leaving = self._own_entry.is_leaving = True
-                return self._publish(now, leaving=True) + self._follow_registry(now)
+                return self._leave(now)
             case io.BeaconReceived():
                 return self._beacon_received(event, now)
             case io.NameResolved():
@@ -358,7 +362,7 @@ class Engine:
             return []
         self._candidates.dial_failed(event, now)
         node = self.hyparview.silent_neighbour(event)
-        return self._suspicions.lost(node, now) if node and self._peers else []
+        return self._suspicions.suspect([node], now) if node and self._peers else []
 
     def _link_up(self, event: io.LinkUp, now: Now) -> list[Effect]:
         peer = event.hello.node_id
@@ -396,7 +400,7 @@ class Engine:
         if self.liveness.uses_facts and event.stopped:
             effects += self._suspicions.stopped(event.peer, now)
         elif self.liveness.uses_facts and event.silent:
-            effects += self._suspicions.lost(event.peer, now)
+            effects += self._suspicions.suspect([event.peer], now)
         return effects
 
     def _beacon_received(self, event: io.BeaconReceived, now: Now) -> list[Effect]:
@@ -508,6 +512,8 @@ class Engine:
         effects += self._pings.tick(self._lag_ms, now) + self._dissemination.check_origins(now)
         effects += self.hyparview.tick(now) + self._link_state.tick(now)
         self.liveness.follow_size(now.s)
+        if self.liveness.hears_facts:
+            effects += self._suspicions.tick(now)
         self.roster.expire(now.s)
         effects += self._reconciliation.tick(now) + self.confirmations.tick(now) + self.tokens.tick(now)
         effects += self.registry.tick(now)

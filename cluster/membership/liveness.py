@@ -19,8 +19,10 @@ FILL_S = 30.0
 
 
 class Liveness:
-    """Attributes:
-    uses_facts: the topology does not cover the cluster, so the member list counts.
+    """Joins the links, the topology and the member list.
+
+    Attributes:
+        uses_facts: the topology does not cover the cluster, so the member list counts.
     """
 
     def __init__(
@@ -78,10 +80,11 @@ class Liveness:
         return self.members.size(self._peers)
 
     def got_whole_list(self) -> None:
+        """Note that a peer has sent its complete member list."""
         self._has_whole_list = self._hyparview.publishes
 
     def follow_size(self, now_s: float) -> None:
-        """Call this after `HyParView.resize`."""
+        """Note whether the cluster is large enough for member facts. Call this after `HyParView.resize`."""
         if self._hyparview.publishes:
             self._large_s = min(self._large_s, now_s)
         else:
@@ -91,7 +94,7 @@ class Liveness:
     def follow_graph(self, now_s: float) -> None:
         """Make the roster and the member list agree, after a change of either."""
         self.uses_facts = self._hyparview.partial or (len(self.members) > 0 and self._reaches_partial())
-        if not self.hears_facts and self.uses_facts:
+        if self.uses_facts and not self._peers:  # Without a link, the member list is no evidence.
             return
         for node in [node for node in self.roster.departed if node in self.members]:
             if self.uses_facts:

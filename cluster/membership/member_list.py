@@ -42,6 +42,8 @@ FACT_S = 20.0
 FACTS_PER_S_MAX = 50.0
 
 FACT_TTL_PERIODS = 3
+# After so many periods without a fact, a node is suspected. A period varies by a tenth.
+OVERDUE_PERIODS = 1.25
 
 # How long a suspected node stays listed. Its refutation needs one round trip through the cluster.
 SUSPICION_S = 2.0
@@ -233,6 +235,14 @@ class MemberList:
     def states(self, now_s: float) -> list[MemberState]:
         return [self.state_of(node_id, now_s) for node_id in self._known]
 
+    def overdue(self, now_s: float) -> list[bytes]:
+        """Return the other listed nodes whose next fact should have come by now."""
+        share_left = 1 - OVERDUE_PERIODS / FACT_TTL_PERIODS
+        late = [
+            view.node_id for view in self.living() if view.listed_s - now_s < view.fact.life_s * share_left
+        ]
+        return [node_id for node_id in late if node_id != self.node_id]
+
     def digests_of(self, nodes: Iterable[bytes]) -> list[bytes]:
         return [self._known[node_id].record.digest for node_id in nodes]
 
@@ -327,7 +337,9 @@ class MemberList:
             return False
         if held is not None and held.state == STOPPED and fact.life_s > 0:  # The goodbye has overtaken it.
             return False
-        return len(self._known) < MEMBERS_MAX if held is None else record.time_stamp > held.record.time_stamp
+        if held is None:
+            return len(self._known) < MEMBERS_MAX
+        return record.time_stamp > held.record.time_stamp
 
     def _store(self, node_id: bytes, fact: _Fact, record: Record, now_s: float, life_s: float) -> None:
         """Hold a fact, and list its node for `life_s`."""
@@ -341,7 +353,9 @@ class MemberList:
         kept_s = now_s + max(fact.life_s, FACT_S * FACT_TTL_PERIODS)
         view = MemberView(node_id, fact, record, now_s + life_s if listed else 0.0, kept_s)
         if held is not None and held.state == STOPPED:  # Its last fact has followed its goodbye.
-            view.state, view.kept_s, view.dismissed = held.state, held.kept_s, held.dismissed
+            view.state = STOPPED
+            view.kept_s = held.kept_s
+            view.dismissed = held.dismissed
         self._known[node_id] = self._by_digest[record.digest] = view
         if not (listed and was_listed):
             self.version += 1

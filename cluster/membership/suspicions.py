@@ -9,6 +9,7 @@ serves as the incarnation number. A node on the member list is in one of three s
 
 - A node that loses a link in silence suspects that peer. So does one that cannot dial its new neighbour on
   the ring, which finds a node whose peers have all died with it.
+- A node whose fact is overdue is suspected too. That bounds the time when most nodes are out of reach.
 - A node that hears a suspicion of itself publishes a new fact. Whoever has a newer one answers with it.
 - News is flooded, because the trees of the facts are broken just when nodes die.
 - A new link gets the states other than alive, since it may have missed a flood. A node's first link carries
@@ -18,15 +19,21 @@ Earlier releases skip `MemberStates`, so they neither refute a suspicion nor pas
 nobody is suspected, and a dead node is unlisted when its fact expires (docs/decisions/0025).
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from cluster.membership.member_list import MemberList
 from cluster.protocol.engine_io import Effect, LinkUp, Now, Send
 from cluster.protocol.messages import ALIVE, MEMBER_STATES_MAX, SUSPECTED, MemberState, MemberStates
 
+# The time between two searches for overdue facts.
+SEARCH_S = 1.0
+
 
 class Suspicions:
-    """`announce` is told the digests of the facts that bypass their trees, for the earlier releases."""
+    """Spreads the states of the member list.
+
+    `announce` is told the digests of the facts that bypass their trees, for the earlier releases.
+    """
 
     def __init__(
         self, members: MemberList, peers: Collection[bytes], announce: Callable[[Sequence[bytes], Now], None]
@@ -34,6 +41,7 @@ class Suspicions:
         self._members = members
         self._peers = peers  # a live view
         self._announce = announce
+        self._search_s = 0.0
         self.is_leaving = False  # A node that stops loses its links, and must not say that it lives.
 
     def link_up(self, event: LinkUp, now: Now, *, is_filled: bool) -> list[Effect]:
@@ -47,11 +55,22 @@ class Suspicions:
         complete = is_first and is_filled and len(states) <= MEMBER_STATES_MAX
         return [Send(event.hello.node_id, MemberStates(states[:MEMBER_STATES_MAX], complete))]
 
-    def lost(self, node: bytes, now: Now) -> list[Effect]:
-        """Suspect a node that does not answer."""
-        if self.is_leaving or not self._members.all_refute or not self._members.suspect(node, now.s):
+    def suspect(self, nodes: Iterable[bytes], now: Now) -> list[Effect]:
+        """Suspect nodes that do not answer."""
+        if self.is_leaving or not self._members.all_refute:
             return []
-        return self._flood([node], None, now)
+        news: list[bytes] = []
+        for node in nodes:
+            if self._members.suspect(node, now.s):
+                news.append(node)
+        return self._flood(news[:MEMBER_STATES_MAX], None, now)
+
+    def tick(self, now: Now) -> list[Effect]:
+        """Suspect the nodes whose facts are overdue."""
+        if now.s < self._search_s:
+            return []
+        self._search_s = now.s + SEARCH_S
+        return self.suspect(self._members.overdue(now.s), now)
 
     def stopped(self, node: bytes, now: Now) -> list[Effect]:
         """Pass on a peer's goodbye."""

@@ -14,8 +14,11 @@ from node.notify.context import NodeContext
 from node.notify.message import Message
 from node.notify.rate_limit import MACHINES, REPEATS
 
-# The longest wait for the other notices. Links that fell silent together end up to 5 s apart.
-GATHER_S: Final = 8.0
+# The longest wait for the other notices. With partial views, machines that fell silent together are missed
+# up to 23 s apart: the first when a link ends, and the last when its member fact is overdue.
+GATHER_S: Final = 25.0
+# A notice that is later than this is no longer awaited. Observers miss a machine up to 5 s apart.
+LATE_S: Final = 8.0
 
 _NAMES_MAX: Final = 40
 
@@ -65,7 +68,7 @@ class CutOff:
         return [m for m in self._context.machines.others() if m.value.down_after_ms and not m.is_present]
 
     def _awaited(self, items: list[Item], now: Now) -> int:
-        """Count the machines that were seen to go in silence, and whose notices are not yet among `items`."""
+        """Count the machines that were seen to go in silence, and whose notices are about to join `items`."""
         names = {item.name for item in items}
         count = 0
         for machine in self._missing():
@@ -73,8 +76,9 @@ class CutOff:
             if known is None or known.stopped:
                 continue
             # A notice's entry overtakes its record, so the entry does not show that the record is here.
-            is_recent = now.s < known.left_s + machine.value.down_after_ms / 1000 + GATHER_S
-            if is_recent and names.isdisjoint(notices.series_names(machine.id, machine.value.name)):
+            due_s = known.left_s + machine.value.down_after_ms / 1000
+            is_near = due_s - GATHER_S < now.s < due_s + LATE_S
+            if is_near and names.isdisjoint(notices.series_names(machine.id, machine.value.name)):
                 count += 1
         return count
 

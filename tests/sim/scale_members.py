@@ -29,6 +29,10 @@ class _Reader(MemberList):
         """Return that this node never has to announce itself, because it is already on the list."""
         return False
 
+    def overdue(self, now_s: float) -> list[bytes]:
+        """Return no node, because none announces itself."""
+        return []
+
     def expire(self, now_s: float) -> None:
         """Remove nothing. `SharedMembers.remove` removes nodes from the list."""
 

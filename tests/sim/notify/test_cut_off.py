@@ -60,3 +60,28 @@ def test_eight_of_twelve_die_then_a_ninth_and_seven_return():
     house.run(60)
     assert down() == names(hosts[7:9])
     assert len(house.receiver.texts("hook")) == 16
+
+
+class LargeHouse(House):
+    """Its nodes have partial views."""
+
+    def _new_machine(self, n, offset_ms):
+        self.world.mesh = 4, 3
+        return super()._new_machine(n, offset_ms)
+
+
+@pytest.mark.heavy
+def test_a_small_part_of_a_large_cluster_says_once_that_it_may_be_cut_off(monkeypatch):
+    monkeypatch.setattr("tests.sim.checks.unlinked", lambda world: [])  # It expects a full mesh.
+    house = LargeHouse((0,) * 20)
+    house.run(10)
+    line = house.in_line()
+    small, large = line[-3:], line[:-3]
+    for host in small:
+        house.cut(host, *(other.machine for other in large))
+    house.run(45)
+    *single, folded = house.receiver.texts()
+    assert sorted(single) == sorted(f"{host.address} is down" for host in small)
+    down, group = folded.split(" are down, or ")
+    assert all(host.address in down for host in large)
+    assert all(host.address in group for host in small)
