@@ -104,20 +104,30 @@ def forget(name: str, more: tuple[str, ...], client: Client, as_json: bool) -> N
     if "" in names:
         end("NAME is empty; `dayfly peers` lists the names", EXIT_USAGE)
     refusals: list[NodeRefused] = []
+    unconfirmed: list[str] = []
     for each in names:
         try:
-            _forget(each, client, as_json)
+            found = _forget(each, client, as_json)
         except NodeRefused as refusal:
             if refusal.code not in ("not-found", "cannot-forget"):
                 raise
             refusals.append(refusal)
+            continue
+        # A node that is forgotten now could not confirm the names before it.
+        gone = {peer.name or peer.address for peer in found.forgotten}
+        unconfirmed = [node for node in unconfirmed if node not in gone and node not in found.unconfirmed]
+        unconfirmed += found.unconfirmed
+    if unconfirmed:
+        warning = f"warning: not confirmed by {', '.join(unconfirmed)}; they forget it once they have linked"
+        click.echo(wrapped(warning), err=True)
     for earlier in refusals[:-1]:
         click.echo(wrapped(f"dayfly: {earlier}"), err=True)
     if refusals:
         raise refusals[-1]
 
 
-def _forget(name: str, client: Client, as_json: bool) -> None:
+def _forget(name: str, client: Client, as_json: bool) -> _Forgotten:
+    """Forget the nodes of one name, and print them. Return the node's answer."""
     with client.ask("DELETE", f"/v1/peers/{quote(name, safe='')}") as response:
         found = response.decode(_Forgotten)
         shown = response.decode(object)
@@ -128,7 +138,4 @@ def _forget(name: str, client: Client, as_json: bool) -> None:
             click.echo(wrapped(f"{each} is forgotten"))
         for each in found.old_disks:
             click.echo(wrapped(f"the old disk of {each} is forgotten"))
-    if names := ", ".join(found.unconfirmed):
-        click.echo(
-            wrapped(f"warning: not confirmed by {names}; they forget it once they have linked"), err=True
-        )
+    return found

@@ -77,4 +77,5 @@ def test_machines_leave_by_themselves_keep_a_given_id_or_are_forgotten_together(
     forgotten = run("forget", "desk", "typo", "pod", "--node", pi.url)
     assert forgotten.code == 1
     assert "knows no node 'typo'" in forgotten.err
+    assert "not confirmed" not in forgotten.err
     assert rows(pi) == []
