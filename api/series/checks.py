@@ -94,6 +94,8 @@ def run_and_options(query: Query) -> tuple[GivenRun, Options, list[str]]:
             except Problem as problem:
                 notes.append(ignored_note(name, problem.detail))
     run, options = _read_report(usable)
+    if run.exit and "failure" not in query:
+        notes.append(ignored_note("exit", "this report is a success; for a failure, add failure=TEXT"))
     return run, options, notes
 
 

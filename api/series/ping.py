@@ -80,7 +80,7 @@ _ping = operation(
             {**TEXT, "pattern": f"^{UUID}$"},
         ),
         Parameter("Dayfly-Took", "header", "The run time, such as `12.5s`, in place of a `/start`.", TEXT),
-        Parameter("Dayfly-Exit", "header", "With `/fail`: the exit code, or a signal such as `TERM`.", TEXT),
+        Parameter("Dayfly-Exit", "header", "An exit code or a signal such as `TERM`. Only 0 is a success.", TEXT),
     ),
     body={"*/*": BYTES},
     optional_body=True,
@@ -259,11 +259,14 @@ def _with_exit(run: GivenRun, suffix: str) -> GivenRun:
 
 
 def _failure(target: Target, run: GivenRun, body: bytes) -> str:
-    """Return the text of the failure, or an empty one if the suffix means none."""
-    if target.suffix in ("", "start", "log") or _ZERO.fullmatch(target.suffix):
+    """Return the text of the failure, or an empty one if neither the suffix nor `Dayfly-Exit` means one."""
+    if target.suffix in ("start", "log"):
         return ""
     exit = run.exit
-    if _NUMBER.fullmatch(target.suffix):
+    if not target.suffix or _ZERO.fullmatch(target.suffix):
+        if not exit:
+            return ""
+    elif _NUMBER.fullmatch(target.suffix):
         exit = int(target.suffix.lstrip("0")[:20])  # It may be too long for the history.
     return f"{failure_heading(target.name, exit)}\n{_log(body)}".strip()
 

@@ -20,7 +20,7 @@ from node.client.series import (
     span_text,
 )
 from node.http_client.errors import NodeRefused, NodeUnreachable
-from node.inputs.run import exit_of, failures_of, without_heading
+from node.inputs.run import exit_of, failure_heading, failures_of, without_heading
 from node.new_id import new_id
 from node.schema.results import Definition, Pause, PauseReceipt, Plan
 from node.schema.status import CheckDetail, CheckPage, Status
@@ -105,6 +105,11 @@ class RunFacts(msgspec.Struct, frozen=True):
         except ValueError as error:
             raise BadOption(str(error)) from None
 
+    def implied_failure(self, name: str) -> str | None:
+        """Return a failure's text if there is a signal, or an exit code other than 0. Raises BadOption."""
+        exit = self.exit()
+        return failure_heading(name, exit) if exit else None
+
 
 _UNKNOWN_RUN: Final = RunFacts()
 
@@ -137,6 +142,8 @@ class CheckRequests:
         A failure goes in the same request, because one that is sent as a value would end the check of its
         name.
         """
+        if failure is None:
+            failure = run.implied_failure(name)
         with self.saving(name, failure, run):
             query = when.query() | {"back": f"{name} reports again", "failure": failure}
             query |= {"rid": run.rid(), "took": run.took(), "exit": run.exit() if failure else None}
@@ -217,6 +224,8 @@ class CheckRequests:
 
         The facts of the run are headers, because earlier releases refuse a ping with an unknown parameter.
         """
+        if failure is None:
+            failure = run.implied_failure(name)
         exit = None if failure is None else run.exit()
         rid = run.rid()
         facts = {"dayfly-run": rid, "dayfly-took": run.took(), "dayfly-exit": exit}

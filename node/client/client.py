@@ -286,7 +286,8 @@ class Client:
             keep_output: keep the last 1,000 bytes of a failure with the check, until the next failure.
             run_id: any text that names this run. A report that is sent again with it counts once.
             run_time: how long the job took, in seconds.
-            exit_code, signal: with `failure`, how the job ended. A signal is a name such as `TERM`.
+            exit_code, signal: how the job ended. A signal is a name such as `TERM`. Unless the exit code is
+                0, the run has failed, also without `failure`.
         """
         when = When(within, cron, grace, tz, remind, values, failures, keep_output)
         run = RunFacts(run_id, run_time, exit_code, signal)

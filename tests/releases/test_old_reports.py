@@ -32,3 +32,12 @@ async def test_the_other_parameters_count():
         check = json.loads((await ask(it, "GET", "/v1/checks/jobs/a")).body)
         assert check["runs"][0]["run_time_ms"] == 2000
         assert check["keep_output"]
+
+
+async def test_an_exit_code_without_a_failure_stays_a_success_and_is_warned_of():
+    async with live() as it:
+        view = json.loads((await ask(it, "PUT", f"{REPORT}&exit=3", body=b"silent")).body)
+        assert view["check"]["state"] == "up"
+        assert "`exit` was ignored: this report is a success" in view["warning"]
+        view = json.loads((await ask(it, "PUT", f"{REPORT}&exit=0", body=b"silent")).body)
+        assert "ignored" not in view["warning"]

@@ -48,6 +48,22 @@ async def test_a_check_keeps_thirty_runs_and_its_last_success_however_old():
         assert 'dayfly_check_last_success_timestamp_seconds{check="a/b"} 1' in metrics
 
 
+@pytest.mark.parametrize(
+    ("path", "exit", "state"),
+    [
+        ("a/b", "3", "failed"),
+        ("a/b/0", "TERM", "failed"),
+        ("a/b", "0", "up"),
+        ("a/b/start", "3", "up"),
+    ],
+)
+async def test_a_ping_whose_header_names_a_bad_exit_is_no_success(path, exit, state):
+    async with private_node() as it:
+        await define(it)
+        await ping(it, path, b"", f"Dayfly-Exit: {exit}")
+        assert (await check(it))["state"] == state
+
+
 async def test_a_run_time_counts_from_the_start_with_the_same_id_or_else_the_last(pass_time):
     async with private_node() as it:
         await define(it)

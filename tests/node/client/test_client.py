@@ -202,6 +202,19 @@ async def test_the_clients_define_a_check_and_report_its_runs(node: NodeProcess)
     assert [each async for each in client.checks(prefix="runs/")] == [check]
 
 
+def test_a_bad_exit_code_is_a_failure_also_without_a_text(node: NodeProcess) -> None:
+    client = Client(node.wait_ready().url)
+    name = "exits/job"
+    client.expect(name, "26h", exit_code=3)
+    assert client.check(name).text == "exits/job failed: exit code 3"
+    client.report(name, exit_code=0)
+    assert client.check(name).state == "up"
+    client.report(name, signal="TERM")
+    assert client.check(name).text == "exits/job failed: signal TERM"
+    client.report(name, exit_code=-9)
+    assert [run.result for run in client.check(name).runs] == ["failed", "ok", "failed", "failed"]
+
+
 async def test_the_trio_client_does_the_same_and_continues_after_a_cancel(node: NodeProcess) -> None:
     """A watch that resumes gets exactly the records that the first one had not returned."""
     client = TrioClient(node.url)
