@@ -101,7 +101,7 @@ def parse_batch(body: bytes) -> list[tuple[BatchFile, bytes | None]]:
             raise Problem("bad-request", f"{which} needs its size, and its sha256 in lower-case hex")
         size = 0 if line.held else line.size
         at = end + size
-        sent = sent + size
+        sent += size
         if size > CHUNK_BYTES or sent > BATCH_BYTES_MAX:
             most = f"{CHUNK_BYTES} bytes for a file, and {BATCH_BYTES_MAX} for all"
             raise Problem("too-large", f"{which} is too large: the limit is {most}; upload it to /v1/files")

@@ -26,7 +26,7 @@ from validator.series import FAILED_TAG
 UUID: Final = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
 
 _GIVEN: Final = {**TEXT, "minLength": 1}
-# A plain value ignores these, also if they are empty.
+# A request that is no report ignores these, so their schema allows an empty text.
 _IGNORED: Final = ("grace", "tz", "failures", "keep_output", "rid", "took", "exit")
 _SCHEMAS: Final = {"values": SWITCH, **dict.fromkeys(_IGNORED, TEXT)}
 
@@ -49,9 +49,9 @@ CHECK_PARAMETERS: Final = tuple(
 )
 
 
-def implies_back(query: Query) -> bool:
-    """Return whether the request defines a check even without `back`."""
-    return "cron" in query or "remind" in query or is_on(query, "values")
+def defines_check(query: Query) -> bool:
+    """Return whether the request is a report, which defines its check."""
+    return "back" in query or "cron" in query or "remind" in query or is_on(query, "values")
 
 
 def requested_schedule(query: Query, delay_ms: int | None) -> Schedule:

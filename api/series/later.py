@@ -17,7 +17,7 @@ from api.routes.catching_up import await_registry
 from api.routes.misplaced import warned, warning_of
 from api.routes.posting import posted_text, requested_wait
 from api.series.checks import (
-    implies_back,
+    defines_check,
     post_failure,
     requested_schedule,
     run_and_options,
@@ -55,7 +55,7 @@ ONE_COPY: Final = (
 def wants_later() -> bool:
     """Return whether the current request is a message for later or a report, and not a plain value."""
     query = Query(request.query_string)
-    return bool(_delay_names()) or "back" in query or "failure" in query or implies_back(query)
+    return bool(_delay_names()) or "failure" in query or defines_check(query)
 
 
 async def answer_later(node: Node, name: str, body: bytes) -> Response:
@@ -66,7 +66,7 @@ async def answer_later(node: Node, name: str, body: bytes) -> Response:
     run, options = UNKNOWN_RUN, NO_OPTIONS
     ignored: list[str] = []
     try:
-        if "back" in query or implies_back(query):
+        if defines_check(query):
             run, options, ignored = run_and_options(query)
         posted = posted_text(body)
         return await _answer(node, name, posted, query, run, options, ignored)
@@ -84,7 +84,7 @@ async def _answer(
     options: Options,
     ignored: list[str],
 ) -> Response:
-    is_report = "back" in query or implies_back(query)
+    is_report = defines_check(query)
     if options.failures and "failure" in query and posted.id and not run.id:
         run = run._replace(id=posted.id)  # A failure that is not posted leaves no record with it.
     due_ms, check_schedule = timing(query, node.wall_ms(), is_report=is_report)

@@ -184,7 +184,9 @@ async def _resume(node: Node, name: str) -> ResumedView:
     if keys:
         await wait_for_registry(node)
         unconfirmed += (await node.cluster.registry.confirm(keys)).unconfirmed
-    for prefix, pause in node.checks.pauses.over(name, now_ms).items():
+    remaining = node.checks.pauses.over(name, now_ms)
+    if remaining:
+        prefix, pause = next(iter(remaining.items()))  # the widest
         left = f"for {duration_text(pause.until - now_ms)}, by the pause of {prefix or _ALL!r}"
         own = "its own pause has ended, but " if keys else ""
         raise Problem("still-paused", f"{own}{name[:80]!r} stays paused {left}; resume that prefix")

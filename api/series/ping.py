@@ -80,7 +80,9 @@ _ping = operation(
             {**TEXT, "pattern": f"^{UUID}$"},
         ),
         Parameter("Dayfly-Took", "header", "The run time, such as `12.5s`, in place of a `/start`.", TEXT),
-        Parameter("Dayfly-Exit", "header", "An exit code or a signal such as `TERM`. Only 0 is a success.", TEXT),
+        Parameter(
+            "Dayfly-Exit", "header", "An exit code or a signal such as `TERM`. Only 0 is a success.", TEXT
+        ),
     ),
     body={"*/*": BYTES},
     optional_body=True,
@@ -243,6 +245,7 @@ def _suffix_refusal(target: Target, is_known: bool, may_create: bool) -> Problem
 
 
 def _no_suffix_code(may_create: bool) -> str:
+    """Return the error code for a word after a check that is no suffix."""
     return "bad-request" if may_create else "not-found"
 
 

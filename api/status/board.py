@@ -92,18 +92,17 @@ class Board:
     def _refresh_checks(self) -> bool:
         """Return whether the rows were made again."""
         node = self._node
-        wall_ms = self._node.wall_ms()
+        wall_ms = node.wall_ms()
         version = node.checks.version
-        failure_of = self._failure_text
         if version != self._version or wall_ms not in self._valid_ms:
             self._statuses = list(node.checks.under("", "", wall_ms))
             times = (at for each in self._statuses for at in (each.report.due_at, each.paused_until))
             until_ms = min([wall_ms + _KEEP_MS, *(at for at in times if at > wall_ms)])
             self._version, self._valid_ms = version, range(wall_ms, until_ms)
-        elif all(failure_of(each) == self._failures[each.name] for each in self._failed):
+        elif all(self._failure_text(each) == self._failures[each.name] for each in self._failed):
             return False
         self._failed = [each for each in self._statuses if each.state == "failed"]
-        self._failures = {each.name: failure_of(each) for each in self._failed}
+        self._failures = {each.name: self._failure_text(each) for each in self._failed}
         self._checks = bad_first(check_row(s, self._failures.get(s.name, "")) for s in self._statuses)
         return True
 
@@ -132,7 +131,7 @@ class Board:
     def _machines(self, known: list[PeerView]) -> tuple[list[MachineStatus], bool]:
         """Return the rows, and whether this node may be cut off."""
         node = self._node
-        wall_ms = self._node.wall_ms()
+        wall_ms = node.wall_ms()
         members = node.cluster.registry.machines
         pauses = node.checks.pauses
         peers = [peer for peer in known if peer.id]

@@ -32,7 +32,7 @@ def status(name: str | None, as_commands: bool, client: Client, as_json: bool) -
 
     \b
     dayfly status
-    dayfly status backups/nightly     its runs, and why the last failure came
+    dayfly status backups/nightly     its runs, and its last failure
     dayfly status backups/            the checks below backups/
     dayfly status --as-commands > checks.sh
 

@@ -258,7 +258,7 @@ class Checks:
             return check, warning
         return shorter, f"{limit}, so the check keeps its earlier texts; {SHARES[CHECK].fix}"
 
-    def state(self, name: str, check: Check, at_ms: int, wall_ms: int) -> list[str]:
+    def define_without_report(self, name: str, check: Check, at_ms: int, wall_ms: int) -> list[str]:
         """Write a definition without a report, if it differs. Return the keys that were written.
 
         A new check has no results, and is due as after a report at `at_ms`. Each node derives that from the

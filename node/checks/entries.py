@@ -123,7 +123,7 @@ class HeldFailure(Struct, frozen=True):
 
 
 class Pause(Struct, frozen=True):
-    """`renewed` is when `until` was written, if that was after `since`."""
+    """The times of a pause. `renewed` is when `until` was written, if that was after `since`."""
 
     since: TimeMs
     until: TimeMs

@@ -43,7 +43,7 @@ class _Noticed(NamedTuple):
 
 
 class FutureReports:
-    """Remembers when this node noticed each such report. That holds also when the clock reaches its time."""
+    """Remembers when this node noticed each wrongly stamped report, also after the clock has reached it."""
 
     def __init__(self, table: RegistryTable, reports: Reports) -> None:
         self._table = table

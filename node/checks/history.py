@@ -56,10 +56,16 @@ class Streak(NamedTuple):
 
 
 class History(Struct, frozen=True, omit_defaults=True):
-    """`runs` has the newest last. `after` is when an earlier check of this name was retracted, or 0.
+    """The runs of one check.
 
-    `later` has the runs that do not count yet, because they are later than the newest report. `replaced`
-    has the times of reports that lay in the future when an earlier time took their place (`future_reports`).
+    Attributes:
+        runs: the last ones, with the newest last.
+        success, failure: the last of each, however old.
+        failed_since: see invariant 3.
+        after: when an earlier check of this name was retracted, or 0.
+        later: the runs that do not count yet, because they are later than the newest report.
+        replaced: the times of reports that lay in the future when an earlier time took their place
+            (`future_reports`).
     """
 
     runs: list[Run] = []
@@ -79,7 +85,7 @@ class History(Struct, frozen=True, omit_defaults=True):
         return Streak(length, self.failed_since, self.failure.exit)
 
     def times_after(self, after_ms: int) -> list[int]:
-        """Return the times of the runs after this one, also of those that do not count yet."""
+        """Return the times of the runs after `after_ms`, also of those that do not count yet."""
         return [run.at for run in (*self.runs, *self.later) if run.at > after_ms]
 
     def has_replaced(self, planned: int, since: int) -> bool:

@@ -46,6 +46,8 @@ class Output(Struct, frozen=True):
 
 
 class Outputs:
+    """Writes and erases the kept outputs of all checks."""
+
     def __init__(
         self,
         table: RegistryTable,
@@ -73,7 +75,9 @@ class Outputs:
             return ""
         text = without_heading(name, failure).strip().encode(errors="replace").decode()
         earlier = self.get(name)
-        posted_id = (earlier.posted_id or earlier.id) if earlier and continues else ""
+        posted_id = ""
+        if continues and earlier is not None:
+            posted_id = earlier.posted_id or earlier.id
         output = Output(at, last_bytes(text, OUTPUT_BYTES_MAX), id, posted_id, definition.version)
         entry = self._table.edit(f"{OUTPUT}/{name}", output, at)
         limit = self._table.limit_met(entry.key, len(entry.value))
@@ -90,6 +94,7 @@ class Outputs:
             self._write([self._table.edit(f"{OUTPUT}/{name}", replace(output, posted_id=id), 0)])
 
     def note_tombstone(self, id: str) -> None:
+        """Erase the output that belongs to this retracted record, if any."""
         name = self._names.get(id)
         if name is not None:
             self._erase(name)

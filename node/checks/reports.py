@@ -30,7 +30,7 @@ class _WithHistory(Report, frozen=True):
 
 
 class Reports:
-    """Makes the entries. Only `follow` merges one."""
+    """Makes the entries `report/NAME`. A method that returns an entry has not merged it."""
 
     def __init__(self, table: RegistryTable) -> None:
         self._table = table
@@ -141,7 +141,8 @@ def _history_in(entry: RegistryEntry | None) -> History:
 def _content(entry: RegistryEntry) -> tuple[int, History]:
     """Return what a repair can change. The bytes may differ although this does not."""
     report = read_value(entry, Report)
-    return 0 if report is None else report.due_at, _history_in(entry)
+    due_at = 0 if report is None else report.due_at
+    return due_at, _history_in(entry)
 
 
 def _with_due_time(report: Report, check: Check | None) -> Report:

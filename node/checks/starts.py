@@ -1,8 +1,11 @@
 """The starts of runs, from which the node that takes a ping computes the run time.
 
 A start is a hidden record, so that the end may reach another node. It is no report, sets no timer, and
-changes no entry. With a run's id, its own id follows from that. Without one, the newest start counts.
-So it does if a run's id is used again, because the store keeps the first record under an id.
+changes no entry. A start is stored in one of two ways:
+
+- *Named*, if the run has an id. The record's id follows from that, so the end can look it up.
+- *Unnamed*, if the run has no id, or one that was used before: the store keeps the first record under an id.
+  Of these, only the newest of each check counts.
 """
 
 from typing import Final
@@ -21,13 +24,14 @@ _UNNAMED_PREFIX: Final = f"{START_PREFIX}unnamed/"
 
 
 class Starts:
+    """Stores the starts of all checks, and finds the one that belongs to the end of a run."""
+
     def __init__(self, store: Store, admission: Admission, ttl_ms: int) -> None:
         self._store = store
         self._admission = admission
         self._lifetimes = Lifetimes(ttl_ms)
-        self._newest: dict[
-            str, Record
-        ] = {}  # by the name of the check, of the starts under `_UNNAMED_PREFIX`
+        # By the name of the check, its newest start under `_UNNAMED_PREFIX`.
+        self._newest: dict[str, Record] = {}
 
     def add(self, status: Status, run_id: str, at_ms: int, wall_ms: int) -> None:
         """Store a start. Its text is the check's name.

@@ -158,8 +158,8 @@ def small_batches(files: Iterable[FileView]) -> Iterator[list[FileView]]:
             chars = 0
             size = 0
         batch.append(file)
-        chars = chars + own_chars
-        size = size + file.size
+        chars += own_chars
+        size += file.size
     if batch:
         yield batch
 

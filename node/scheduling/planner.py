@@ -50,7 +50,11 @@ class _Request(NamedTuple):
     is_guess: bool
 
 
-# What becomes of a failure. It `continues` a trouble that was posted, and is not posted itself.
+# What becomes of a failure (`node.checks.failures`). Where this is None, the request has no failure.
+#   tolerated  the check stays up, and nothing is posted
+#   continues  the check is failed already, and nothing is posted
+#   paused     it is held back until the pause ends
+#   posted     it is posted now
 _Fate = Literal["tolerated", "continues", "paused", "posted"]
 
 
@@ -167,9 +171,8 @@ class Planner:
         if failures.is_tolerated(before, options.failures):
             return "tolerated"
         # A known run gets here only if its failure is still to be posted.
-        if not failures.is_news(before, options.failures) and not self.repeats.is_known_run(
-            name, run, has_failed=True
-        ):
+        is_unposted = self.repeats.is_known_run(name, run, has_failed=True)
+        if not is_unposted and not failures.is_news(before, options.failures):
             return "continues"
         return "paused" if self._checks.pauses.until(name, wall_ms) else "posted"
 
@@ -236,13 +239,12 @@ class Planner:
         elif before is not None and not plan.expects:
             warnings.append(checks.end_by_post(before, "a message for later has replaced its alarm", wall_ms))
             self.scheduler.next_tick.wake()
-        if fate == "paused":
-            is_held = request.schedule is not None and checks.held_failures.hold(
-                plan, failure, before, wall_ms
-            )
-            warnings.append(_HELD if is_held else _PAUSED)
-        else:
+        if fate != "paused":
             checks.held_failures.release(name, wall_ms)
+        elif request.schedule is not None and checks.held_failures.hold(plan, failure, before, wall_ms):
+            warnings.append(_HELD)
+        else:
+            warnings.append(_PAUSED)
         if failure and request.options.keep_output:
             id = notice.id if notice else member(name, token_of(plan.planned, name, failure))[0]
             continues = fate in ("continues", "paused")
@@ -335,7 +337,7 @@ class Planner:
         before = self._checks.status(name, wall_ms)
         given = Check(schedule, plan.raw, back, own_attributes(plan.attributes), *options)
         check, warning = self._checks.fit(name, given)
-        keys = self._checks.state(name, check, at_ms, wall_ms)
+        keys = self._checks.define_without_report(name, check, at_ms, wall_ms)
         if not keys:
             return Stated("unchanged", keys, plan.id, warning)
         # Nodes prefer the alarm in the last report's plan, which has the former text and time.

@@ -26,7 +26,11 @@ RETRY_WINDOW_MS: Final = 50_000
 
 
 class Repeats:
-    """Answers the requests that were carried out before. `waiting_plan` is `Planner.get`."""
+    """Tells whether a request was carried out before, and returns its result again if so.
+
+    Args:
+        waiting_plan: returns the plan of a name whose message is still to be sent.
+    """
 
     def __init__(
         self,
@@ -78,9 +82,10 @@ class Repeats:
     def with_dated_id(
         self, name: str, status: Status | None, run: GivenRun, failure: str, wall_ms: int
     ) -> GivenRun:
-        """Return a run whose id is reusable with an id that only its retries share, and with its run time.
+        """Return the run with an id that only its retries share, and with its run time.
 
-        The id gets the number of the present window, or of the one before if the run was first sent then.
+        The client's id may name later runs too, so it gets the number of the present `RETRY_WINDOW_MS`, or of
+        the one before if the run was first sent then. The start is looked up here, by the client's own id.
         """
         history = self._checks.reports.history(name)
         window = wall_ms // RETRY_WINDOW_MS
@@ -95,6 +100,7 @@ class Repeats:
         return run._replace(id=id, took_ms=took_ms)
 
     def is_known_run(self, name: str, run: GivenRun, *, has_failed: bool) -> bool:
+        """Return whether the check's history has a run with this id and this outcome."""
         if not run.id:
             return False
         return self._checks.reports.history(name).find(short_id(run.id), has_failed=has_failed) is not None

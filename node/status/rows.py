@@ -25,7 +25,14 @@ def check_row(status: check_state.Status, failure: str) -> CheckStatus:
     if failure.startswith(f"{status.name} failed\n"):
         # A ping to `/fail` names no reason. It sends the job's log, which usually ends with the reason.
         failure = failure.rstrip().rpartition("\n")[2]
-    text = {"late": status.check.raw, "failed": status.fault or failure}.get(status.state, _note(status))
+    if status.state == "late":
+        text = status.check.raw
+    elif status.state == "failed":
+        text = status.fault or failure
+    elif status.state == "up":
+        text = _note(status)
+    else:
+        text = ""
     return CheckStatus(
         name=status.name,
         state=status.state,
@@ -45,8 +52,6 @@ def check_row(status: check_state.Status, failure: str) -> CheckStatus:
 def _note(status: check_state.Status) -> str:
     """Return what is to be said of a check that is up."""
     length = status.streak.length
-    if status.state != "up":
-        return ""
     if not status.report.results:
         return "has not run yet"
     if not length:

@@ -212,7 +212,7 @@ def _added_text(added: AddedTokenView) -> str:
         return f"{entry.name} may {_rights(entry)}. Keep the token now: it is not shown again."
     text = f"anybody may {_rights(entry)}. This holds on every node, also on one with a public port."
     if entry.read:
-        text += " To read a check includes the output of its failures."
+        text += " Whoever may read a check also sees the output of its failures."
     return text
 
 

@@ -433,7 +433,7 @@ class FolderSender:
         return plan, file
 
     def _store(self, name: str, metadata: FileMetadata, move: OnFileProgress) -> FileView:
-        (manifest, hashed) = self._read[name]
+        manifest, hashed = self._read[name]
         transfer = self._transfer(move)
         with open_regular(self._tree.files[name].source) as stream:
             file = LocalFile(stream, 0, manifest)

@@ -88,7 +88,7 @@ class FolderWait:
                         yield name, replace(file, reach=reach)
                     done += files[name].size
                 waiting = rest
-                rounds = rounds + 1
+                rounds += 1
                 if waiting and rounds > 1:  # leave the node half of its time for the transfer
                     time.sleep(time.monotonic() - began_s)
         show()

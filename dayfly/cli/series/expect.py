@@ -152,7 +152,7 @@ def expect(
         end("--json does not work with a command, which has the output to itself", EXIT_USAGE)
     else:
         if define:
-            context.meta.setdefault(_MISTAKE, "--define reports nothing; leave out it or the command")
+            context.meta.setdefault(_MISTAKE, "--define reports nothing; drop it, or drop the command")
         definition["raw"] = text
         sys.exit(_run_and_report(command, client, name, definition, context.meta.get(_MISTAKE)))
 

@@ -23,7 +23,7 @@ _PART_S = 120
 
 
 def send_to_bucket(url: SplitResult, outgoing: OutgoingFile | ArrivingFile) -> None:
-    """Raises Failure."""
+    """Upload a file to a bucket. Raises Failure."""
     body: Iterator[bytes] | bytes
     if isinstance(outgoing, ArrivingFile):
         size, body = outgoing.size_max or 0, outgoing.blocks()
