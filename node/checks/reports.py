@@ -95,12 +95,16 @@ class Reports:
         self, name: str, report: Report, held: History, added: History, check: Check | None = None
     ) -> RegistryEntry:
         """Return the entry with both histories. Past the share of reports, it keeps fewer runs."""
-        report = _with_due_time(report, check or self._definition(name))
+        check = check or self._definition(name)
+        report = _with_due_time(report, check)
         history = joined(held, added, report.planned)
         entry = self._edit(name, report, history)
         if self._table.fits(entry.key, len(entry.value)):
             return entry
-        return self._edit(name, report, replace(history, runs=history.runs[-RESULTS_MAX:], later=[]))
+        # The failures in a row are counted among the runs. Without them, the check would never ring.
+        counted = 0 if check is None else min(history.streak.length, check.failures)
+        runs = history.runs[-max(RESULTS_MAX, counted) :]
+        return self._edit(name, report, replace(history, runs=runs, later=[]))
 
     def _edit(self, name: str, report: Report, history: History) -> RegistryEntry:
         results = report.results

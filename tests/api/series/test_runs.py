@@ -242,6 +242,19 @@ async def test_past_its_share_no_output_is_kept_and_the_client_is_warned(monkeyp
         assert len(posted(it)) == 2
 
 
+async def test_past_the_share_of_reports_a_long_row_of_failures_still_rings(monkeypatch):
+    monkeypatch.setitem(SHARES, "report", SHARES["report"]._replace(bytes=1))
+    async with private_node() as it:
+        await define(it, "in=1h&failures=15")
+        for _ in range(14):
+            await ping(it, "a/b/fail")
+        assert (await check(it))["state"] == "up"
+        await ping(it, "a/b/fail")
+        assert (await check(it))["state"] == "failed"
+        await ping(it, "a/b")
+        assert len((await check(it))["runs"]) == 10
+
+
 async def test_a_definition_reports_nothing_and_a_new_schedule_counts_from_the_last_report(pass_time):
     async with private_node() as it:
         assert (await define(it, body=b"silent"))["result"] == "created"
