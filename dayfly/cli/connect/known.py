@@ -18,6 +18,10 @@ from node.client.request import RESPONSE_TIMEOUT_S, CertificateChanged, NodeAddr
 from node.http_client.connection import fingerprint_of, http_connection, unverified_context
 from node.http_client.errors import NodeUnreachable
 
+# A node closes a connection whose handshake stalls, as on a machine that swaps. That looks like another
+# program on its port, and the command would go on without the token.
+_PROOF_ATTEMPTS = 2
+
 
 @dataclass(frozen=True, slots=True, repr=False)
 class KnownAddress(NodeAddress):
@@ -111,10 +115,11 @@ class _Connection(http.client.HTTPConnection):
     def _open(self) -> tuple[http.client.HTTPConnection, str]:
         address = self._address
         for node in address.own_nodes():
-            with suppress(NotThatNode):  # it was killed, or is in another network namespace
-                connection = proved_connection(node, self._timeout_s)
-                address.proved.add(address.node)
-                return connection, node.token
+            for _ in range(_PROOF_ATTEMPTS):
+                with suppress(NotThatNode):  # it was killed, or is in another network namespace
+                    connection = proved_connection(node, self._timeout_s)
+                    address.proved.add(address.node)
+                    return connection, node.token
         # A node that restarts has its port a moment before its new file, and would refuse us for good.
         if address.node in address.proved and all(
             address.is_admin_of(node) for node in listed_nodes() if node.is_at(address.node)

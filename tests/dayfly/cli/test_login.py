@@ -1,6 +1,7 @@
 """Commands without flags: the administrator's token of the own node, and `dayfly login`."""
 
 import json
+import ssl
 import subprocess
 from contextlib import closing
 
@@ -63,6 +64,22 @@ def test_commands_reach_the_closed_node_and_flags_win(tmp_path, monkeypatch):
             assert "using the demo" in run("list").stderr
             assert "authorization" not in "".join(seen).lower()
         assert run("list", "--node", f"{port},{node.port}").exit_code == 0
+
+
+def test_a_command_that_stalls_in_the_handshake_still_uses_the_token(tmp_path, monkeypatch):
+    wrap = ssl.SSLContext.wrap_socket
+
+    def wrap_after_the_node_has_given_up(context, sock, **options):
+        monkeypatch.setattr(ssl.SSLContext, "wrap_socket", wrap)
+        sock.settimeout(60)
+        assert sock.recv(1) == b""
+        return wrap(context, sock, **options)
+
+    with lone_node("--private", "--http-cert", certificate(tmp_path), tls=True) as node:
+        set_up(tmp_path, node.url)
+        monkeypatch.setattr(ssl.SSLContext, "wrap_socket", wrap_after_the_node_has_given_up)
+        done = run("post", "hello")
+    assert done.exit_code == 0, done.output
 
 
 def test_another_program_on_the_port_gets_no_token(tmp_path):
