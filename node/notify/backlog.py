@@ -146,7 +146,11 @@ class Backlog:
             return
         if item.news is not None and item.news.name in self.corrections:
             self.discard(self.corrections[item.news.name])
-        self._add(item, now, is_late=now.wall_ms - record.time_stamp > LATE_MS)
+        is_late = now.wall_ms - record.time_stamp > LATE_MS
+        if item.news is not None and not is_late:
+            # It must not overtake a late notice of its name, which would then be outdated and never sent.
+            is_late = any(late.item.series == item.series for late in self._late)
+        self._add(item, now, is_late=is_late)
 
     def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
         """Remove the items that were sent, and remember them, since a receipt may precede its records."""

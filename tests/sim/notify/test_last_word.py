@@ -253,6 +253,19 @@ def test_beyond_its_share_of_the_registry_nothing_is_repeated(monkeypatch):
     assert len(told(nas)) == 2
 
 
+@pytest.mark.parametrize("url", [NTFY, WEBHOOK])
+def test_a_recovery_does_not_overtake_the_failure_that_a_pause_has_just_released(url):
+    house, nas = house_with("weekly", offsets_ms=(0,), url=url)
+    house.hold(nas, "weekly", 600)
+    house.report(nas, "weekly", "exit 1")
+    house.run(5)
+    house.release(nas, "weekly")
+    house.run(0.5)
+    house.report(nas, "weekly")
+    house.run(5)
+    assert house.phone() == ["weekly failed\nexit 1", "weekly reports again"]
+
+
 def test_a_correction_has_the_rate_limit_of_its_priority():
     house, nas = house_with("weekly", offsets_ms=(0,))
     house.watch(nas, "boiler", WEEKLY, attributes={"priority": "urgent"})
