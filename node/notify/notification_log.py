@@ -75,7 +75,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
     Attributes:
         keys: the beginnings of the digests that were sent, joined.
         alarms: the id, the name and `planned` of each alarm among them, in case it proves false. Only
-            a sender of 37ad6a8f needs that.
+            a sender of release 0.3.0 needs that.
         category, level: the `LeakyBucket` after this request; empty if no rate limit counts it.
             The category is the kind of record, with a priority other than 3 as in `others-5`.
         test: the id of the `TestRequest` that this success answers.

@@ -57,7 +57,7 @@ class OpenAlerts:
         self._scans = 0  # `Troubles.scans` at the last comparison
         self._differs_since_s: dict[str, float] = {}
         self._disproved = set[str]()  # the machines whose last "down" was left out
-        # What nodes of 37ad6a8f have sent, with its time, and the keys of the corrections that they may send.
+        # What nodes of release 0.3.0 have sent, with its time, and the keys of their possible corrections.
         self._inferred: list[tuple[News, int]] = []
         self._earlier_corrections: dict[str, bytes] = {}
 
@@ -246,5 +246,5 @@ class OpenAlerts:
 
 
 def _correction_key(name: str, planned: int) -> bytes:
-    """Return the key by which a receipt of 37ad6a8f says that it has taken back this alarm."""
+    """Return the key by which a receipt of release 0.3.0 says that it has taken back this alarm."""
     return sha256(f"correction {planned} {name}".encode()).digest()[:KEY_BYTES]

@@ -33,7 +33,7 @@ _BATCH: Final = 32
 
 
 class Told(Struct, frozen=True):
-    """The value of an entry. That with the empty name says only that the rule has such entries."""
+    """The value of an entry. The entry with the empty name says only that the rule has entries."""
 
     state: Heard
 

@@ -78,6 +78,7 @@ class Truth(NamedTuple):
 
 
 def takes(rule: Rule, name: str, truth: Truth) -> bool:
+    """Return whether a message about this state passes the rule's filters."""
     return rule.takes(name, priority_in(truth.attributes), is_notice=True)
 
 
@@ -131,6 +132,7 @@ class Troubles:
         return True
 
     def truth_of(self, name: str, wall_ms: int) -> Truth:
+        """Return the present state of a check or a machine. An unknown name is up, and `is_gone`."""
         if name.startswith(notices.PREFIX):
             down = dict(self._down(wall_ms)).get(name)
             if down is not None:

@@ -25,7 +25,7 @@ _STATUSES = StatusTable(
 
 
 class Request(NamedTuple):
-    """Without a `method`, it only connects. With `reads_body`, the body of a success is read too."""
+    """An HTTP request. Without a `method`, it only connects. `reads_body` reads that of a success too."""
 
     method: str
     url: str
@@ -35,7 +35,7 @@ class Request(NamedTuple):
 
 
 async def ask(rule: Rule, request: Request, wall_ms: Callable[[], int], connect_s: float) -> Answer | Failure:
-    """Return the answer if it is a success."""
+    """Make the request. Return the answer if it is a success, and else the failure."""
     url = urlsplit(request.url)
     context = _tls() if url.scheme == "https" else None
     tried: list[Endpoint] = []
