@@ -22,7 +22,7 @@ from node.notify.message import DEFAULT_PRIORITY, priority_in
 from node.notify.notification_log import KEY_BYTES, Delivered
 from node.notify.rate_limit import CATEGORIES, OTHERS, NoticeCategories, category_for
 from node.notify.rule import HIGHEST_PRIORITY, MACHINE_DOWN_PRIORITY, Rule
-from node.notify.troubles import News, news_in
+from node.notify.troubles import StateChange, change_in
 from storage import Store
 from validator import Record
 from validator.series import (
@@ -75,7 +75,7 @@ class Item(NamedTuple):
     Attributes:
         key: stands for it in a receipt.
         series: None if no other record can outdate it.
-        news: None if it is no notice.
+        change: None if it is no notice.
     """
 
     time_stamp: int
@@ -86,7 +86,7 @@ class Item(NamedTuple):
     rank: Rank
     priority: int
     is_alarm: bool = False
-    news: News | None = None
+    change: StateChange | None = None
     is_correction: bool = False
 
     @property
@@ -144,10 +144,10 @@ class Backlog:
         item = None if record.is_tombstone else self._item_of(record, now)
         if item is None:
             return
-        if item.news is not None and item.news.name in self.corrections:
-            self.discard(self.corrections[item.news.name])
+        if item.change is not None and item.change.name in self.corrections:
+            self.discard(self.corrections[item.change.name])
         is_late = now.wall_ms - record.time_stamp > LATE_MS
-        if item.news is not None and not is_late:
+        if item.change is not None and not is_late:
             # It must not overtake a late notice of its name, which would then be outdated and never sent.
             is_late = any(late.item.series == item.series for late in self._late)
         self._add(item, now, is_late=is_late)
@@ -172,7 +172,7 @@ class Backlog:
             Series(name, is_notice=True),
             Rank(record.time_stamp, record.time_stamp),
             priority,
-            news=news_in(record, is_alarm=False),
+            change=change_in(record, is_alarm=False),
             is_correction=True,
         )
         self.corrections[name] = item
@@ -305,8 +305,8 @@ class Backlog:
         rank = Rank(planned, record.time_stamp)
         key = record.digest[:KEY_BYTES]
         priority = priority_in(record.attributes)
-        news = news_in(record, is_alarm=is_alarm) if notice else None
-        return Item(record.time_stamp, key, record, category, series, rank, priority, is_alarm, news)
+        change = change_in(record, is_alarm=is_alarm) if notice else None
+        return Item(record.time_stamp, key, record, category, series, rank, priority, is_alarm, change)
 
     def _priority_for_category(self, priority: int) -> int:
         # No rate limit holds for a webhook, so priority does not change its order.

@@ -24,7 +24,7 @@ _NAMES_MAX: Final = 40
 
 
 def says_down(item: Item) -> bool:
-    return item.news is not None and item.news.state == "down"
+    return item.change is not None and item.change.state == "down"
 
 
 class CutOff:

@@ -8,7 +8,7 @@ from cluster.protocol.engine_io import Now
 from node.notify.backlog import Backlog, Item
 from node.notify.context import NodeContext
 from node.notify.message import Message, own_message, summary
-from node.notify.notification_log import RECEIPT_ALARMS_MAX, RECEIPT_KEYS_MAX, Delivered, Word
+from node.notify.notification_log import RECEIPT_ALARMS_MAX, RECEIPT_KEYS_MAX, Delivered, SentState
 from node.notify.rate_limit import BURST, OTHERS, LeakyBucket
 from node.notify.rule import MACHINE_DOWN_PRIORITY, Rule
 
@@ -94,7 +94,7 @@ def _heartbeat(context: NodeContext, id: str) -> Message:
 
 
 def receipts_for(
-    job: Job, node_id: str, bucket: LeakyBucket, words: tuple[Word, ...]
+    job: Job, node_id: str, bucket: LeakyBucket, states: tuple[SentState, ...]
 ) -> Iterator[tuple[Delivered, int]]:
     """Yield the receipts for a job that was accepted, each with the latest time stamp among its items."""
     for start in range(0, max(len(job.items), 1), RECEIPT_KEYS_MAX):
@@ -110,7 +110,7 @@ def receipts_for(
             bucket.level,
             job.test,
             is_remembered=True,
-            words=words if start == 0 else (),
+            states=states if start == 0 else (),
         )
         yield receipt, max((item.time_stamp for item in items), default=0)
 

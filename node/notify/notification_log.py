@@ -21,11 +21,11 @@ from validator import FUTURE_MS_MAX, Record
 from validator.series import NOTIFY_PREFIX
 from validator.stored_time import is_from_the_future
 
-# A receipt has so many bytes of each digest, and at most so many digests, alarms and words.
+# A receipt has so many bytes of each digest, and at most so many digests, alarms and states.
 KEY_BYTES: Final = 12
 RECEIPT_KEYS_MAX: Final = 2_000
 RECEIPT_ALARMS_MAX: Final = 1_000
-RECEIPT_WORDS_MAX: Final = 500
+RECEIPT_STATES_MAX: Final = 500
 
 _PAGE_RECORDS: Final = 1_000
 
@@ -60,8 +60,8 @@ class Ticket(Struct, frozen=True, omit_defaults=True, tag="ticket"):
     item_refusals: int = 0
 
 
-class Word(Struct, frozen=True, array_like=True):
-    """What a message has said of a check or a machine, and the ids of the last words that its sender knew."""
+class SentState(Struct, frozen=True, array_like=True):
+    """What a message has said of a check or a machine, and the ids of the last ones that its sender knew."""
 
     name: str
     state: str
@@ -80,7 +80,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
             The category is the kind of record, with a priority other than 3 as in `others-5`.
         test: the id of the `TestRequest` that this success answers.
         is_remembered: its node has written the entries of `told`. Earlier releases do not.
-        words: for `crossings`.
+        states: what the message has said, for `crossings`.
         missed: why some recipient of the URL has not got the message; empty if all have.
     """
 
@@ -92,7 +92,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
     level: float = field(default=0.0, name="heat")
     test: str = ""
     is_remembered: bool = field(default=False, name="told")
-    words: tuple[Word, ...] = ()
+    states: tuple[SentState, ...] = field(default=(), name="words")
     missed: str = ""
 
 

@@ -1,9 +1,9 @@
 """Make a destination's last message about each check and machine agree with its state (docs/decisions/0026).
 
 Notices are records, and go out as they come. But a record can expire unsent, be withdrawn after it was sent,
-cross another in a split, or never be posted. So every node compares the truth (`troubles`) with what the
-destination last heard (`told`). Where they differ, it adds a *correction* to the backlog: a message that is
-no record, and goes to this destination alone.
+cross another in a split, or never be posted. So every node compares the current state (`troubles`) with
+what the destination last heard (`told`). Where they differ, it adds a *correction* to the backlog: a message
+that is no record, and goes to this destination alone.
 
 Invariants:
 
@@ -27,10 +27,10 @@ from node.notify.backlog import LATE_MS, Backlog, Item
 from node.notify.context import NodeContext, reaches_no_watched
 from node.notify.crossings import Crossings
 from node.notify.message import Message, message_of, with_note
-from node.notify.notification_log import KEY_BYTES, Delivered, Word
+from node.notify.notification_log import KEY_BYTES, Delivered, SentState
 from node.notify.rule import Rule
 from node.notify.told import ToldEntries
-from node.notify.troubles import News, State, Troubles, Truth, takes
+from node.notify.troubles import CurrentState, State, StateChange, Troubles, takes
 from validator import Record, write_label
 from validator.series import member
 from validator.stored_time import is_from_the_future
@@ -58,7 +58,7 @@ class OpenAlerts:
         self._differs_since_s: dict[str, float] = {}
         self._disproved = set[str]()  # the machines whose last "down" was left out
         # What nodes of release 0.3.0 have sent, with its time, and the keys of their possible corrections.
-        self._inferred: list[tuple[News, int]] = []
+        self._inferred: list[tuple[StateChange, int]] = []
         self._earlier_corrections: dict[str, bytes] = {}
 
     # --- comparing --------------------------------------------------------------------------------------
@@ -70,49 +70,49 @@ class OpenAlerts:
         self._scans = self._troubles.scans
         self._note_earlier_releases(now)
         self._told.mistrust(self.crossings.take(now))
-        differing: dict[str, Truth] = {}
+        differing: dict[str, CurrentState] = {}
         if not is_away and not self._context.admission.clock_error(now.wall_ms):
             differing = self._differences(now)
         self._differs_since_s = {name: self._differs_since_s.get(name, now.s) for name in differing}
         for name, item in list(self._backlog.corrections.items()):
-            if name not in differing or item.news != (name, differing[name].state):
+            if name not in differing or item.change != (name, differing[name].state):
                 self._backlog.discard(item)
-        for name, truth in differing.items():
+        for name, current in differing.items():
             if name not in self._backlog.corrections and now.s >= self._differs_since_s[name] + GRACE_S:
-                self._backlog.add_correction(self._correction(name, truth, now), now)
+                self._backlog.add_correction(self._correction(name, current, now), now)
 
     def prune(self, now: Now) -> None:
         self.crossings.prune(now)
 
-    def _differences(self, now: Now) -> dict[str, Truth]:
-        """Return the truth for each name that needs a message, and for which none waits."""
-        truths = dict(self._troubles.found)
+    def _differences(self, now: Now) -> dict[str, CurrentState]:
+        """Return the current state for each name that needs a message, and for which none waits."""
+        states = dict(self._troubles.found)
         for name in self._told.names():
-            if name not in truths:
-                truths[name] = self._troubles.truth_of(name, now.wall_ms)
+            if name not in states:
+                states[name] = self._troubles.current_state(name, now.wall_ms)
         waiting = self._names_that_wait()
         return {
-            name: truth
-            for name, truth in truths.items()
-            if name not in waiting and self._needs_message(name, truth, now)
+            name: current
+            for name, current in states.items()
+            if name not in waiting and self._needs_message(name, current, now)
         }
 
-    def _needs_message(self, name: str, truth: Truth, now: Now) -> bool:
+    def _needs_message(self, name: str, current: CurrentState, now: Now) -> bool:
         heard = self._told.heard(name)
-        if truth.is_pending or heard == truth.state:
+        if current.is_pending or heard == current.state:
             return False
-        if truth.state == "up":
+        if current.state == "up":
             return True
-        if truth.is_paused or not takes(self._rule, name, truth):
+        if current.is_paused or not takes(self._rule, name, current):
             return False
         if heard != "up":
             return True
         # Without an entry, the same correction would be sent again and again.
-        return self._told.has_room(name) and not self._is_older_than_rule(name, truth, now)
+        return self._told.has_room(name) and not self._is_older_than_rule(name, current, now)
 
-    def _is_older_than_rule(self, name: str, truth: Truth, now: Now) -> bool:
+    def _is_older_than_rule(self, name: str, current: CurrentState, now: Now) -> bool:
         created = self._rule.created
-        if truth.posted_ms >= created or is_from_the_future(created, now.wall_ms):
+        if current.posted_ms >= created or is_from_the_future(created, now.wall_ms):
             return False
         status = self._context.checks.status(name, now.wall_ms)
         if status is not None and status.fault:
@@ -121,13 +121,13 @@ class OpenAlerts:
         return not self._context.checks.reports.history(name).later
 
     def _names_that_wait(self) -> set[str]:
-        return {item.news.name for item in self._backlog if item.news and not item.is_correction}
+        return {item.change.name for item in self._backlog if item.change and not item.is_correction}
 
-    def _correction(self, name: str, truth: Truth, now: Now) -> Record:
+    def _correction(self, name: str, current: CurrentState, now: Now) -> Record:
         """Return the correction in the form of a record, which is never stored. All nodes give it one id."""
-        id, series = member(name, token_of(name, truth.state, truth.since_ms, self._told.version(name)))
-        attributes = {key: text for key, text in truth.attributes.items() if key != "ttl"}
-        return Record.of(id, truth.text, "", now.wall_ms, write_label(attributes | {"series": series}))
+        id, series = member(name, token_of(name, current.state, current.since_ms, self._told.version(name)))
+        attributes = {key: text for key, text in current.attributes.items() if key != "ttl"}
+        return Record.of(id, current.text, "", now.wall_ms, write_label(attributes | {"series": series}))
 
     # --- sending ----------------------------------------------------------------------------------------
 
@@ -146,8 +146,8 @@ class OpenAlerts:
     def _is_needless(self, item: Item, now: Now) -> bool:
         if not item.is_correction:
             return False
-        truth = self._troubles.truth_of(item.name, now.wall_ms)
-        return item.news != (item.name, truth.state) or not self._needs_message(item.name, truth, now)
+        current = self._troubles.current_state(item.name, now.wall_ms)
+        return item.change != (item.name, current.state) or not self._needs_message(item.name, current, now)
 
     def disproved(self, now: Now) -> list[Item]:
         """Return the notices not to send: that a machine is down which has run all along, and their ends.
@@ -156,7 +156,7 @@ class OpenAlerts:
         """
         if self._rule.is_webhook:
             return []
-        notices = [(item, item.news) for item in self._backlog if item.news and not item.is_correction]
+        notices = [(item, item.change) for item in self._backlog if item.change and not item.is_correction]
         found: list[Item] = []
         for item, (name, state) in notices:
             is_old = now.wall_ms - item.time_stamp > LATE_MS
@@ -166,7 +166,7 @@ class OpenAlerts:
         for item, (name, state) in notices:
             if state == "up" and name in self._disproved and self._told.heard(name) == "up":
                 found.append(item)
-        self._disproved -= {item.name for item in found if item.news == (item.name, "up")}
+        self._disproved -= {item.name for item in found if item.change == (item.name, "up")}
         return found
 
     def message_of(self, item: Item, now: Now) -> Message:
@@ -174,13 +174,13 @@ class OpenAlerts:
         message = message_of(item.record)
         if self._rule.is_webhook and not item.is_correction:
             return message
-        truth = self._troubles.truth_of(item.news.name, now.wall_ms) if item.news else None
-        if truth is None or not item.is_correction:
-            return with_note(message, delay_notes.for_record(item, truth, now.wall_ms))
+        current = self._troubles.current_state(item.change.name, now.wall_ms) if item.change else None
+        if current is None or not item.is_correction:
+            return with_note(message, delay_notes.for_record(item, current, now.wall_ms))
         # A webhook finds the name in the id.
         message = replace(message, id=f"{item.name}~{token_of(message.id)}", record=None)
         cut_off = self._context.name if reaches_no_watched(self._context.machines) else ""
-        return with_note(message, delay_notes.for_correction(truth, cut_off, now.wall_ms))
+        return with_note(message, delay_notes.for_correction(current, cut_off, now.wall_ms))
 
     def begin(self, items: Iterable[Item], now: Now) -> None:
         """Note that a request for these items is about to be made."""
@@ -188,11 +188,11 @@ class OpenAlerts:
         self._disproved -= states.keys()
         self._told.begin(states)
 
-    def succeed(self, items: Iterable[Item], now: Now) -> tuple[Word, ...]:
-        """Note that the service has accepted the request. Return the words for its receipt."""
+    def succeed(self, items: Iterable[Item], now: Now) -> tuple[SentState, ...]:
+        """Note that the service has accepted the request. Return the states for its receipt."""
         states = self._states_in(items, now)
         self._told.confirm(states, now.wall_ms)
-        return self.crossings.words_for(states, now.wall_ms)
+        return self.crossings.sent_states(states, now.wall_ms)
 
     def fail(self, failure: Failure, now: Now) -> None:
         """Note that the request has failed, and whether it may have arrived all the same."""
@@ -203,7 +203,7 @@ class OpenAlerts:
 
     def _states_in(self, items: Iterable[Item], now: Now) -> dict[str, State]:
         """Return the last state that these items give each check and machine."""
-        states = dict(item.news for item in sorted(items, key=lambda item: item.rank) if item.news)
+        states = dict(item.change for item in sorted(items, key=lambda item: item.rank) if item.change)
         return {name: state for name, state in states.items() if self._is_tracked(name, now)}
 
     def _is_tracked(self, name: str, now: Now) -> bool:
@@ -219,13 +219,15 @@ class OpenAlerts:
 
     def _infer_from(self, receipt: Delivered, time_stamp: int) -> None:
         """Note what a sender that writes no entries has sent."""
-        sent = [News(name, "up") for name, key in self._earlier_corrections.items() if key in receipt.keys]
+        sent = [
+            StateChange(name, "up") for name, key in self._earlier_corrections.items() if key in receipt.keys
+        ]
         for _, name, planned in receipt.alarms:  # This node may have refused the record as a false alarm.
-            sent.append(News(name, "late"))
+            sent.append(StateChange(name, "late"))
             self._earlier_corrections[name] = _correction_key(name, planned)
         items = sorted(self._backlog.items_in(receipt), key=lambda item: item.rank)
-        sent += [item.news for item in items if item.news]
-        self._inferred += [(News(name, state), time_stamp) for name, state in dict(sent).items()]
+        sent += [item.change for item in items if item.change]
+        self._inferred += [(StateChange(name, state), time_stamp) for name, state in dict(sent).items()]
 
     def _note_earlier_releases(self, now: Now) -> None:
         inferred, self._inferred = self._inferred, []
@@ -238,9 +240,9 @@ class OpenAlerts:
             waiting = self._names_that_wait()
             self._told.assume(
                 {
-                    name: truth.state
-                    for name, truth in self._troubles.found.items()
-                    if name not in waiting and self._needs_message(name, truth, now)
+                    name: current.state
+                    for name, current in self._troubles.found.items()
+                    if name not in waiting and self._needs_message(name, current, now)
                 }
             )
 

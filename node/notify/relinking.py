@@ -53,4 +53,4 @@ class Relinking:
             return set()
         if not any(each.value.down_after_ms and not each.is_present for each in self._machines.others()):
             return set()
-        return {item.name for item in backlog if item.news and item.news.state in ("late", "down")}
+        return {item.name for item in backlog if item.change and item.change.state in ("late", "down")}

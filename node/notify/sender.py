@@ -256,11 +256,11 @@ class RuleSender:
             self._record_failure(job, failure, now)
 
     def _record_success(self, job: Job, now: Now, missed: str = "") -> None:
-        words = self._open_alerts.succeed(job.items, now)
+        states = self._open_alerts.succeed(job.items, now)
         self._retry.reset_backoff()
         at = self._retry.success_time_ms(now)
         bucket = self._rate_limit.after_request(job.category, at) if job.category else LeakyBucket("", at)
-        for receipt, newest_ms in jobs.receipts_for(job, self._context.node_id, bucket, words):
+        for receipt, newest_ms in jobs.receipts_for(job, self._context.node_id, bucket, states):
             self._log.append(replace(receipt, missed=missed), now, outlives_ms=newest_ms)
         own = self._election.own_ticket
         if own is not None and own.error:  # tell the others that this node can send again
@@ -330,7 +330,7 @@ class RuleSender:
             self._seq = store.statistics().seq
 
     def continue_from(self, replaced: "RuleSender") -> None:
-        """Keep what the store cannot tell again: the count of expired records, and this node's last words."""
+        """Keep what the store cannot tell again: the count of expired records, and the sent states."""
         self.backlog.expired = replaced.backlog.expired
         self._open_alerts.crossings = replaced._open_alerts.crossings
 

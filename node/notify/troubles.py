@@ -49,14 +49,14 @@ _STATES_BY_TAG: Final[dict[str, State]] = {
 }
 
 
-class News(NamedTuple):
+class StateChange(NamedTuple):
     """What a notice says, and of which check or machine."""
 
     name: str
     state: State
 
 
-class Truth(NamedTuple):
+class CurrentState(NamedTuple):
     """The state of a check or a machine, whether or not it is paused.
 
     Attributes:
@@ -77,12 +77,12 @@ class Truth(NamedTuple):
     is_gone: bool = False
 
 
-def takes(rule: Rule, name: str, truth: Truth) -> bool:
+def takes(rule: Rule, name: str, current: CurrentState) -> bool:
     """Return whether a message about this state passes the rule's filters."""
-    return rule.takes(name, priority_in(truth.attributes), is_notice=True)
+    return rule.takes(name, priority_in(current.attributes), is_notice=True)
 
 
-def news_in(record: Record, *, is_alarm: bool) -> News | None:
+def change_in(record: Record, *, is_alarm: bool) -> StateChange | None:
     """Return what a record says, or None if it is no notice."""
     tags = tags_in(record.attributes)
     name = name_of(record)
@@ -90,12 +90,12 @@ def news_in(record: Record, *, is_alarm: bool) -> News | None:
         name = record.id.rpartition("~")[0]
     for tag, state in _STATES_BY_TAG.items():
         if tag in tags:
-            return News(name, state)
-    return News(name, "late") if is_alarm else None
+            return StateChange(name, state)
+    return StateChange(name, "late") if is_alarm else None
 
 
 class Troubles:
-    """Reads the truth for all rules of a node.
+    """Reads the current state for all rules of a node.
 
     Attributes:
         found: by name, all that was not up in the last complete scan.
@@ -103,11 +103,11 @@ class Troubles:
     """
 
     def __init__(self, context: NodeContext) -> None:
-        self.found: dict[str, Truth] = {}
+        self.found: dict[str, CurrentState] = {}
         self.scans = 0
         self._context = context
         self._next_scan_s = -inf
-        self._finding: dict[str, Truth] = {}
+        self._finding: dict[str, CurrentState] = {}
         self._last_name = ""  # of the scan in progress
 
     @property
@@ -131,7 +131,7 @@ class Troubles:
         self._next_scan_s = now.s + min(max(len(checks) * _PAUSE_S_PER_CHECK, PAUSE_S_MIN), PAUSE_S_MAX)
         return True
 
-    def truth_of(self, name: str, wall_ms: int) -> Truth:
+    def current_state(self, name: str, wall_ms: int) -> CurrentState:
         """Return the present state of a check or a machine. An unknown name is up, and `is_gone`."""
         if name.startswith(notices.PREFIX):
             down = dict(self._down(wall_ms)).get(name)
@@ -142,21 +142,21 @@ class Troubles:
             return _of_check(status)
         shown = name.removeprefix(notices.PREFIX)
         if self._members_called(name):
-            return Truth("up", f"{shown} is back", {"tags": RECOVERED_TAG})
-        return Truth("up", f"{shown} is no longer watched", {"tags": ENDED_TAG}, is_gone=True)
+            return CurrentState("up", f"{shown} is back", {"tags": RECOVERED_TAG})
+        return CurrentState("up", f"{shown} is no longer watched", {"tags": ENDED_TAG}, is_gone=True)
 
     def count_for(self, rule: Rule, wall_ms: int) -> int:
         """Return how much trouble passes a rule's filters, and is not paused. This reads all checks."""
         statuses = self._context.checks.under("", "", wall_ms)
-        truths = {status.name: _of_check(status) for status in statuses if status.trouble}
-        truths.update(self._down(wall_ms))
+        states = {status.name: _of_check(status) for status in statuses if status.trouble}
+        states.update(self._down(wall_ms))
         return len(
-            [name for name, truth in truths.items() if takes(rule, name, truth) and not truth.is_paused]
+            [name for name, current in states.items() if takes(rule, name, current) and not current.is_paused]
         )
 
     def was_watched(self, name: str, wall_ms: int) -> bool:
         """Return whether the name is or was a check or a machine. Anybody can post a notice about another."""
-        if self._context.checks.was_ended(name) or not self.truth_of(name, wall_ms).is_gone:
+        if self._context.checks.was_ended(name) or not self.current_state(name, wall_ms).is_gone:
             return True
         return any(notices.series_name(absence.name) == name for _, absence in self._notices())
 
@@ -166,13 +166,13 @@ class Troubles:
         reached = self._reached()
         return any(id in reached and member.started <= time_ms for id, member in members.items())
 
-    def _down(self, wall_ms: int) -> Iterator[tuple[str, Truth]]:
+    def _down(self, wall_ms: int) -> Iterator[tuple[str, CurrentState]]:
         reached = self._reached() if self._context.table.of_kind(NOTICE) else set()
         for id, absence in self._notices():
             if id not in self._context.table.of_kind(MEMBER):
                 continue
             name = notices.series_name(absence.name)
-            truth = Truth(
+            current = CurrentState(
                 "down",
                 absence.text,
                 notices.DOWN_ATTRIBUTES,
@@ -181,7 +181,7 @@ class Troubles:
                 is_paused=bool(self._context.checks.pauses.until(name, wall_ms)),
                 is_pending=id in reached,  # It will say that it is back.
             )
-            yield name, truth
+            yield name, current
 
     def _notices(self) -> Iterator[tuple[str, notices.Absence]]:
         for id, entry in self._context.table.of_kind(NOTICE).items():
@@ -206,7 +206,7 @@ class Troubles:
         return present | {machines.own_id} if present else present
 
 
-def _of_check(status: Status) -> Truth:
+def _of_check(status: Status) -> CurrentState:
     name, report = status.name, status.report
     is_paused = bool(status.paused_until)
     if status.trouble == "late":
@@ -214,12 +214,16 @@ def _of_check(status: Status) -> Truth:
         attributes = tagged(status.check.attributes, MISSING_TAG)
         posted_ms = report.due_at if alert is None else alert.time_stamp
         is_pending = alert is None
-        return Truth("late", status.check.raw, attributes, report.due_at, posted_ms, is_paused, is_pending)
+        return CurrentState(
+            "late", status.check.raw, attributes, report.due_at, posted_ms, is_paused, is_pending
+        )
     if status.trouble == "failed":
         attributes = tagged(status.check.attributes, FAILED_TAG)
         is_pending = status.held is not None
         since_ms = status.streak.since or report.planned
         # With a number of failures, only the one that makes the check failed is posted.
         posted_ms = since_ms if status.check.failures else report.planned
-        return Truth("failed", f"{name} failed", attributes, since_ms, posted_ms, is_paused, is_pending)
-    return Truth("up", back_text(name), {"tags": RECOVERED_TAG})
+        return CurrentState(
+            "failed", f"{name} failed", attributes, since_ms, posted_ms, is_paused, is_pending
+        )
+    return CurrentState("up", back_text(name), {"tags": RECOVERED_TAG})

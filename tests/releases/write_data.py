@@ -30,7 +30,7 @@ import msgspec
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.tokens.entry import Entry, key_of
 from node.client.connection import fingerprint_of
-from node.notify.notification_log import Delivered, Ticket, Word
+from node.notify.notification_log import Delivered, SentState, Ticket
 from tests.processes import NodeProcess, cluster, wait_until
 
 DATA = Path(__file__).with_name("data")
@@ -83,7 +83,7 @@ FORWARDING_LOG = [
         1.5,
         "a-test",
         is_remembered=True,
-        words=(Word("jobs/a", "late", "second", ("first",)),),
+        states=(SentState("jobs/a", "late", "second", ("first",)),),
         missed="403: the bot was blocked",
     ),
 ]

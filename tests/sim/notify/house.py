@@ -120,4 +120,4 @@ class House(NotifyCluster):
         """Return the names whose next message only waits for the rate limit."""
         senders = [host.sender() for host in self.world.living() if "phone" in host.forwarder.senders]
         limited = [sender for sender in senders if sender.reason is Reason.RATE_LIMITED]
-        return {item.news.name for sender in limited for item in sender.backlog if item.news}
+        return {item.change.name for sender in limited for item in sender.backlog if item.change}
