@@ -176,8 +176,9 @@ def catchup(sizes: tuple[int, ...], **report: Any) -> None:
 @click.option("--nodes", default=2, show_default=True, type=click.IntRange(2))
 @several("--records", "sizes", (1_000, 100_000), click.IntRange(0))
 @click.option("--seconds", default=30.0, show_default=True, type=click.FloatRange(1))
+@click.option("--members", is_flag=True, help="Watched machines, with a key and data directories.")
 @reported
-def idle(nodes: int, sizes: tuple[int, ...], seconds: float, **report: Any) -> None:
+def idle(nodes: int, sizes: tuple[int, ...], seconds: float, members: bool, **report: Any) -> None:
     """Measure nodes that have nothing to do.
 
     All nodes hold the same records. The figures are traffic, CPU time and memory. This needs a network
@@ -190,7 +191,8 @@ def idle(nodes: int, sizes: tuple[int, ...], seconds: float, **report: Any) -> N
             click.echo(f"bench: {error}", err=True)
             sys.exit(EXIT_NOT_PERMITTED)
     enter()
-    cases = [Case(f"{size:,} records", partial(measure_idle, nodes, size, seconds)) for size in sizes]
+    measure = partial(measure_idle, nodes, members=members)
+    cases = [Case(f"{size:,} records", partial(measure, size, seconds)) for size in sizes]
     run_cases("idle", cases, **report)
 
 

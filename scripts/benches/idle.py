@@ -8,13 +8,14 @@ including IP headers. No client talks to them during the measurement.
 import json
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import closing
 
 from cluster.discovery.beacon import BEACON_BYTES
 from scripts.benches.machine import cpu_s, loopback_traffic, rss_mb
-from scripts.benches.nodes import Client, listens, raw_of
+from scripts.benches.nodes import Client, key_options, listens, raw_of
 from scripts.benches.report import Figures, Step
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
 
@@ -26,10 +27,16 @@ IP_UDP_HEADER_BYTES = 28
 ETHERNET_HEADER_BYTES = 14
 
 
-def measure_idle(count: int, records: int, seconds: float, step: Step) -> Figures:
-    with cluster() as made:
+def measure_idle(count: int, records: int, seconds: float, step: Step, *, members: bool = False) -> Figures:
+    with tempfile.TemporaryDirectory() as folder, key_options(members) as key, cluster(*key) as made:
         step("starting nodes", 0.0)
-        nodes = made.start(count)
+        for number in range(count):
+            if members:
+                made.add("--data-dir", f"{folder}/{number}", "--down-after", "30s")
+            else:
+                made.add()
+        made.wait_linked()
+        nodes = made.nodes
         _fill(nodes, records, step)
         _sleep(SETTLE_S, "settling", step)
         pids = [node.pid for node in nodes]
