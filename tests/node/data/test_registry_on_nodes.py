@@ -3,6 +3,7 @@
 import json
 import resource
 import shutil
+from contextlib import suppress
 from random import Random
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from cluster.keys.cluster_key import ClusterKey
 from dayfly import Client
 from node.data.registry_format import decode_log, decode_snapshot
+from node.spare_file import decode
 from storage.data_dir import replace_file
 from tests.dayfly.cli.test_notify import receiver  # noqa: F401 - a fixture
 from tests.dayfly.commands import dayfly
@@ -208,6 +210,7 @@ def test_a_registry_that_cannot_be_saved_is_not_fine(nodes, tmp_path):
 def test_a_node_with_a_full_disk_repeats_no_alarm_after_a_restart(nodes, receiver, tmp_path):  # noqa: F811
     nodes.constants["node.notify.open_alerts.GRACE_S"] = 0.0
     (tmp_path / "disk").mkdir()
+    spare = tmp_path / "disk/pi/spare.txt"
 
     def wait_until_all_is_sent():
         wait_until(lambda: any("secret" in record["raw"] for record in node.listing()), "the alarm is stored")
@@ -215,10 +218,16 @@ def test_a_node_with_a_full_disk_repeats_no_alarm_after_a_restart(nodes, receive
         assert dayfly("notify", "test", "phone", "--node", node.url).code == 0
         wait_until(lambda: Client(node.url).status().destinations[0].waiting == 0, "nothing waits")
 
+    def is_noted_as_sent():
+        # While the request is open, the entry says `maybe`, and a restart rightly sends the alarm again.
+        with suppress(ValueError):  # The node is writing the file.
+            return b'{"state":"late"}' in {entry.value for entry in decode(spare.read_bytes()).entries}
+        return False
+
     with mounted(tmp_path / "disk", "size=8m") as disk:
         node = add(nodes, "pi", disk).wait_ready()
         assert dayfly("notify", "add", "phone", f"{receiver.origin}/hook", "--node", node.url).code == 0
-        wait_until((disk / "pi/spare.txt").exists, "the node has reserved room")
+        wait_until(spare.exists, "the node has reserved room")
         define(node, "jobs/late", "in=10s")
         stop(node)
         with pytest.raises(OSError, match="No space"):
@@ -228,7 +237,7 @@ def test_a_node_with_a_full_disk_repeats_no_alarm_after_a_restart(nodes, receive
             wait_until_all_is_sent()
             assert "pi refuses posts" in Client(node.url).status().summary
             assert sum("secret of jobs/late" in body for _, body in receiver.requests) == 1
-            wait_until(lambda: b'"told/' in (disk / "pi/spare.txt").read_bytes(), "it is noted")
+            wait_until(is_noted_as_sent, "the spare file says that the alarm was sent")
             node.kill()
 
 
