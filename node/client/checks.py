@@ -29,6 +29,8 @@ from validator.series import FAILED_TAG, id_under
 FAILURE_POSTED: Final = "failure-posted"
 _POSTED: Final = "the failure was posted all the same"
 _OLD: Final = "the node is of an earlier release, without {}; upgrade it"
+# Only these words of its warning tell that a node has set a plain alarm because its registry is full.
+_NO_ROOM: Final = "so this alarm rings only once"
 
 
 class When(msgspec.Struct, frozen=True):
@@ -299,13 +301,17 @@ def _alarm_text(name: str, query: Mapping[str, object]) -> str:
 
 
 def _ignored_warning(when: When, plan: Plan) -> str:
-    """Return the warning for a node that has taken the report without the options that it does not know."""
+    """Return the warning for a node that has taken the report without some of its options."""
     ignored: list[str] = []
     if when.failures is not None and not (plan.check and plan.check.failures):
         ignored.append("--failures")
     if when.keep_output and not (plan.check and plan.check.keep_output):
         ignored.append("--keep-output")
-    return f"{_OLD.format(' and '.join(ignored))}. It has taken the report" if ignored else ""
+    if not ignored:
+        return ""
+    if _NO_ROOM in plan.warning:
+        return f"the node has no room for the check, and so ignores {' and '.join(ignored)}"
+    return f"{_OLD.format(' and '.join(ignored))}. It has taken the report"
 
 
 def _failures(count: int | str) -> int:

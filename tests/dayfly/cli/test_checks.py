@@ -6,6 +6,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from cluster.registry.shares import SHARES
 from dayfly import BadOption, Client, NodeRefused, TrioClient
 from node.client.zone import local_zone
 from tests.api.nodes import lone_node
@@ -159,6 +160,24 @@ def test_a_user_without_a_token_is_told_how_to_get_one():
             done = dayfly("expect", "backups/nightly", "--within", "1h", "--node", closed.url, *rest)
             assert done.code == (7 if rest else 1)
             assert "token add NAME --post backups/" in done.err
+
+
+def allow_one_check():
+    SHARES["check"] = SHARES["check"]._replace(entries=1)
+
+
+def test_a_node_without_room_for_the_check_is_not_called_old():
+    with cluster() as full:
+        node = full.add()
+        node.kill()
+        node.prepare = allow_one_check
+        node.start().wait_ready()
+        client = Client(node.url)
+        client.expect("a/first", "1h")
+        warning = client.expect("a/second", "1h", failures=3).warning
+        assert "the cluster has 1 checks" in warning
+        assert "no room for the check, and so ignores --failures" in warning
+        assert "earlier release" not in warning
 
 
 @heavy
