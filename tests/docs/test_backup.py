@@ -20,10 +20,12 @@ def test_the_routers_token_works_and_an_alarm_reaches_the_phone(receiver, tmp_pa
     )
     with closed_cluster(tmp_path, "nas", "pi") as (nas, pi):
         token = nas.type("dayfly token add router --post router/").strip()
-        nas.type(f"dayfly notify add phone {receiver.origin}/hook")
-        nas.type("dayfly expect router/alive --within 10s")
-        wait_until(lambda: "router/alive" in pi.type("dayfly list --waiting"), "the pi has the check")
-        pi.type("dayfly pause router/other/ --for 1h")
+        nas.type("dayfly expect router/alive --within 26h")
+        # The pause lets the test choose when the alarm rings.
+        nas.type("dayfly pause jobs/ --for 1h; dayfly expect jobs/copy --within 10s")
+        wait_until(lambda: "jobs/copy" in pi.type("dayfly list --waiting"), "the pi has the checks")
+        # This ends when the pi has saved its registry, and so the checks too.
+        pi.type(f"dayfly notify add phone {receiver.origin}/hook")
         pi.type(back_up)
         archive = (pi.home / "dayfly-backup.tar.gz").read_bytes()
     for machine in (nas, pi):
@@ -34,6 +36,9 @@ def test_the_routers_token_works_and_an_alarm_reaches_the_phone(receiver, tmp_pa
     def rings(text):
         return any(text in body for _, body in receiver.requests)
 
+    def summary():
+        return json.loads(new_nas.type("dayfly status || true"))["summary"]
+
     new_nas = Machine(tmp_path / "new" / "nas")
     try:
         pi.type(restore.replace("dayfly service install", ""))
@@ -42,9 +47,9 @@ def test_the_routers_token_works_and_an_alarm_reaches_the_phone(receiver, tmp_pa
         new_nas.type(f"{join} {new_nas.options} --down-after 30s")
         new_nas.start()
         assert new_nas.type(f"curl -fsS -u :{token} {new_nas.url}/v1/ping/router/alive") == "OK"
-        status = json.loads(new_nas.type("dayfly status"))
-        assert status["summary"] == "All fine: 1 check, 2 machines"
-        receiver.requests.clear()
+        wait_until(lambda: summary() == "All fine: 2 checks, 2 machines", "a node serves the destination")
+        assert not rings("report-missing")
+        new_nas.type("dayfly resume jobs/")
         wait_until(lambda: rings("report-missing"), "the phone has the alarm")
     finally:
         pi.kill()
