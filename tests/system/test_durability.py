@@ -61,6 +61,7 @@ def test_a_clean_stop_closes_the_journal(tmp_path: Path) -> None:
     with running(durable_node(tmp_path)) as node:
         load = Load(node, "a")
         wait_until(lambda: len(load.acknowledged) > 100, "many records are confirmed")
+        wait_until((tmp_path / "clock.json").exists, "the time is saved")
         assert sorted(p.name for p in tmp_path.iterdir()) == [
             "clock.json",
             "dayfly.lock",
