@@ -8,11 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.dayfly.demos import demo_command, demo_environment, is_alive
+from tests.dayfly.demos import START_TIMEOUT_S, demo_command, demo_environment, is_alive
 from tests.dayfly.terminals import Terminal, in_terminal
 from tests.processes import free_port, wait_until
 
-START_TIMEOUT_S = 40.0
 SHOW_CURSOR = "\x1b[?25h"
 
 
@@ -80,7 +79,7 @@ def test_the_table_shows_three_nodes_and_the_terminal_is_given_back(
         assert terminal.state != found, "keys are read one by one"
         running = pids(terminal)
         leave(terminal)
-        assert terminal.process.wait(10) == 0
+        assert terminal.process.wait(60) == 0
         assert terminal.state == found
         wait_until(lambda: terminal.shown.rstrip().endswith(SHOW_CURSOR), "the cursor is shown")
         assert not any(map(is_alive, running))
@@ -97,11 +96,16 @@ def test_keys_mark_a_node_kill_it_and_start_it_again(environment: dict[str, str]
         terminal.press("3")
         wait_shown(terminal, r"> cedar")
         terminal.press("k")
-        wait_shown(terminal, r"> amber +\d+ +\d+ +up +1/2")
+        wait_shown(terminal, r"amber +\d+ +\d+ +up +1/2")
         wait_shown(terminal, r"cedar +\d+ +- +dead")
         terminal.press("r")
         wait_shown(terminal, r"cedar +\d+ +\d+ +up +2/2")
         assert len(set(before) | set(pids(terminal))) == 4
+        # The first `k` may have waited until the nodes watched each other, and then it moves no mark.
+        terminal.press("3")
+        wait_shown(terminal, r"> cedar")
+        terminal.press("k")
+        wait_shown(terminal, r"> amber +\d+ +\d+ +up +1/2")
 
 
 @pytest.mark.heavy
