@@ -6,7 +6,7 @@ import socket
 import subprocess
 import threading
 import unicodedata
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -23,6 +23,9 @@ ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith(LEFT_OUT)
 
 SHORTER = {"dayfly.cli.series.retrying.RETRY_S": 1.0}
 """Waits of the command that no test should sit through."""
+
+PATIENT = {"cluster.tables.service.CONFIRM_S": 20.0, "api.notify.adding.JOIN_S": 20.0}
+"""Constants for a cluster whose running nodes must all confirm a change, even with a slow disk."""
 
 STYLES = {"\x1b[1m", "\x1b[0m"}
 """The only control sequences that a table contains. They switch bold on and off for its first line."""
@@ -51,12 +54,12 @@ def dayfly(*arguments: str, stdin: bytes = b"", cwd: Path | None = None, **envir
     )
 
 
-def on_terminal(*arguments: str) -> str:
+def on_terminal(*arguments: str, command: Sequence[str] = COMMAND) -> str:
     """Run the command on a terminal and return its output.
 
     Fail if the output has unexpected control characters.
     """
-    with in_terminal([*COMMAND, *arguments], ENVIRONMENT) as terminal:
+    with in_terminal([*command, *arguments], ENVIRONMENT) as terminal:
         code = terminal.finish()
         plain = terminal.shown.replace("\r\n", "\n")
     assert code == 0, plain

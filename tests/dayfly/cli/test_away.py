@@ -3,6 +3,7 @@
 import pytest
 
 from tests.dayfly.cli.test_tokens import key, run  # noqa: F401 - fixtures
+from tests.dayfly.commands import PATIENT
 from tests.processes import cluster, wait_until
 
 # ruff: noqa: F811
@@ -18,12 +19,13 @@ COMMANDS = (
 
 def test_a_laptop_that_is_away_is_no_error_but_a_server_that_is_down_is(run, key, tmp_path):
     with cluster("--key-file", key) as nodes:
+        nodes.constants |= PATIENT
         home, nas, laptop = (
             nodes.add("--name", name, "--data-dir", str(tmp_path / name), "--down-after", down_after)
             for name, down_after in (("home", "5m"), ("nas", "5m"), ("laptop", "off"))
         )
-        home.wait_ready()
-        wait_until(lambda: len(home.get("/v1/status")["machines"]) == 3, "all are members")
+        nodes.wait_linked()
+        wait_until(lambda: sum(bool(peer["member"]) for peer in home.peers) == 2, "all are members")
 
         def done(*command):
             return run(*command, "--node", "home" if command[0] == "notify" else home.url)

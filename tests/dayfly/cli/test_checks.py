@@ -10,7 +10,7 @@ from cluster.registry.shares import SHARES
 from dayfly import BadOption, Client, NodeRefused, TrioClient
 from node.client.zone import local_zone
 from tests.api.nodes import lone_node
-from tests.dayfly.commands import dayfly, on_terminal
+from tests.dayfly.commands import PATIENT, dayfly, on_terminal
 from tests.processes import cluster, wait_until
 from tests.releases.wheels import unpack
 
@@ -142,6 +142,7 @@ def test_list_get_and_doctor_show_checks_and_retract_ends_them(run, node, client
 @heavy
 def test_a_pause_names_the_node_that_has_not_confirmed():
     with cluster() as nodes:
+        nodes.constants |= PATIENT
         first, second = nodes.start(2)
         wait_until(lambda: dayfly("peers", "--node", first.url).lines, "the link")
         Client(first.url).expect("a/b", "1h")

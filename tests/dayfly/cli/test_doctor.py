@@ -1,6 +1,7 @@
 """`dayfly doctor` with nodes that are healthy, refused by others, full or missing. Each problem has a fix."""
 
 import contextlib
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
@@ -27,7 +28,7 @@ from dayfly.cli.peer_words import Peer
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.commands import Result, answering, dayfly, on_terminal
-from tests.doctor import patient_doctor
+from tests.doctor import PATIENT_DOCTOR, patient_doctor
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
 
 AHEAD = "import time\n_now = time.time_ns\ntime.time_ns = lambda: _now() + 300 * 10**9\n"
@@ -80,7 +81,7 @@ def test_two_nodes_that_are_well_are_found_well() -> None:
         assert (without_settings.code, levels) == (0, {"good"}), without_settings.out
         quiet = doctor(first, "--quiet")
         assert (quiet.code, quiet.out, quiet.err) == (0, "", "")
-        shown = on_terminal("doctor", *first.arguments, "--http", first.url)
+        shown = on_terminal(*first.arguments, "--http", first.url, command=[sys.executable, *PATIENT_DOCTOR])
         assert "good     multicast  multicast works on 127.0.0.1" in shown
 
 

@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from tests.dayfly.cli.test_tokens import key, run  # noqa: F401 - fixtures
+from tests.dayfly.commands import PATIENT
 from tests.processes import cluster, free_port, wait_until
 
 # ruff: noqa: F811
@@ -27,6 +28,7 @@ def stop(node):
 def add(key, tmp_path):
     first = f"127.0.0.1:{free_port()}"
     with cluster("--key-file", key, "--down-after", "10s", "--join", first) as c:
+        c.constants |= PATIENT
 
         def add(name, *more):
             address = f"127.0.0.1:{free_port()}" if c.nodes else first

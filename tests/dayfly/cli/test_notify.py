@@ -9,7 +9,7 @@ import pytest
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.cli.test_tokens import key, run  # noqa: F401 - fixtures
-from tests.dayfly.commands import dayfly
+from tests.dayfly.commands import PATIENT, dayfly
 from tests.node.notify.mock_services import HOSTS, TOKEN, URLS, mock_services
 from tests.processes import cluster, wait_until
 
@@ -90,7 +90,9 @@ def doctor(run, node):
 
 def test_a_rule_holds_for_the_cluster_and_a_broken_way_out_is_loud(run, notify, key, receiver, tmp_path):
     with cluster("--key-file", key, "--down-after", "5m") as nodes:
+        nodes.constants |= PATIENT
         a, b = (nodes.add("--name", name, "--data-dir", str(tmp_path / name)) for name in "ab")
+        nodes.wait_linked()
         wait_until(lambda: "the alarms of nodes/a, nodes/b" in doctor(run, a), "doctor misses a rule")
         add = ["notify", "add", "hook", "-", "--node", "a"]
         added = dayfly(*add, stdin=receiver.url("good").encode(), XDG_STATE_HOME=str(tmp_path / "state"))
@@ -127,6 +129,7 @@ def test_after_a_refused_text_ntfy_gets_the_name_and_a_webhook_waits_for_the_rec
 
     receiver.banned = ("bulky",)
     with lone_node("--key-file", key) as node:
+        node.wait_ready()
         for name, scheme in (("phone", "ntfy+"), ("hook", "")):
             assert notify("add", name, scheme + receiver.url(name), "--no-test").code == 0
         assert node.ask("PUT", "/v1/series/alerts/disk", b"bulky").status < 300
@@ -143,6 +146,7 @@ def test_a_refused_rule_is_not_stored(notify, key, receiver):
     """That includes a destination whose test comes back, because it would feed its own cluster."""
     good = receiver.url("good")
     with lone_node() as node:
+        node.wait_ready()
         assert "no cluster key" in notify("add", "x", good).err
     with lone_node("--key-file", key) as node:
         wait_until(lambda: node.ask("GET", "/readyz").status == 200, "the node is ready")
@@ -208,6 +212,7 @@ def test_a_dead_recipient_floods_nobody_and_no_refusal_shows_a_secret(
             monkeypatch.setenv(name, value)
         url = f"{URLS['telegram']}/222"
         with lone_node("--key-file", key) as node:
+            node.wait_ready()
             assert notify("add", "chat", url, "--no-test").code == 0
             for count, text in enumerate(("UPS on battery", "UPS on mains"), 1):
                 assert node.ask("PUT", f"/v1/series/alerts/ups{count}", text).status < 300
@@ -224,7 +229,8 @@ def test_a_dead_recipient_floods_nobody_and_no_refusal_shows_a_secret(
 
 
 def test_a_wrong_set_up_is_noticed_and_a_removed_heartbeat_says_if_it_rings(notify, key, receiver):
-    with lone_node("--key-file", key):
+    with lone_node("--key-file", key) as node:
+        node.wait_ready()
         refused = notify("add", "phone", f"ntfy+http://bob:pa#{SECRET}@127.0.0.1:1/topic")
         assert "percent-encode the password" in refused.err
 

@@ -12,7 +12,7 @@ from node.client import Client, NodeRefused
 from node.settings.key_files import KeyFileError
 from node.settings.tokens_file import format_line, make_entry, read_tokens_file
 from tests.api.nodes import lone_node
-from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
+from tests.dayfly.commands import COMMAND, ENVIRONMENT, PATIENT, dayfly
 from tests.processes import ROOT, cluster, wait_until
 from tests.releases.wheels import unpack
 
@@ -84,6 +84,7 @@ def test_a_bad_line_is_named_and_shows_no_token(tmp_path, line, said):
 @pytest.mark.heavy
 def test_a_token_revoked_on_one_node_ends_on_the_other(tmp_path, key, run):
     with cluster("--key-file", key, "--private") as c:
+        c.constants |= PATIENT
         ash = c.add("--name", "ash", "--data-dir", str(tmp_path / "data")).wait_ready()
         elm = c.add("--name", "elm").wait_ready()
         wait_until(lambda: any(p["state"] == "up" for p in run("peers", "--node", ash.url).lines), "linked")
