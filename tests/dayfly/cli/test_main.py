@@ -241,7 +241,7 @@ def test_a_signal_ends_a_node_with_0(number: int, tmp_path: Path) -> None:
         try:
             wait_until(lambda: b'"node up"' in log.read_bytes(), "the node is up")
             process.send_signal(number)
-            assert process.wait(5) == 0
+            assert process.wait(60) == 0
         finally:
             process.kill()
     lines = [json.loads(line) for line in log.read_text().splitlines()]

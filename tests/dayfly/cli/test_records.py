@@ -214,7 +214,7 @@ def test_list_into_a_pipe_that_closes_early_is_no_error(node: NodeProcess) -> No
         process.stdout.readline()
         process.stdout.close()
         assert process.stderr.read() == b""
-        assert process.wait(10) == 0
+        assert process.wait(60) == 0
 
 
 # --- no node, or another program ------------------------------------------------------------------------

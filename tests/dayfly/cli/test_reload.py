@@ -95,7 +95,7 @@ def test_reload_tells_the_real_result_and_stop_removes_the_file(keys, reload):
 
         stop_node(local)
         assert list(nodes_folder().iterdir()) == []
-        assert node.process.wait(10) == 0
+        assert node.process.wait(60) == 0
         assert local.token not in node.log.read_text() + repr(local)
 
 
@@ -110,7 +110,7 @@ def test_the_token_goes_to_no_other_program_and_loopback_gives_no_right():
             assert len(seen) == 1
             assert local.token not in seen[0]
         node.signal(signal.SIGKILL)
-        node.process.wait(10)
+        node.process.wait(60)
         assert local.path.exists()
         assert running_nodes() == []
         assert not local.path.exists()

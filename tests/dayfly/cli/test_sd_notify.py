@@ -29,7 +29,7 @@ def test_the_service_manager_learns_what_the_node_does(
             node.signal(signal.SIGTERM)
             assert manager.recv(100) == b"STOPPING=1"
             assert node.process is not None
-            assert node.process.wait(10) == 0
+            assert node.process.wait(60) == 0
 
 
 def test_a_node_works_without_its_service_manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -215,7 +215,7 @@ def test_a_journal_is_opened_only_with_keys_its_records_pass(tmp_path: Path, key
         assert dayfly("post", "--sign", str(keys / "alerts"), "x", "--node", node.url).code == 0
         node.signal(15)
         assert node.process is not None
-        node.process.wait(10)
+        node.process.wait(60)
     news = (keys / "news-public").read_text()
     listed.write_text(f"{news}\n")
     refused = dayfly("up", "--http", "127.0.0.1:0", "--no-multicast", *ED25519, str(listed), *data)

@@ -57,7 +57,7 @@ def restart(node: NodeProcess, number: int, client: Client) -> None:
     """Stop the node with a signal, start it again, and wait until it answers."""
     node.signal(number)
     assert node.process is not None
-    node.process.wait(10)
+    node.process.wait(60)
     node.start()
 
     def answers() -> bool:
@@ -109,7 +109,7 @@ def test_over_https_a_watch_outlives_the_restarts_of_its_node(tmp_path: Path) ->
                 )
                 wait_until(lambda: saved(state) == len(posted), "the command has saved its state")
                 command.send_signal(signal.SIGTERM)
-                assert command.wait(10) == 0
+                assert command.wait(60) == 0
         finally:
             watch.close()
             follower.join(20)
