@@ -48,8 +48,7 @@ def old(tmp_path_factory):
     with cluster() as c:
         c.code = unpack(tmp_path_factory.mktemp("code"), "1ab1b01")
         # That release needs a constant of Linux that conda-forge's Python lacks.
-        main = c.code / "dayfly/__main__.py"
-        main.write_text("import socket; socket.TCP_NOTSENT_LOWAT = 25\n" + main.read_text())
+        (c.code / "sitecustomize.py").write_text("import socket; socket.TCP_NOTSENT_LOWAT = 25\n")
         yield c.add(multicast=False).wait_ready()
 
 
