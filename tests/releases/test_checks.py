@@ -57,6 +57,7 @@ def test_its_command_defines_a_check_and_its_nodes_show_alarms_and_reminders_onc
         assert checks(new)["old/b"]["within_ms"] == 10_000
         wait_until(lambda: len(texts(old, "jobs/")) >= 2 and texts(old, "old/"), "the older node is reminded")
         wait_until(lambda: texts(old, "set/") == ["a value", "no c"], "the older node keeps the alarm")
+        wait_until(lambda: texts(new, "old/"), "the newer node has the last alarm too")
         for node in c.nodes:
             alarm, *reminders = texts(node, "jobs/")
             assert (alarm, texts(node, "old/")) == ("no a", ["no b"])

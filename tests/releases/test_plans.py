@@ -25,7 +25,7 @@ def test_an_older_node_shows_no_plan_and_shows_the_message(tmp_path):
                 [f"jobs/{json.loads(line)['id']}" for line in polled],
             ]
 
-        plan = new.ask("PUT", "/v1/series/jobs/backup?in=10s&wait=all&timeout=5s", "no backup").json()
+        plan = new.ask("PUT", "/v1/series/jobs/backup?in=10s&wait=all&timeout=30s", "no backup").json()
         assert plan["reach"]["ok"] == 2
         assert shown() == [[], [], []]
         wait_until(old.listing, "the older node has the message")

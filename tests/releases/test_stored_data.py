@@ -150,9 +150,13 @@ def test_the_home_of_a_release_opens_whole(release, tmp_path):
             2 * 86_400_000,
         )
         assert "posted with a login" in client.run("get", "a/kept")
-        for kind, rows in noted.get("watched", {}).items():
-            found = write_data.watched(owner, noted.get("status_code", 0))[kind]
-            assert [{name: new[name] for name in old} for new, old in zip(found, rows, strict=True)] == rows
+        if "watched" in noted:
+            # A node can be ready before it serves its destinations, and until then its status is bad.
+            wait_until(lambda: json.loads(owner.run("notify", "list", "--json"))["nodes"], "it can send")
+            watched = write_data.watched(owner, noted.get("status_code", 0))
+            for kind, rows in noted["watched"].items():
+                pairs = zip(watched[kind], rows, strict=True)
+                assert [{name: new[name] for name in old} for new, old in pairs] == rows
 
         # Only the comments in the key file still know the removed node and the retired key.
         (retired,) = (line for line in key_file.read_text().splitlines() if line.startswith("# retired"))
