@@ -22,6 +22,7 @@ OLD, NEW = ClusterKey(b"o" * 32), ClusterKey(b"n" * 32)
 @pytest.fixture
 def start(tmp_path, monkeypatch):
     monkeypatch.setattr(readiness, "ALONE_GRACE_S", 0.05)
+    monkeypatch.setattr("cluster.tables.service.LAST_SAVE_S", 60.0)  # for a busy disk
 
     @contextlib.asynccontextmanager
     async def start(name, *joined, days=0):

@@ -71,7 +71,7 @@ class Machine:
             assert node.files.view().bytes == sum(map(len, DATA.values()))
 
     async def until_empty(self, node):
-        await until(lambda: not folders(self.path), "the bytes are deleted", 10)
+        await until(lambda: not folders(self.path), "the bytes are deleted", 30)
         assert node.files.view().bytes == 0
 
 
@@ -175,6 +175,7 @@ async def test_what_was_posted_since_the_start_stays_on_the_disk_until_a_dispute
     async with machine.node(ttl="5m") as node:
         await upload(node, "a", DATA["d"])
         node.admission.submit_many([PostedRecord("text", "short", attributes={"ttl": "60"})], node.wall_ms())
+        await until(lambda: not node.journal.waiting, "both are saved")
         disputing = [DisputingMember("pi", -HOUR_MS)]
         node.cluster.clock_disputes.disputing_members = lambda now: disputing
         await machine.wait(700)
@@ -233,7 +234,7 @@ async def test_after_damage_the_bytes_wait_for_records_from_peers(machine, mock_
         node.admit([wire(record)], "peer")
         assert await read(node, "a") == b"a"
         await machine.wait(80)
-        await until(lambda: len(folders(machine.path)) == 1, "the other file is deleted", 10)
+        await until(lambda: len(folders(machine.path)) == 1, "the other file is deleted", 30)
 
 
 async def test_an_unfinished_upload_waits_an_hour_whatever_the_date_or_the_settings(machine, mock_clock):

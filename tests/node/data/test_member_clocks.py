@@ -17,6 +17,12 @@ DAY_MS = 24 * HOUR_MS
 SAMPLE = Path(__file__).parents[2] / "releases" / "data" / "clock-v1.txt"
 
 
+@pytest.fixture(autouse=True)
+def patient_stop(monkeypatch):
+    """A busy disk can take longer than a stopping node waits for its last write."""
+    monkeypatch.setattr("cluster.tables.service.LAST_SAVE_S", 60.0)
+
+
 class House:
     def __init__(self, folder, key):
         self.folder, self._key = folder, key

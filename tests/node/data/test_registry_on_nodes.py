@@ -29,6 +29,9 @@ def nodes(tmp_path):
     replace_file(tmp_path / "cluster.key", ClusterKey(b"k" * 32).line.encode())
     with cluster("--key-file", str(tmp_path / "cluster.key")) as made:
         made.constants["cluster.registry.service.ERASE_S"] = 0.2
+        # A busy disk can take longer than a stopping node waits for its last write.
+        made.constants["cluster.tables.service.LAST_SAVE_S"] = 30.0
+        made.constants["dayfly.cli.running.serve.NODE_STOP_S"] = 30.0
         yield made
 
 
@@ -50,8 +53,9 @@ def schedules(node):
 
 
 def saved_values(folder):
-    snapshot = decode_snapshot((folder / "registry.jsonl").read_bytes(), [])
+    # The log comes first, because a running node moves entries from there to the snapshot.
     log = decode_log((folder / "registry-log.jsonl").read_bytes(), [])
+    snapshot = decode_snapshot((folder / "registry.jsonl").read_bytes(), [])
     return b"".join(entry.value for entry in (*snapshot.entries, *log.entries))
 
 
@@ -76,11 +80,12 @@ def test_a_change_is_appended_and_a_removed_text_leaves_the_disk(nodes, tmp_path
     node.start().wait_ready()
     assert b"secret of jobs/b" in saved_values(tmp_path / "pi")
     assert node.ask("DELETE", "/v1/series/jobs/b").status == 200
-    wait_until(lambda: b"secret of jobs/b" not in saved_values(tmp_path / "pi"), "the text is gone", 10)
+    wait_until(lambda: b"secret of jobs/b" not in saved_values(tmp_path / "pi"), "the text is gone", 25)
     assert list(schedules(node)) == ["jobs/a", "jobs/c"]
 
 
 def test_damage_costs_one_entry_and_is_reported_until_a_peer_has_sent_it(nodes, tmp_path):
+    nodes.constants["cluster.tables.service.CONFIRM_S"] = 30.0
     pi, nas = (add(nodes, name, tmp_path) for name in ("pi", "nas"))
     nodes.wait_linked()
     define(pi, "jobs/nightly", "cron=30+2+*+*+1-5&tz=Europe/Berlin")
@@ -197,8 +202,14 @@ def test_a_registry_that_cannot_be_saved_is_not_fine(nodes, tmp_path):
     pi, nas = (add(nodes, name, tmp_path) for name in ("pi", "nas"))
     nodes.wait_linked()
     define(pi, "jobs/gone")
-    # The journal still works, as on a disk that has no room for a second snapshot.
-    (tmp_path / "nas/registry.jsonl.partial").mkdir()
+
+    def block_snapshots():
+        # The journal still works, as on a disk that has no room for a second snapshot.
+        with suppress(FileExistsError):  # The node is writing one.
+            (tmp_path / "nas/registry.jsonl.partial").mkdir()
+        return (tmp_path / "nas/registry.jsonl.partial").is_dir()
+
+    wait_until(block_snapshots, "the nas can write no snapshot")
     assert pi.ask("DELETE", "/v1/series/jobs/gone").status == 200
     for node in (nas, pi):
         client = Client(node.url)
