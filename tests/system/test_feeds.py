@@ -9,11 +9,13 @@ import threading
 import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
+from functools import partial
 
 import pytest
 
+from api.http.limits import HttpLimits
 from scripts.benches.fanout import Subscriber, connected
-from tests.api.nodes import lone_node, rss_mb
+from tests.api.nodes import rss_mb
 from tests.processes import NodeProcess, cluster, wait_until
 
 LONG = bool(os.environ.get("DAYFLY_TEST_LONG"))
@@ -24,6 +26,14 @@ MORE_MB_MAX = 80
 
 SUBSCRIBE = json.dumps({"op": "subscribe", "batch": 200}).encode()
 PONG = b"\x8a\x80" + bytes(4)  # empty, with a zero mask
+
+
+@pytest.fixture
+def node() -> Generator[NodeProcess]:
+    """The node reads a batch in turn with writing to all feeds, which takes long on a busy machine."""
+    with cluster() as c:
+        c.constants["dayfly.cli.running.listeners.HttpLimits"] = partial(HttpLimits, body_timeout_s=60.0)
+        yield c.add(multicast=False).wait_ready()
 
 
 def read_all(subscribers: list[Subscriber], count: int) -> None:
@@ -41,10 +51,10 @@ def read_all(subscribers: list[Subscriber], count: int) -> None:
 
 
 @pytest.mark.heavy
-def test_the_deaf_are_cut_and_all_others_get_everything_in_order() -> None:
+def test_the_deaf_are_cut_and_all_others_get_everything_in_order(node: NodeProcess) -> None:
     """5 of 50 subscribers never read. The node disconnects them after a time limit, counts them, and needs
     hardly any memory for them."""
-    with lone_node() as node, connected(node.port, "/v1/ws", READERS + DEAF, SUBSCRIBE) as all_:
+    with connected(node.port, "/v1/ws", READERS + DEAF, SUBSCRIBE) as all_:
         readers = all_[:READERS]
         before_mb = rss_mb(node)
         for one in readers:
