@@ -1,4 +1,4 @@
-"""Debian's nginx and Caddy run the blocks of docs/deploy/proxy.md.
+"""Debian's nginx and Caddy run the blocks of docs/deploy/proxy.md, and its commands work with them.
 
 Only names, ports and paths are replaced. Everything listens on loopback, and each client has a loopback
 address of its own.
@@ -12,7 +12,7 @@ import shlex
 import socket
 import ssl
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
@@ -25,9 +25,11 @@ from websockets.sync.client import connect
 
 from tests.certificates import make_certificate
 from tests.dayfly.commands import dayfly
+from tests.docs.pages import Machine, Page
 from tests.files import MIB, noise
 from tests.foreign import need, python
 from tests.processes import ROOT, Cluster, NodeProcess, cluster, free_port, wait_until
+from tests.programs import wait_for_port
 
 pytestmark = pytest.mark.heavy
 
@@ -109,10 +111,12 @@ class Site:
 
 
 @contextmanager
-def running(kind: str, folder: Path, *options: str, site: str = SITE) -> Iterator[Site]:
+def proxy(
+    kind: str, folder: Path, port: int, node_port: int, peer_port: int, site: str = SITE
+) -> Iterator[Callable[[str], str]]:
+    """Run the proxy, and provide a function that writes the test's places into a text of the page."""
     need(NGINX, "caddy")
     certificate, key = make_certificate(folder)
-    port, node_port, peer_port = free_port(), free_port(), free_port()
     local = {
         "/etc/letsencrypt/live/dayfly.example/fullchain.pem": certificate,
         "/etc/letsencrypt/live/dayfly.example/privkey.pem": key,
@@ -121,6 +125,7 @@ def running(kind: str, folder: Path, *options: str, site: str = SITE) -> Iterato
         "server_name dayfly.example": "server_name localhost",
         "dayfly.example {": f"https://localhost:{port} {{\ntls {certificate} {key}",
         "https://dayfly.example": f"https://localhost:{port}",
+        "dayfly.example:443": f"localhost:{port}",
         ":8080": f":{node_port}",
         ":7946": f":{peer_port}",
         ":7947": f":{free_port()}",
@@ -141,24 +146,24 @@ def running(kind: str, folder: Path, *options: str, site: str = SITE) -> Iterato
     assert all(address.startswith("127.") for address in re.findall(r"listen (\S+)", config))
     (folder / "config").write_text(config)
     home = dict.fromkeys(("HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(folder))
-    with cluster() as nodes, subprocess.Popen(command, cwd=folder, env=os.environ | home) as proxy:
+    with subprocess.Popen(command, cwd=folder, env=os.environ | home) as process:
         try:
-            flags = [*shlex.split(here(SERVER)), "--peer", f"127.0.0.1:{peer_port}", *options]
-            node = NodeProcess([*flags, "--cluster", nodes.name, "--multicast", "off"], node_port).start()
-            nodes.nodes.append(node)
-            made = Site(nodes, node.wait_ready(), folder, port, peer_port)
-
-            def answers() -> bool:
-                assert proxy.poll() is None
-                try:
-                    return made.ask(1, "GET", "/readyz")[0] == 200
-                except OSError:
-                    return False
-
-            wait_until(answers, "the proxy answers")
-            yield made
+            wait_for_port(port)
+            yield here
         finally:
-            proxy.kill()
+            process.kill()
+
+
+@contextmanager
+def running(kind: str, folder: Path, *options: str, site: str = SITE) -> Iterator[Site]:
+    port, node_port, peer_port = free_port(), free_port(), free_port()
+    with cluster() as nodes, proxy(kind, folder, port, node_port, peer_port, site) as here:
+        flags = [*shlex.split(here(SERVER)), "--peer", f"127.0.0.1:{peer_port}", *options]
+        node = NodeProcess([*flags, "--cluster", nodes.name, "--multicast", "off"], node_port).start()
+        nodes.nodes.append(node)
+        made = Site(nodes, node.wait_ready(), folder, port, peer_port)
+        wait_until(lambda: made.ask(1, "GET", "/readyz")[0] == 200, "the proxy answers")
+        yield made
 
 
 @pytest.fixture(scope="module", params=["nginx", "caddy", "nginx-443"])
@@ -334,13 +339,34 @@ def test_peers_link_through_port_443(tmp_path) -> None:
             assert [peer for peer in node.get("/v1/peers")["peers"] if peer["state"] == "lost"] == []
 
 
-def test_an_invitation_works_through_port_443(tmp_path) -> None:
-    """Unlike a link, `join` sends a server name, which nginx must not take for a browser's."""
-    key = tmp_path / "cluster.key"
-    assert dayfly("keygen", "-o", str(key)).code == 0
-    with running("nginx-443", tmp_path, "--key-file", str(key)) as site:
-        invited = dayfly("invite", "--node", str(site.node.port), "--address", f"127.0.0.1:{site.port}")
-        assert invited.code == 0, invited.err
-        home = dict.fromkeys(("HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(tmp_path / "home"))
-        joined = dayfly("join", invited.out.split()[-1], **home)
-        assert joined.code == 0, joined.err
+def test_the_commands_of_the_page_work_from_the_top(tmp_path) -> None:
+    need("curl")
+    server, bare, laptop, home = (Machine(tmp_path / name) for name in ("server", "bare", "laptop", "home"))
+    home.environment |= {"DAYFLY_HTTP": f"127.0.0.1:{home.port}", "DAYFLY_PEER": home.peer}
+    for machine in (server, bare, home):
+        machine.environment["DAYFLY_MULTICAST"] = "off"
+    node, port, peer_port = NodeProcess([], server.port), free_port(), int(server.peer.partition(":")[2])
+    with proxy("nginx-443", tmp_path, port, server.port, peer_port) as here:
+        page = Page(here(PAGE), server)
+        up = page.take("--public-url").strip()
+        assert dayfly("init", *server.options.split(), **server.environment).code == 0
+        with server.in_background(up):
+            wait_until(lambda: node.answers, "the private node is ready")
+            refused = laptop.type(f"curl --cacert ../server.pem https://localhost:{port}/v1/records")
+            assert json.loads(refused)["status"] == 401
+            # Unlike a link, `join` sends a server name, which nginx must not take for a browser's.
+            laptop.type(f"{page.run('dayfly invite').strip()} {laptop.options}")
+        wait_until(lambda: not node.answers, "the private node has ended")
+
+        # The other examples are for a server without `init`.
+        key = home.home / "cluster.key"
+        assert dayfly("keygen", "-o", str(key)).code == 0
+        with (
+            bare.in_background(f"{up} --peer {server.peer} --key-file {key}"),
+            home.in_background(page.take("--join")),
+        ):
+            wait_until(lambda: node.answers and len(node.peers) == 1, "the nodes are linked")
+            node.post("open", "door")
+            page.run("--interface")
+            assert node.ask("GET", "/v1/records/door").status == 410
+        assert not page.left
