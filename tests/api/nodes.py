@@ -13,12 +13,15 @@ def lone_node(*options: str, tls: bool = False, host: str = "127.0.0.1") -> Gene
     """Start a node without peers and wait until it answers.
 
     `options` are for `dayfly up`. `tls` says that the node uses HTTPS, and `host` is the address on which it
-    listens.
+    listens. Without `tls`, a node that skips the search for peers is also ready.
     """
     with cluster(*options) as c:
         port = free_port()
         node = c.add("--http", f"{host}:{port}", multicast=False)
         node.port = port
+
+        # A node that is slow to start says 503 `catching-up` instead of 404 until it is ready.
+        probe = "/readyz" if node.starts_as_copy and node.alone() else "/healthz"
 
         def answers() -> bool:
             assert node.process is not None
@@ -26,7 +29,7 @@ def lone_node(*options: str, tls: bool = False, host: str = "127.0.0.1") -> Gene
             if tls:
                 return '"node up"' in node.log.read_text()
             with contextlib.suppress(OSError, http.client.HTTPException):
-                return node.ask("GET", "/healthz").status == 200
+                return node.ask("GET", probe).status == 200
             return False
 
         wait_until(answers, f"the node on {node.port} answers")

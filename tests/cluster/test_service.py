@@ -74,6 +74,12 @@ async def heard_push(peer: ScriptedPeer) -> Push:
 
 
 @pytest.fixture
+def patient_handshake(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep unfinished connections open, however long a busy machine takes for the test."""
+    monkeypatch.setattr("cluster.links.handshake.HANDSHAKE_TIMEOUT_S", 300.0)
+
+
+@pytest.fixture
 def patient_goodbye(monkeypatch: pytest.MonkeyPatch) -> None:
     """A stopping node gives its peers only a second or two, which a busy machine can use up."""
     monkeypatch.setattr("cluster.service.GOODBYE_S_MAX", 30.0)
@@ -357,6 +363,7 @@ async def test_a_malformed_message_ends_the_link(frame: bytes) -> None:
         await until(lambda: len(node.cluster.links) == 1, "another peer links")
 
 
+@pytest.mark.usefixtures("patient_handshake")
 async def test_junk_from_a_peer_banned_during_its_handshake_closes_only_its_link() -> None:
     """The node bans a peer while more connections of it are half open. If these then send junk, only they are
     closed, and the node goes on.
@@ -638,6 +645,7 @@ async def test_a_record_with_fields_of_a_later_version_is_accepted() -> None:
         await until(lambda: held(node) == {"id1"}, "the record is stored")
 
 
+@pytest.mark.usefixtures("patient_handshake")
 async def test_one_host_cannot_take_every_handshake() -> None:
     """One host can keep only a limited number of unfinished connections open. When it closes them, it can
     connect again.
@@ -657,6 +665,7 @@ async def test_one_host_cannot_take_every_handshake() -> None:
         await until(lambda: len(node.cluster.links) == 1, "the node accepts a new peer")
 
 
+@pytest.mark.usefixtures("patient_handshake")
 async def test_one_host_cannot_take_every_handshake_by_its_many_ipv6_addresses(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

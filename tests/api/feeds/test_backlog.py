@@ -74,10 +74,10 @@ def listens(node):
 def test_no_kind_of_feed_replays_what_the_node_copies():
     with cluster() as c, ExitStack() as stack:
         address, redis_port = f"127.0.0.1:{free_port()}", free_port()
-        # Feeds name the peer, and a random name can contain "old" or "new".
-        peer = c.add("--peer", address, "--name", "peer", multicast=False)
+        peer = c.add("--peer", address, multicast=False)
         wait_until(lambda: listens(peer), "the peer listens")
-        old_ms = peer.post("old", "alerts/old")["time_stamp"]
+        # Feeds also have random names and ids, which can contain "old" or "new", but no space.
+        old_ms = peer.post("old text", "alerts/old")["time_stamp"]
         peer.wait_ready()
         # The node knows the peer's clock only to within the delay of the handshake.
         wait_until(lambda: peer.get("/v1/node")["wall_ms"] > old_ms + 2_500, "the record is clearly older")
@@ -110,7 +110,9 @@ def test_no_kind_of_feed_replays_what_the_node_copies():
         peer.signal(signal.SIGCONT)
         node.wait_ready()
         assert channel.get_message(timeout=20)["type"] == "subscribe"
-        peer.post("new", "alerts/new")
+        peer.post("new text", "alerts/new")
         feeds["poll"] = [r["raw"] for r in node.get(f"/v1/records?since={cursor}&wait=20s")["records"]]
-        first = {kind: next(t for t in feed if "old" in t or "new" in t) for kind, feed in feeds.items()}
-        assert [kind for kind, text in first.items() if "old" in text] == []
+        first = {
+            kind: next(t for t in feed if "old text" in t or "new text" in t) for kind, feed in feeds.items()
+        }
+        assert [kind for kind, text in first.items() if "old text" in text] == []

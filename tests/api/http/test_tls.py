@@ -195,7 +195,9 @@ async def test_a_handler_that_is_given_up_is_answered_over_tls_too(
             assert (await client.ask(GET.replace(b" / ", b" /wait "))).status == 408
 
 
-async def test_the_stop_does_not_wait_for_a_handshake(files: tuple[Path, Path]) -> None:
+async def test_the_stop_does_not_wait_for_a_handshake(
+    files: tuple[Path, Path], virtual_clock: trio.abc.Clock
+) -> None:
     """The shutdown waits neither for unfinished handshakes nor for idle connections."""
     limits = HttpLimits(graceful_timeout_s=0.5)
     async with running(PlainApp(), limits, tls=server_context(*files)) as server:

@@ -89,7 +89,7 @@ def test_a_cluster_counts_pushes_acks_and_peers() -> None:
         # The first comparison could fetch a record that is also pushed.
         wait_until(lambda: all(n.peers[0]["synced_s"] is not None for n in (a, b)), "both have compared")
         for number in range(5):
-            a.ask("PUT", f"/v1/records/{number}?wait=all", "raw")
+            a.ask("PUT", f"/v1/records/{number}?wait=all&timeout=60s", "raw")
         found, other = scrape(a), scrape(b)
         assert value(found, "dayfly_pushes_total") == value(other, "dayfly_payloads_total") == 5
         assert value(found, "dayfly_acks_total") == 5

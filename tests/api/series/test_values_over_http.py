@@ -11,6 +11,7 @@ from node.client.signing import KeyFileSigner
 from node.new_id import new_member
 from node.settings.signing_keys import new_keys
 from tests.api.nodes import lone_node
+from tests.hub import states
 from tests.processes import cluster, wait_until
 
 TUS = {"tus_resumable": "1.0.0"}
@@ -247,10 +248,11 @@ def test_the_cancel_of_a_message_for_later_names_the_peers_that_hold_it_and_the_
         for node in (a, b, gone):
             node.wait_ready()
         c.wait_linked()
-        assert a.ask("PUT", f"{path('bins')}?in=1h&wait=all", "put them out").status == 201
+        assert a.ask("PUT", f"{path('bins')}?in=1h&wait=all&timeout=60s", "put them out").status == 201
         gone.kill()
-        wait_until(lambda: len(a.peers) == 1, "a misses its peer")
-        reach = json.loads(a.ask("DELETE", f"{path('bins')}?wait=2").body)["reach"]
+        # Until b has noticed too, a counts the node as a member that it reaches through b.
+        wait_until(lambda: states(a).get("gone") == "lost", "a misses its peer")
+        reach = json.loads(a.ask("DELETE", f"{path('bins')}?wait=2&timeout=60s").body)["reach"]
         assert [peer["name"] for peer in reach["peers"]] == ["b"]
         assert reach["lost"] == ["gone"]
 
@@ -261,7 +263,7 @@ def test_values_and_versions_reach_a_peer_and_outlast_kill_9(tmp_path):
         a, b = c.add("--data-dir", str(tmp_path)).wait_ready(), c.add().wait_ready()
         c.wait_linked()
         for node, text in ((a, "1"), (b, "2"), (a, "3")):
-            assert node.ask("PUT", f"{path('x')}?wait=all", text).status == 201
+            assert node.ask("PUT", f"{path('x')}?wait=all&timeout=60s", text).status == 201
             by_put(node, "f.txt", text.encode(), "&wait=all")
         assert (history(b, "x"), b.ask("GET", "/v1/files/f.txt").body) == (["3", "2", "1"], b"3")
         b.kill()

@@ -234,13 +234,13 @@ async def test_a_stopping_node_says_where_each_feed_is_and_closes_with_1001(coun
         assert len(set(cursors.values())) == count
 
 
-async def test_a_client_that_does_not_read_delays_no_stop() -> None:
+async def test_a_client_that_does_not_read_delays_no_stop(virtual_clock: trio.abc.Clock) -> None:
     async with live(HttpLimits(graceful_timeout_s=0.3)) as it:
         socket = await it.websocket("/v1/ws", receive_buffer=4096)
         await socket.ask(op="subscribe")
         for _ in range(100):
             post(it.node, "x" * 100_000)
-        await trio.testing.wait_all_tasks_blocked(0.05)
+        await trio.sleep(0.05)  # this clock moves on only while all tasks are blocked
         assert 0 < it.feeds.statistics.records["ws"] < 100
         it.feeds.close()
         assert await it.server.stop() < HttpLimits().graceful_timeout_s
