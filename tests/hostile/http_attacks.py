@@ -27,10 +27,6 @@ PER_ADDRESS = 60
 several addresses and gets more connections in total."""
 
 
-HONEST = "127.0.9.9"
-"""The address of the honest client. No attack uses it, so its limit is not reached."""
-
-
 SLOW_PER_S = 200
 """Number of new connections per second in an attack. The tool slowhttptest uses the same rate."""
 
@@ -47,6 +43,15 @@ def address(number: int) -> str:
     """Return the source address for a connection of an attack. Each address 127.0.1.x is used for
     `PER_ADDRESS` connections."""
     return f"127.0.1.{number // PER_ADDRESS + 1}"
+
+
+def honest_address(number: int) -> str:
+    """Return the source address for an honest post. No attack uses it.
+
+    The posts do not wait for each other. From one address, they would exceed its limit of connections
+    whenever a busy machine keeps the node a few seconds behind.
+    """
+    return f"127.0.9.{number % 250 + 1}"
 
 
 @dataclass
@@ -77,7 +82,8 @@ class Honest:
 
     def assert_served(self) -> None:
         """Check that every post was stored."""
-        assert [status for status in self.statuses if status != 201] == []
+        failed = [status for status in self.statuses if status != 201]
+        assert not failed, failed
 
     @property
     def p99_ms(self) -> float:
@@ -90,7 +96,7 @@ class Honest:
         body = json.dumps({"raw": f"honest {number}"}).encode()
         head = RECORDS + BASIC + b"Content-Type: application/json\r\nConnection: close\r\n"
         try:
-            client = await RawClient.connect(port, HONEST)
+            client = await RawClient.connect(port, honest_address(number))
             try:
                 answer = await client.ask(head + b"Content-Length: %d\r\n\r\n" % len(body) + body)
                 self.statuses.append(answer.status)

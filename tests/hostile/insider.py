@@ -31,7 +31,7 @@ from cluster.protocol.messages import (
     Ready,
     WireRecord,
 )
-from tests.processes import NodeProcess
+from tests.processes import ANSWER_S_MAX, NodeProcess
 from validator import sign
 
 BATCH = 100
@@ -62,7 +62,7 @@ class Insider:
             0,
             time.time_ns() // 1_000_000,
         )
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=10)
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=ANSWER_S_MAX)
         self._reader = FrameReader()
 
     @classmethod

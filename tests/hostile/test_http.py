@@ -21,13 +21,13 @@ from tests.api.nodes import lone_node
 from tests.api.rawhttp import RawClient, eventually
 from tests.foreign import need
 from tests.hostile.http_attacks import (
-    HONEST,
     LONG,
     SLOW_PER_S,
     Held,
     Honest,
     Slow,
     address,
+    honest_address,
     honest_posts,
     log_lines,
     open_files,
@@ -161,7 +161,7 @@ async def test_few_file_descriptors_are_no_end() -> None:
         made.nodes.append(node)
         node.wait_ready()
         before, lines = Held.by(node), log_lines(node.log)
-        early = await RawClient.connect(node.port, HONEST)
+        early = await RawClient.connect(node.port, honest_address(0))
         clients, closed = list[RawClient](), list[RawClient]()
         statuses = [(await early.ask(RECORDS + b"Content-Length: 2\r\n\r\nhi")).status]
 

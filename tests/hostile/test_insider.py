@@ -40,7 +40,7 @@ from cluster.protocol.messages import (
 from tests.api.nodes import rss_mb
 from tests.hostile.insider import Insider, batch
 from tests.hostile.siege import LONG, besieged, descriptors, two_nodes
-from tests.processes import ROOT, Cluster, NodeProcess, wait_until
+from tests.processes import ROOT, Cluster, NodeProcess, cluster, wait_until
 from validator import Record, sign
 
 PER_S = 10_000
@@ -104,7 +104,11 @@ def say(taken_ms: list[float]) -> str:
 @pytest.fixture(scope="module")
 def nodes() -> Iterator[Cluster]:
     """Start two linked nodes with enough space for all attacks."""
-    with two_nodes() as made:
+    with cluster() as made:
+        # A member that reads nothing must keep its link until it breaks the protocol, however slow the test.
+        made.constants["cluster.links.frames.WRITE_TIMEOUT_S"] = 300.0
+        made.constants["cluster.membership.peers.CLOSE_AFTER_S"] = 300.0
+        made.start(2)
         made.nodes[0].post_batch(["x"] * 5_000, "here before ")
         yield made
 
