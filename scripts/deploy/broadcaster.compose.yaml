@@ -19,7 +19,6 @@ x-node: &node
   healthcheck:
     test: [CMD, dayfly, health, --ready]
     start_period: 1m
-    start_interval: 1s
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
