@@ -1,78 +1,97 @@
-"""The Debian package can be built, installed, used, upgraded and removed."""
+"""The examples of docs/deploy/systemd.md work from the top, on three servers with systemd."""
 
 import os
-import shutil
-import subprocess
-from pathlib import Path
+import re
 
 import pytest
 
+from tests.certificates import make_certificate
+from tests.deploy.servers import servers, typed
+from tests.docs.pages import Page
+from tests.foreign import need
 from tests.processes import ROOT
 
-DEBIAN = ROOT / "scripts" / "deploy" / "debian"
+pytestmark = [
+    pytest.mark.release,
+    pytest.mark.timeout(1800),
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root can boot a copy of this system"),
+]
 
-COPY_OF_THE_SYSTEM = """
-set -eu
-mount -t tmpfs tmpfs "$2"
-mkdir "$2/changes" "$2/work" "$2/root"
-mount -t overlay -o "lowerdir=/,upperdir=$2/changes,workdir=$2/work" overlay "$2/root"
-mount -t proc proc "$2/root/proc"
-mount --rbind /dev "$2/root/dev"
-ip link set lo up
-cp "$1" "$2/root/dayfly.deb"
-exec chroot "$2/root" env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 sh -euxc "$3"
+PAGE = (ROOT / "docs/deploy/systemd.md").read_text()
+NAMES = ("first", "second", "third")
+
+DESK = """
+ssh() { host=$1; shift; ${!host} "cd; $*"; }
+scp() { ssh "${2%:*}" "cat > ${2#*:}" < "$1"; }
 """
-"""Run a script in a copy of this system. All changes stay in memory and are gone afterwards."""
+"""A variable with the name of each server holds the command that opens a shell there."""
 
-LIFE = """
-dpkg --force-unsafe-io --install /dayfly.deb
+PACKAGE = """
 test "$(stat -c %a /etc/dayfly/cluster.key)" = 600
 test -n "$(find /usr/lib/dayfly -name '*.pyc' -print -quit)"
 
 # Folders with the names of packages must not matter.
 mkdir -p /tmp/names/dayfly /tmp/names/node
 cd /tmp/names
-dayfly up --config /etc/dayfly/dayfly.toml --key-file /etc/dayfly/cluster.key --data-dir /var/lib/dayfly &
-timeout 100 sh -c 'until dayfly health --ready; do sleep 0.1; done'
-dayfly post hello
-dayfly list | grep hello
-kill $!
-wait $!
-
 COMP_WORDS='dayfly do' COMP_CWORD=1 _DAYFLY_COMPLETE=bash_complete dayfly | grep doctor
 bash -ec '. /usr/share/bash-completion/completions/dayfly; complete -p dayfly'
-
-echo '# mine' >>/etc/dayfly/dayfly.toml
-cp /etc/dayfly/cluster.key /tmp
-dpkg --force-unsafe-io --install /dayfly.deb
-grep '# mine' /etc/dayfly/dayfly.toml
-cmp /etc/dayfly/cluster.key /tmp/cluster.key
-
-dpkg --purge dayfly
-test -z "$(find /etc /usr /var/lib -path /var/lib/containers -prune -o -path '*dayfly*' -print)"
 """
-"""Install, use, upgrade and remove the package. The shell stops at the first command that fails."""
+
+START = "systemctl show --value -p InvocationID dayfly"
+"""Prints another text after each start of the service."""
 
 
-@pytest.mark.release
-@pytest.mark.timeout(900)
-def test_the_package_lives_its_whole_life(tmp_path: Path) -> None:
-    """In a copy of this system, the package is installed, a node runs, and nothing is left in the end.
+def test_the_service_lives_its_whole_life(tmp_path):
+    need("dpkg-deb", "pipx", "curl")
+    with servers(tmp_path, *NAMES) as machines:
+        first, second, third = machines
+        page = Page(PAGE, first)
+        desk = DESK + "".join(f"{name}='{each.shell}'\n" for name, each in zip(NAMES, machines, strict=True))
+        desk += f"cd {tmp_path}\n"
 
-    An upgrade keeps the settings and the key.
-    """
-    if os.geteuid() != 0 or shutil.which("dpkg-deb") is None:
-        pytest.skip("this needs Debian and root")
-    built = subprocess.run([DEBIAN / "build", tmp_path], capture_output=True, text=True)
-    assert built.returncode == 0, built.stderr
-    (package,) = tmp_path.glob("dayfly_*.deb")
-    assert built.stdout == f"{package}\n"
+        typed(desk + page.take("apt-get install").replace("./scripts", f"{ROOT}/scripts"))
+        first.type(PACKAGE)
+        copy_key = page.take("cluster.key")
+        typed(desk + copy_key + copy_key.replace("second", "third"))
+        enable = page.take("enable --now")
+        for machine in machines:
+            machine.type(r"sed -i -E 's/^# (private|lan) /\1 /' /etc/dayfly/dayfly.toml")
+            machine.type(enable)
 
-    system = tmp_path / "system"
-    system.mkdir()
-    isolated = ["unshare", "--mount", "--net", "--pid", "--fork", "--kill-child"]
-    arguments = ["sh", "-c", COPY_OF_THE_SYSTEM, "sh", str(package), str(system), LIFE]
-    done = subprocess.run(
-        [*isolated, *arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-    )
-    assert done.returncode == 0, done.stdout
+        printed = page.run("alias dayfly-admin")
+        assert "second" in printed
+        assert "third" in printed
+        assert "dayfly join " in printed
+        (token,) = re.findall(r"^tk_\S+", printed, re.MULTILINE)
+        post = "curl -s -o /dev/null -w '%{http_code}' -d done http://10.0.0.3:8080/backups"
+        assert second.type(post) == "401"
+        assert second.type(f"{post} -H 'Authorization: Bearer {token}'") == "200"
+
+        # An upgrade restarts the node, and keeps its settings and key.
+        before = third.type(START), third.type("cat /etc/dayfly/*")
+        third.type("dpkg --install ~/dayfly.deb")
+        assert third.type(START) != before[0]
+        assert third.type("cat /etc/dayfly/*") == before[1]
+        assert "done" in third.type("sudo -u dayfly env XDG_STATE_HOME=/run dayfly list")
+
+        third.type("apt-get purge -y dayfly")
+        assert third.type("find /etc /usr /var/lib -path '*dayfly*'") == ""
+        third.type(page.take("pipx install"), online=True)
+        third.type(f"{enable}dayfly health --ready")
+
+        change, before = page.take("--print-config"), first.type(START)
+        first.type("echo 'ttl = \"soon\"' >> /etc/dayfly/dayfly.toml")
+        first.type(change, code=2)
+        assert first.type(START) == before
+        first.type(f"sed -i s/soon/24h/ /etc/dayfly/dayfly.toml\n{change}")
+        assert first.type(START) != before
+        assert not page.left
+
+        certificate, key = (file.read_text() for file in make_certificate(tmp_path))
+        first.write("/etc/dayfly/https.pem", certificate + key, 0o600)
+        first.write(
+            "/etc/systemd/system/dayfly.service.d/override.conf",
+            re.findall("```ini\n(.*?)```", PAGE, re.DOTALL)[0],
+        )
+        first.type("systemctl daemon-reload; systemctl restart dayfly")
+        assert first.type("curl -s --cacert /etc/dayfly/https.pem https://localhost:8080/readyz") == "ready\n"

@@ -1,11 +1,12 @@
-"""Build the container image and run three nodes from it, without Docker.
+"""Build the container image, run nodes from it, and follow the pages on containers and Kubernetes.
 
-This needs root and the programs of `.ci/install --release`. The base image stays on the machine, because it
-takes as long to make as all the rest.
+Podman stands in for Docker. This needs root and the programs of `.ci/install --release`. The base image stays
+on the machine, because it takes as long to make as all the rest.
 """
 
 import json
 import os
+import re
 import secrets
 import shutil
 import subprocess
@@ -15,6 +16,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.deploy.servers import Server, servers, typed
+from tests.docs.pages import Page, examples
+from tests.foreign import TOOLS, need
 from tests.processes import ROOT, NodeProcess, free_port, wait_until
 
 NEEDED = ("buildah", "podman", "runc", "mmdebstrap")
@@ -22,7 +26,7 @@ MISSING = [program for program in NEEDED if shutil.which(program) is None]
 
 pytestmark = [
     pytest.mark.release,
-    pytest.mark.timeout(900),
+    pytest.mark.timeout(1800),
     pytest.mark.skipif(os.geteuid() != 0, reason="only root can build and run a container here"),
     pytest.mark.skipif(bool(MISSING), reason=f"not installed: {', '.join(MISSING)}"),
 ]
@@ -34,11 +38,16 @@ SIZE_MAX = 103_000_000
 USER = 65532
 """The number of the user as which a node runs in the container."""
 
-LIMITS = ("--ulimit=nofile=1024:4096", "--ulimit=nproc=4096:4096")
+LIMITS = ("--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096")
 """By default, podman sets higher limits, which some machines do not allow."""
 
 CERTIFICATES = "/etc/ssl/certs:/etc/ssl/certs:ro"
 """Lets the build trust the package index that this machine uses."""
+
+PODMAN = ("podman", "--cgroup-manager=cgroupfs", "--events-backend=file", "--runtime=runc")
+"""These options work without systemd."""
+
+PAGE = (ROOT / "docs/deploy/containers.md").read_text()
 
 
 def run(*command: str) -> str:
@@ -49,13 +58,12 @@ def run(*command: str) -> str:
 
 
 def podman(*arguments: str) -> str:
-    """Run podman with options that work without systemd."""
-    return run("podman", "--cgroup-manager=cgroupfs", "--events-backend=file", "--runtime=runc", *arguments)
+    return run(*PODMAN, *arguments)
 
 
 @pytest.fixture(scope="module")
 def image(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Build the image on a Debian with Python, and delete it after the tests."""
+    """Build the image as the page says, but on a Debian with Python, and delete it after the tests."""
     if not podman("images", "--quiet", BASE):
         base = str(tmp_path_factory.mktemp("base") / "base.tar")
         packages = "--include=python3,python3-venv,ca-certificates"
@@ -63,12 +71,10 @@ def image(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         podman("import", base, BASE)
         Path(base).unlink()
     name = f"localhost/dayfly-test-{secrets.token_hex(4)}"
-    file = str(ROOT / "scripts" / "deploy" / "Dockerfile")
-    run(
-        *("buildah", "build", "--isolation=chroot", "--format=docker", f"--volume={CERTIFICATES}"),
-        *(f"--build-arg=PYTHON={BASE}", f"--tag={name}"),
-        *(f"--file={file}", f"--ignorefile={file}.dockerignore", str(ROOT)),
-    )
+    (for_podman,) = re.findall("With Podman, add `(.*?)`", PAGE)
+    here = f"--isolation=chroot --layers=false --volume={CERTIFICATES} --build-arg=PYTHON={BASE}"
+    build = examples(PAGE)[0].code.replace("build -t dayfly", f"build {for_podman} {here} -t {name}")
+    typed(f'cd {ROOT}; docker() {{ {" ".join(PODMAN)} "$@"; }}\n{build}')
     yield name
     podman("rmi", name)
 
@@ -167,20 +173,102 @@ def test_three_containers_share_records_and_keep_them(containers: list[Container
     assert first.node.records == 1
 
 
-def test_a_private_container_is_administered_from_inside(image: str, tmp_path: Path) -> None:
-    (key := tmp_path / "cluster.key").write_text(
-        podman("run", "--rm", "--network=none", *LIMITS, image, "keygen")
+def install_docker(server: Server, image: str) -> None:
+    """Let `docker` run Podman, and the real Compose on Podman's socket. Copy the image to the server."""
+    programs = TOOLS / "containers/bin"
+    need(programs / "docker-compose")
+    server.type(f"ln -sf {programs}/* /usr/local/bin")
+    compose = "DOCKER_HOST=unix:///run/podman/podman.sock exec docker-compose"
+    script = f'#!/bin/sh\n[ "$1" = compose ] || exec podman "$@"\nshift\n{compose} "$@"\n'
+    server.write("/usr/local/bin/docker", script, 0o755)
+    limits = [limit.removeprefix("--ulimit=") for limit in LIMITS]
+    server.write(
+        "/etc/containers/containers.conf", f"[containers]\npids_limit = 0\ndefault_ulimits = {limits}\n"
     )
-    os.chown(key, 0, USER)
-    key.chmod(0o440)
-    container = Container(image, free_port(), "", key, tmp_path / "unused", DAYFLY_PRIVATE="true")
-    try:
-        wait_until(lambda: container.node.answers, "the node is ready")
-        token = container.run("dayfly", "token", "add", "backup", "--post", "backups/")
-        assert container.node.ask("POST", "/backups", "done").status == 401
-        assert container.node.ask("POST", "/backups", "done", authorization=f"Bearer {token}").status == 200
-        assert "done" in container.run("dayfly", "list")
-        assert container.run("dayfly", "invite").startswith("dayfly join ")
-        assert "keys reloaded" in container.run("dayfly", "reload")
-    finally:
-        podman("rm", "--force", "--volumes", "--time=0", container.name)
+    typed(f"{' '.join(PODMAN)} save {image} | {server.shell} 'docker load'")
+    server.type(f"docker tag {image} dayfly; systemctl start podman.socket")
+
+
+def test_the_page_on_containers_works_from_the_top(image: str, tmp_path: Path) -> None:
+    with servers(tmp_path, "first", "second", "desk") as (first, second, desk):
+        for server in (first, second, desk):
+            install_docker(server, image)
+        page = Page(PAGE, first)
+        page.take("docker build")  # the fixture has typed it
+        page.run("keygen")
+        second.write("/checkout/cluster.key", first.type("cat cluster.key"), 0o600)
+
+        start = page.take("docker run --detach")
+        second.type(start)
+        printed = first.type(start)
+        assert "10.0.0.2:7946" in printed
+        (token,) = re.findall(r"^tk_\S+", printed, re.MULTILINE)
+        post = "curl -s -o /dev/null -w '%{http_code}' -d done http://10.0.0.1:8080/backups"
+        assert desk.type(post) == "401"
+        assert desk.type(f"{post} -H 'Authorization: Bearer {token}'") == "200"
+        assert first.type("docker exec dayfly dayfly invite").startswith("dayfly join ")
+        assert "keys reloaded" in first.type("docker exec dayfly dayfly reload")
+
+        # The port 8080 is taken on the other two machines.
+        assert "hello" in desk.type(page.take("compose.yaml up")).splitlines()[-1]
+
+        (docker_run,) = re.findall(r"^docker run (?:.*\\\n)*.*", start, re.MULTILINE)
+        second.type("docker stop dayfly")  # so that the records can only come from the volume
+        first.type(page.take("docker run ...").replace("docker run ...", docker_run))
+        assert "done" in first.type("docker exec dayfly dayfly list")
+
+        # Compose replaces a container only if its image has changed.
+        before = set(desk.type("docker ps --quiet").split())
+        desk.type("echo 'FROM dayfly\nLABEL new=1' | docker build --format docker -t dayfly -")
+        desk.type(page.take("for node in"))
+        assert len(set(desk.type("docker ps --quiet --filter health=healthy").split()) - before) == 3
+        assert "hello" in desk.type("curl http://127.0.0.1:8082/v1/records")
+
+        page.run("docker cp")
+        assert not page.left
+        first.type("docker rm --force dayfly; sudo chown -R 65532:65532 backup")
+        first.type(docker_run.replace("dayfly:/data", '"$PWD/backup:/data"'))
+        first.type("timeout 120 sh -c 'until docker exec dayfly dayfly health --ready; do sleep 1; done'")
+        assert "done" in first.type("docker exec dayfly dayfly list")
+
+
+def test_the_page_on_kubernetes_works_from_the_top(image: str, tmp_path: Path) -> None:
+    need("containerd", "docker-registry")
+    with servers(tmp_path, "worker") as (worker,):
+        install_docker(worker, image)
+        worker.type("bash -ex /checkout/tests/deploy/kubernetes.sh")
+        page = Page((ROOT / "docs/deploy/kubernetes.md").read_text(), worker)
+        manifest = "scripts/deploy/kubernetes/statefulset.yaml"
+        apply = f"kubectl apply -f {manifest}; kubectl rollout status statefulset/dayfly"
+
+        # A server has no package index, so it names the image that the fixture has built.
+        build = page.take("docker build")
+        worker.type(re.sub(r"docker build -t (\S+) .*", r"docker tag dayfly \1", build))
+        page.run("keygen")
+        worker.type(f"sed -i '/DAYFLY_PRIVATE/s/# //' {manifest}")
+        assert json.loads(page.run("rollout status").splitlines()[-1])["reach"]["ok"] == 3
+
+        (token,) = re.findall(r"^tk_\S+", page.run("token add"), re.MULTILINE)
+        url = "http://dayfly.default.svc.cluster.local:8080/backups"
+        post = f"curl -s -o /dev/null -w '%{{http_code}}' -d done {url}"
+        assert worker.type(post) == "401"
+        assert worker.type(f"{post} -H 'Authorization: Bearer {token}'") == "200"
+
+        for replicas in (4, 3):
+            worker.type(f"sed -i 's/replicas: ./replicas: {replicas}/' {manifest}; {apply}")
+        page.run("forget")
+        assert "dayfly-3" not in worker.type("kubectl exec dayfly-0 -- dayfly peers")
+
+        worker.type("docker run --rm dayfly keygen >> cluster.key")
+        change, reload = page.take("reload").splitlines()
+        worker.type(change)
+        arrived = "kubectl exec dayfly-0 -- cat /run/secrets/dayfly/cluster.key | cmp -s - cluster.key"
+        worker.type(f"until {arrived}; do sleep 3; done")
+        assert len(set(re.findall(r"\b[0-9a-f]{16}\b", worker.type(reload)))) == 2  # the keys' fingerprints
+        assert not page.left
+
+        worker.type("docker tag dayfly registry.example/dayfly:new; docker push registry.example/dayfly:new")
+        worker.type(f"sed -i -E 's/(image: .*):.*/\\1:new/' {manifest}; {apply}")
+        images = worker.type("kubectl get pods -o 'jsonpath={.items[*].spec.containers[0].image}'")
+        assert images.split() == ["registry.example/dayfly:new"] * 3
+        assert "hello" in worker.type("kubectl exec dayfly-2 -- dayfly list")
