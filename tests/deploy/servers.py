@@ -1,4 +1,8 @@
-"""Boot copies of this system with systemd, on a network of their own. All changes stay in memory."""
+"""Boot copies of this system with systemd, on a network of their own. All changes stay in memory.
+
+A copy sees only the root file system and none of our environment variables. So the tools of `.ci/install`,
+`/etc/resolv.conf` and the settings of package indexes must be on that file system.
+"""
 
 import secrets
 import shlex
@@ -32,6 +36,8 @@ mount --rbind -o ro proc/sys proc/sys
 mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
 
+# Until pivot_root, a write to one of these files could follow a link into the real system.
+rm -f etc/machine-id etc/hostname etc/hosts
 rm -rf etc/systemd/system/* etc/fstab usr/sbin/policy-rc.d
 : > etc/machine-id
 basename "$1" > etc/hostname
@@ -47,7 +53,7 @@ BASH = "bash -e -o pipefail -O expand_aliases -c"
 
 def typed(lines, shell=BASH, code=0):
     """Run lines until one fails, check the exit code, and return standard output."""
-    command = [*shlex.split(shell), lines]
+    command = ["timeout", "600", *shlex.split(shell), lines]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
     print(f"$ {lines}\n{done.stdout}{done.stderr}")  # a loop that ends with `break` does not fail
     assert done.returncode == code
@@ -61,7 +67,6 @@ class Server:
 
     def __init__(self, pid):
         self.pid = pid
-        self.root = Path(f"/proc/{pid}/root")
         environment = "HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin LC_ALL=C.UTF-8"
         self.shell = f"nsenter --target {pid} --all env -i {environment} {BASH}"
 
@@ -71,10 +76,7 @@ class Server:
         return typed(f"cd /checkout\n{lines}", shell, code)
 
     def write(self, path, text, mode=0o644):
-        file = self.root / path.lstrip("/")
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text)
-        file.chmod(mode)
+        self.type(f"printf %s {shlex.quote(text)} | install -D -m {mode:o} /dev/stdin {path}")
 
 
 @contextmanager
@@ -83,7 +85,7 @@ def _booted(folder):
     mounts = subprocess.check_output(["findmnt", "-n", "-t", "cgroup2", "-o", "TARGET"], text=True)
     cgroup = Path(mounts.split()[0], f"dayfly-test-{secrets.token_hex(4)}")
     cgroup.mkdir()
-    enter = f'echo $$ > {cgroup}/cgroup.procs; exec "$@"'
+    enter = f'echo $$ > {cgroup}/cgroup.procs; exec setpriv --pdeathsig KILL "$@"'
     unshare = ["unshare", "--mount", "--net", "--pid", "--uts", "--ipc", "--cgroup", "--kill-child"]
     command = ["sh", "-ec", enter, "sh", *unshare, "sh", "-ec", BOOT, "sh", folder, ROOT]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process:

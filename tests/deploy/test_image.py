@@ -47,6 +47,13 @@ CERTIFICATES = "/etc/ssl/certs:/etc/ssl/certs:ro"
 PODMAN = ("podman", "--cgroup-manager=cgroupfs", "--events-backend=file", "--runtime=runc")
 """These options work without systemd."""
 
+CONTAINERD = """
+systemctl mask containerd docker-registry
+apt-get update -q
+apt-get install -q -y --no-install-recommends containerd containernetworking-plugins docker-registry
+"""
+"""Only a copy of the system gets these packages, because they replace parts of Docker and open a port."""
+
 PAGE = (ROOT / "docs/deploy/containers.md").read_text()
 
 
@@ -232,18 +239,31 @@ def test_the_page_on_containers_works_from_the_top(image: str, tmp_path: Path) -
         assert "done" in first.type("docker exec dayfly dayfly list")
 
 
+def test_the_broadcaster_sends_an_upload_to_its_readers(image: str, tmp_path: Path) -> None:
+    with servers(tmp_path, "desk") as (desk,):
+        install_docker(desk, image)
+        (example,) = [
+            each.code
+            for each in examples((ROOT / "docs/reference/legacy.md").read_text())
+            if "broadcaster.compose.yaml" in each.code
+        ]
+        _build, after_build = example.split("\n", 1)
+        assert "README.md" in desk.type(after_build).splitlines()[-1]
+        assert "README.md" in desk.type("curl http://127.0.0.1:7002/v1/files")
+
+
 def test_the_page_on_kubernetes_works_from_the_top(image: str, tmp_path: Path) -> None:
-    need("containerd", "docker-registry")
     with servers(tmp_path, "worker") as (worker,):
         install_docker(worker, image)
-        worker.type("bash -ex /checkout/tests/deploy/kubernetes.sh")
+        worker.type(CONTAINERD, online=True)
+        worker.type("bash -ex tests/deploy/kubernetes.sh")
         page = Page((ROOT / "docs/deploy/kubernetes.md").read_text(), worker)
         manifest = "scripts/deploy/kubernetes/statefulset.yaml"
         apply = f"kubectl apply -f {manifest}; kubectl rollout status statefulset/dayfly"
 
         # A server has no package index, so it names the image that the fixture has built.
         build = page.take("docker build")
-        worker.type(re.sub(r"docker build -t (\S+) .*", r"docker tag dayfly \1", build))
+        worker.type(re.sub(r"build -t (\S+) -f scripts/deploy/Dockerfile \.\n", r"tag dayfly \1\n", build))
         page.run("keygen")
         worker.type(f"sed -i '/DAYFLY_PRIVATE/s/# //' {manifest}")
         assert json.loads(page.run("rollout status").splitlines()[-1])["reach"]["ok"] == 3
