@@ -71,6 +71,7 @@ HEAVY_IMPORTS = {
     "deploy/test_proxy.py": "playwright",
     "docs/test_amqp_example.py": "pika",
     "node/notify/test_real_receivers.py": "aiosmtpd",
+    "node/notify/test_services.py": "aiosmtpd",
 }
 """Heavy tests that import a package which only `scripts/test --all` installs."""
 
