@@ -270,7 +270,8 @@ class Machines:
         found = {id: value.node for id, value in self._values.items() if value.node in names}
         if len(found) == len(names):
             return found
-        taken = set(found.values())
+        # A node that a member has replaced seems to run while a peer that has slept still has a link to it.
+        taken = set(found.values()) | {node for value in self._values.values() for node in value.earlier}
         spare = {name: node for node, name in names.items() if node not in taken}
         for id, value in sorted(self._values.items(), key=lambda item: -item[1].started):
             if id not in found and id != self.own_id and value.name in spare:

@@ -75,7 +75,9 @@ class Promises:
                 self._rejoined_s[host] = now_s
             for other in _reached(host, lambda a, b: True):
                 sight = self._sights[host, other.box]
-                sight.host, sight.maybe_s = other, now_s
+                # A stale link to an earlier node says nothing about the machine.
+                if sight.host is None or other.started_s >= sight.host.started_s:
+                    sight.host, sight.maybe_s = other, now_s
             working = _reached(host, self._works)
             for box in self.boxes:
                 sight = self._sights[host, box]

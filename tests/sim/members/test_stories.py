@@ -46,6 +46,22 @@ def test_observers_that_ring_at_the_same_moment_store_one_record():
         ends_with(house, "nas is down")
 
 
+def test_the_stale_link_of_a_laptop_that_wakes_does_not_make_a_crash_a_clean_stop():
+    house = House((30, 0, 0, 30))
+    nas, laptop, _, shed = house.boxes
+    house.pause(laptop, suspend=True)
+    house.stop(shed, how="leave")
+    house.stop(nas)
+    house.run(15)
+    house.start(nas, shed)
+    house.run(30)
+    house.stop(shed, how="power")
+    house.run(12)
+    house.resume(laptop)  # It tells the others of its link to the node that has left.
+    house.run(25)
+    ends_with(house, "shed is down")
+
+
 def test_a_cut_that_one_observer_has_seen_does_not_shorten_the_wait_of_another():
     house = House((30, 30, 30, 0))
     nas, pi, desk, shed = house.boxes
