@@ -153,9 +153,9 @@ class Studio(Host):
         for event in events:
             if type(event) is RecordStored and not event.source:
                 record = event.record
-                if record.id.startswith(VETO_PREFIX) or (
-                    name_of(record) != record.id and record.id[0] != "."
-                ):
+                # A tombstone has no label, so only its id shows that it retracts a version.
+                is_version = name_of(record) != record.id or (record.is_tombstone and "~" in record.id)
+                if record.id.startswith(VETO_PREFIX) or (is_version and record.id[0] != "."):
                     self.world.posted.setdefault(record.digest, (record, self.world.now_s))
                     self._later(0.0, partial(self._publish, Submission(PostResult.STORED, record)))
 
