@@ -390,14 +390,16 @@ class Engine:
         self.membership.link_down(event.peer, event.reason, now)
         self.roster.link_down(event.peer, event.reason, now.s, stopped=event.stopped)
         self._contacts.link_down(now, stopped=event.stopped)
-        self._link_state.link_down(event.peer, stopped=event.stopped)
+        # The links of a node that stops end with its own goodbye, which is no news about the peer.
+        is_goodbye = event.stopped and not self._suspicions.is_leaving
+        self._link_state.link_down(event.peer, stopped=is_goodbye)
         self.tokens.link_down(event.peer)
         self.registry.link_down(event.peer)
         self._beacons.hurry(now.s)
         self.hyparview.link_down(now)
         self._dissemination.link_down(event.peer, now)
         effects = self._reconciliation.link_down(event.peer, now) + self.confirmations.link_down(event.peer)
-        if self.liveness.uses_facts and event.stopped:
+        if self.liveness.uses_facts and is_goodbye:
             effects += self._suspicions.stopped(event.peer, now)
         elif self.liveness.uses_facts and event.silent:
             effects += self._suspicions.suspect([event.peer], now)

@@ -7,6 +7,7 @@ import pytest
 
 from cluster.engine.contacts import WAKING_S
 from cluster.protocol import engine_io as io
+from cluster.service import LEAVING
 from tests.sim.host import Host
 from tests.sim.members.fleet import TOLD_S, Fleet, FleetRun
 from tests.sim.members.host import Disk
@@ -82,6 +83,23 @@ def test_a_goodbye_reaches_the_nodes_without_a_link_to_it():
     for host in fleet.world.living():
         (gone,) = [m for m in host.machines.others() if not m.is_present]
         assert gone.known.stopped
+
+
+@pytest.mark.parametrize("mesh_max", [4, 64])
+def test_a_node_that_stops_does_not_tell_that_its_peers_have(mesh_max):
+    fleet = Fleet(6, mesh_max=mesh_max)
+    leaving = fleet.boxes[-1].host
+    first, second, *_ = (endpoint.peer_end.host for endpoint in leaving.links.values())
+    fleet.cut(first.box, second.box)  # so the second knows of the first only from others
+    fleet.run(20)
+    leaving.feed(io.Stopping())
+    # A real node's links end one by one, each with the node's own goodbye as the reason.
+    leaving.feed(io.LinkDown(first.node_id, LEAVING, stopped=True))
+    fleet.run(0.5)
+    fleet.stop(leaving.box, how="leave")
+    fleet.run(1)
+    for host in fleet.world.living():
+        assert [m.value.name for m in host.machines.others() if not m.is_present] == [leaving.box.name]
 
 
 def test_a_new_disk_and_a_node_that_leaves_for_good_leave_nobody_missing():
