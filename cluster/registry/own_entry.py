@@ -8,6 +8,7 @@
 - Only a disk that has never been in a cluster retires another. So two disks that take turns both stay.
 """
 
+from cluster.address import format_address, parse_address
 from cluster.membership.peers import Membership
 from cluster.membership.roster import OVERLAP_S
 from cluster.protocol.engine_io import Now
@@ -39,6 +40,7 @@ class OwnEntry:
         self._enrolment = enrolment
         self._machines = machines
         self._candidates = membership.candidates
+        self._peers = membership.peers
         self._node = membership.node_id.hex()
         self._started_ms: int | None = None
         self._is_new = False  # No node had linked from this disk before this one.
@@ -60,7 +62,7 @@ class OwnEntry:
             machines.own_id = self._node[:16]
             held = None
         value = self._value(self._enrolment, held, own_address, self._started_ms)
-        replaced = [m for m in machines.others() if self._replaces(value, m)]
+        replaced = [m for m in machines.others() if self._replaces(value, own_address, m)]
         if replaced and is_informed:
             entries = self._retire(replaced, value, now)
         elif replaced or self._has_room(held):
@@ -100,16 +102,21 @@ class OwnEntry:
         rank = (held.enrolled, self._machines.own_id)
         return not held.enrolled or sum((m.value.enrolled, m.id) < rank for m in others) < MEMBERS_MAX
 
-    def _replaces(self, own: MemberValue, other: Machine) -> bool:
+    def _replaces(self, own: MemberValue, own_address: str, other: Machine) -> bool:
         """Whether this disk has taken the place of another member's."""
-        if not self._is_new or not own.address or other.is_present or other.id in self._retired:
+        if not self._is_new or not own_address or other.is_present or other.id in self._retired:
             return False
-        if (other.value.name, other.value.address) != (own.name, own.address):
+        if other.value.name != own.name or other.value.address not in self._addresses(own_address):
             return False
         if other.value.down_after_ms and not own.down_after_ms:  # The watch would end unnoticed.
             return False
         # Behind one NAT, two machines can have one address. If both have run at once, they are two.
         return other.known is None or other.known.left_s - other.known.arrived_s < OVERLAP_S
+
+    def _addresses(self, own_address: str) -> set[str]:
+        """Return this node's addresses as its peers see them. Those beyond a NAT see another one."""
+        _, port = parse_address(own_address)
+        return {own_address} | {format_address(peer.hello.seen, port) for peer in self._peers.values()}
 
     def _retire(self, replaced: list[Machine], own: MemberValue, now: Now) -> list[RegistryEntry]:
         self._retired += [machine.id for machine in replaced]

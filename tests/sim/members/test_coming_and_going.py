@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.members.host import Disk
+from tests.sim.members.host import Disk, MemberHost
 from tests.sim.members.house import House
 from tests.sim.members.test_stories import ends_with
 
@@ -98,3 +98,19 @@ def test_the_limit_of_members_holds_until_there_is_room(monkeypatch):
     house.world.run(5)
     assert len(pi.host.table.of_kind("member")) == 4
     assert sum(box.host.machines.is_beyond_limit for box in late) == 1
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_new_disk_is_recognised_with_peers_on_both_sides_of_a_nat(monkeypatch, seed):
+    hello = MemberHost.hello
+
+    def from_outside(host, seen=""):
+        return hello(host, "203.0.113.1" if host.box.name == "desk" else seen)
+
+    monkeypatch.setattr(MemberHost, "hello", from_outside)
+    house = House(seed=seed)
+    nas, pi, _ = house.boxes
+    for id in "123":
+        replace_disk(house, nas, 1, id * 16)
+        assert pi.host.members() == ["desk", "nas"]
+    ends_with(house, *[NEW_DISK] * 3)
