@@ -11,7 +11,7 @@ from node.node import Node
 from storage import Index
 from storage.sums import TIME_BYTES
 from validator import Record
-from validator.series import ending_of, is_member, name_of
+from validator.series import ending_of, is_member, is_readable, name_of
 
 
 class TopicRows:
@@ -72,7 +72,7 @@ class TopicRows:
                 self._settle(name_of(row))
 
     def _may_read(self, record: Record, name: str) -> bool:
-        return record.id.startswith(self._allowed) or name.startswith(self._allowed)
+        return is_readable(record, self._allowed) or name.startswith(self._allowed)
 
     def _settle(self, name: str) -> None:
         """Make the current value the only row of a series."""

@@ -63,6 +63,20 @@ def name_of(record: Record) -> str:
     return name_in(record.id, _value_after("\nseries: ", label)) if "series: " in label else record.id
 
 
+def is_readable(record: Record, prefixes: tuple[str, ...]) -> bool:
+    """Return whether the right to read these prefixes covers the record.
+
+    The id of a value of `hosts/zeta` is `hosts/` and random letters, which can match the prefix `hosts/a` by
+    chance. So the prefixes must also cover the value's name, unless the id begins with that name.
+    """
+    if not record.id.startswith(prefixes):
+        return False
+    if not record.label:
+        return True
+    name = name_of(record)
+    return name.startswith(prefixes) or record.id.startswith(f"{name}~")
+
+
 def is_member(record: Record) -> bool:
     """Whether the record has the attribute `series`. A record whose id is the name is no member."""
     label = record.label

@@ -51,6 +51,7 @@ from node.json_lines import escape_breaks
 from node.node import Node
 from validator import Record
 from validator.manifest import manifest_of
+from validator.series import is_readable
 
 
 class FilePageView(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -217,7 +218,7 @@ def _add_blobs(routes: Blueprint, node: Node, downloads: Downloads) -> None:
         await node.uploads.opened.wait()  # by then the node has scanned its files
         files = [f for f in node.files.living() if f.manifest.sha256 == sha256 and node.get(f.record.id)]
         # The same answer as for an unknown hash, or a token could test which files others have.
-        files = [file for file in files if current_grant().may_read(file.record.id)]
+        files = [file for file in files if is_readable(file.record, current_grant().read)]
         if not files:
             raise Problem("not-found", "this node knows no file with this SHA-256")
         # A manifest can claim any hash, but then no node has its chunks.

@@ -23,6 +23,7 @@ from node.inputs.text import NotText, decode
 from node.new_id import new_ids
 from node.version import VERSION
 from validator import ID_BYTES_MAX
+from validator.series import is_readable
 
 # Clients decide by this which commands they may send.
 REDIS_VERSION: Final = "6.2.0"
@@ -182,8 +183,8 @@ class RedisSession:
             case [b"CHANNELS", *patterns] if len(patterns) <= 1:
                 found: Words = []
                 for number, name in enumerate(list(channels)):
-                    is_readable = self._grant.may_read(prefix_of(name, is_pattern=False))
-                    if is_readable and (not patterns or matches(patterns[0], name)):
+                    may_read = self._grant.may_read(prefix_of(name, is_pattern=False))
+                    if may_read and (not patterns or matches(patterns[0], name)):
                         found.append(name)
                     if number % CHUNK_RECORDS == 0:
                         await trio.lowlevel.checkpoint()
@@ -347,7 +348,7 @@ class RedisSession:
         if not arrived:  # the rest has expired, or is of other topics
             self._seq = last_seq
         for self._seq, record in arrived:
-            if record is not None and self._grant.may_read(record.id):
+            if record is not None and is_readable(record, self._grant.read):
                 for head in subscriptions.heads(self._seq, record.id):
                     found.append((*head, record.raw))
                     size += len(record.raw)

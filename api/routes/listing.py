@@ -169,6 +169,7 @@ def _selection(feeds: Feeds, query: Query, *, tombstones: bool) -> Selection:
         backlog=feeds.backlog,
         only_newest=newest == "1",
         allowed=current_grant().require_narrowed([prefix]),
+        readable=current_grant().read,
     )
 
 

@@ -35,7 +35,7 @@ from api.routes.posting import (
 from node.admission import PostedRecord
 from node.node import Node
 from validator import ID_BYTES_MAX, Record
-from validator.series import is_notice
+from validator.series import is_notice, is_readable
 
 ID = Parameter(
     "id",
@@ -185,13 +185,16 @@ async def answer_retract(node: Node, id: str) -> Response:
 def visible_record(node: Node, id: str) -> Record:
     """`id` is from the path of the current request. Raises Problem if there is no live record."""
     check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
-    current_grant().require_read(id)  # before 404 and 410, which tell whether the id is in use
+    grant = current_grant()
+    grant.require_read(id)  # before 404 and 410, which tell whether the id is in use
     record = node.get(id)
     if record is None:
         if (tombstone := node.tombstone(id)) is not None:
             detail = "the text with this id was retracted"
             raise Problem("retracted", detail, expires_at=node.ends_at(tombstone))
         raise Problem("not-found", "there is no record with this id, or it has expired")
+    if not is_readable(record, grant.read):
+        raise grant.refusal("read the name to which this value belongs", "read", grant.read)
     return record
 
 

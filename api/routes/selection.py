@@ -15,7 +15,7 @@ from api.feeds.cursor import Position
 from node.node import Node
 from validator import Record
 from validator.manifest import manifest_of
-from validator.series import ending_of, name_of
+from validator.series import ending_of, is_readable, name_of
 
 PIECE_RECORDS = 500
 
@@ -39,6 +39,7 @@ class Selection:
         only_newest: leave out the values that are not current. `prefix` then also matches names.
         backlog: needed to apply `position.start_ms`.
         allowed: the part of `prefix` that the client may read. Unlike an empty `prefix`, `()` is nothing.
+        readable: all that the client may read.
     """
 
     position: Position
@@ -49,6 +50,7 @@ class Selection:
     backlog: Backlog | None = None
     only_newest: bool = False
     allowed: Prefixes = ALL
+    readable: Prefixes = ALL
 
     @property
     def prefixes(self) -> Prefixes:
@@ -82,7 +84,8 @@ class Selection:
                 return found, None
             if record is None:
                 continue
-            if not (record.id.startswith(prefixes) or self._name_matches(record, prefixes)):
+            id_matches = record.id.startswith(prefixes) and is_readable(record, self.readable)
+            if not (id_matches or self._name_matches(record, prefixes)):
                 continue
             if floor_ms and record.time_stamp < floor_ms:
                 continue
