@@ -14,6 +14,10 @@ Rendered = tuple[int, str, bytes]  # status, content type, body
 
 PROBLEM_JSON: Final = "application/problem+json"
 
+# The bodies of these routes' errors are fixed, so the cause goes into a header and into the log.
+ORIGINAL_PATHS: Final = ("/postNewData", "/listAllRecentData")
+CAUSE_CHARS_MAX: Final = 300
+
 # Status and title by code. Codes may be added, but never change their meaning.
 PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "bad-json": (400, "The body is not the JSON that this route expects"),

@@ -30,7 +30,7 @@ from api.access.proxies import FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
 from api.access.topics import credentials_in
 from api.access.unencrypted import Unencrypted
-from api.errors import Problem
+from api.errors import CAUSE_CHARS_MAX, ORIGINAL_PATHS, Problem
 from api.statistics import ServerStatistics
 from cluster.pacing import LogLimit
 from cluster.tokens.entry import holds_token, is_token
@@ -45,6 +45,9 @@ GUESSES_BURST, GUESSES_PER_S = 10, 0.2
 
 # Refused pings get this many log lines a minute, and one for each path and reason.
 PING_LINES_MAX: Final = 20
+
+# How many causes of refusals on the two original routes are logged in a minute.
+CAUSE_LINES_MAX = 10
 
 # The only path that takes batches.
 BATCH_ROUTE: Final = "/v1/records"
@@ -120,6 +123,7 @@ class Access:
         self._statistics = statistics or ServerStatistics()
         self._logged = LogLimit()
         self._pings_logged = LogLimit(PING_LINES_MAX)
+        self._causes_logged = LogLimit(CAUSE_LINES_MAX)
 
     @property
     def credentials(self) -> Credentials:
@@ -402,12 +406,15 @@ class Access:
         return Problem("auth-required", detail, {"www-authenticate": self.credentials.challenge})
 
     def note_refusal(self, problem: Problem, path: str, clock: Callable[[], float]) -> None:
-        """Log a refused ping, because its sender may show the error to nobody."""
+        """Log the refusals of pings and of the two original routes, whose senders may never see the cause."""
+        reason = problem.detail[:CAUSE_CHARS_MAX]
+        if path in ORIGINAL_PATHS and self._causes_logged.allows(clock(), (path, reason)):
+            _log.warning("refused a request", code=problem.code, path=path, reason=reason)
         if not _as_routed(path).startswith(PING_PATHS_PREFIX):
             return
         if self._pings_logged.allows(clock(), (path[:200], problem.code)):
             # runitor's `-ping-key` invites users to put a token into the path.
-            facts = {} if holds_token(path) else {"path": path[:200], "reason": problem.detail[:300]}
+            facts = {} if holds_token(path) else {"path": path[:200], "reason": reason}
             _log.warning("refused a ping", code=problem.code, **facts)
 
     def _log_rarely(self, event: str, now_s: float, **facts: object) -> None:

@@ -23,7 +23,7 @@ from api.http.body import client_address
 from api.http.exchange import Exchange
 from api.http.limits import HttpLimits
 from api.http.params import check_utf8
-from api.http.reply import media_type
+from api.http.reply import media_type, warning_header
 from api.openapi.declare import EXTENDED_RECORD
 from api.publish import Wait, accepted, begin_wait, take_warning, wait_until_saved
 from api.routes.catching_up import require_ready
@@ -31,7 +31,6 @@ from api.routes.misplaced import (
     ignore,
     ignored_in_request,
     own_fields,
-    warning_header,
     warning_of,
     with_misplaced,
 )

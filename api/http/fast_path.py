@@ -123,6 +123,8 @@ def _topic_post(state: ServerState, line: bytes, start: int) -> FastPost | None:
     match = (_POLL_LINE if line.startswith(b"GET") else _TOPIC_LINE).fullmatch(line.decode("latin-1"))
     if match is None or state.fast_topics is None or (match[3] and match[3] in state.fast_topics.reserved):
         return None
+    if match[4] and "wait=" in match[4].lower():  # Quart's hook warns that a topic ignores it.
+        return None
     post = FastPost(match[2], start)
     post.is_topic, post.method, post.query = True, match[1], (match[4] or "").encode()
     return post

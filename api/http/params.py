@@ -28,6 +28,10 @@ JSON_DEPTH_MAX = 64
 
 WAIT_TIMEOUT_DEFAULT = "2s"
 
+# The first bytes of gzip, of zstd, and of deflate at each of its levels.
+_COMPRESSED_STARTS = (b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")
+_FORM_START = re.compile(rb"\w{1,64}=|--")
+
 _NODES = re.compile(r"all|(?!0+$)[0-9]{1,9}")
 
 WAIT_FOR_NODES = Parameter(
@@ -85,12 +89,24 @@ def parse_json(
         advice = advice if isinstance(error, msgspec.ValidationError) else ""
         raise Problem("bad-json", f"the JSON is not what this route expects: {error}{advice}") from None
     except msgspec.DecodeError as error:
-        fix = "; send one object, or a batch with LF after each" if "trailing char" in str(error) else ""
+        _refuse_compressed(body)
+        fix = ""
+        if _FORM_START.match(body):
+            fix = "; send the fields as a JSON object, not as a form"
+        elif "trailing char" in str(error):
+            fix = "; send one object, or a batch with LF after each"
         raise Problem("bad-json", f"the body is not JSON: {error}{fix}") from None
     except NotText as error:
+        _refuse_compressed(body)
         raise Problem("bad-json", f"the body {error}") from None
     except RecursionError:
         raise Problem("bad-json", "the JSON is nested too deeply") from None
+
+
+def _refuse_compressed(body: bytes) -> None:
+    if body.startswith(_COMPRESSED_STARTS):
+        detail = "the body is compressed, and a node does not unpack it; send it without Content-Encoding"
+        raise Problem("bad-json", detail) from None
 
 
 def utf8_lines(body: bytes, content_type: str) -> bytes:
@@ -212,6 +228,8 @@ def parse_text(body: bytes, content_type: str = "", *, exact: bool = False) -> s
         text = decode(body, charset_of(content_type), exact=exact)
     except NotText as error:
         fix = "; encode it as base64, or upload it to /v1/files" if error.binary else ""
+        if body.startswith(_COMPRESSED_STARTS):
+            fix += "; a node does not unpack a body, so send a text without Content-Encoding"
         raise Problem("bad-request", f"the body {error}{fix}") from None
     if not text:
         raise Problem("empty-field", "nothing to post: the body is empty")

@@ -9,7 +9,15 @@ from hypercorn.typing import ASGISendCallable, HTTPScope
 from quart import Response, request
 
 from api.access.grant import current_grant
-from api.errors import PROBLEM_JSON, Problem, SiteProblem, problem_json, render_ntfy
+from api.errors import (
+    CAUSE_CHARS_MAX,
+    ORIGINAL_PATHS,
+    PROBLEM_JSON,
+    Problem,
+    SiteProblem,
+    problem_json,
+    render_ntfy,
+)
 from api.legacy.errors import render_legacy
 from node.json_lines import encode_line
 
@@ -34,7 +42,10 @@ class Reply(NamedTuple):
         else:
             rendered = render_legacy(problem, path) or (problem.status, PROBLEM_JSON, problem_json(problem))
         status, content_type, body = rendered
-        return cls(status, {**problem.headers, "content-type": content_type}, body)
+        headers = {**problem.headers, "content-type": content_type}
+        if path in ORIGINAL_PATHS:
+            headers["warning"] = warning_header(problem.detail[:CAUSE_CHARS_MAX])
+        return cls(status, headers, body)
 
     def wire_headers(self) -> list[tuple[bytes, bytes]]:
         pairs = [(name.encode(), value.encode("latin-1")) for name, value in self.headers.items()]
@@ -43,6 +54,14 @@ class Reply(NamedTuple):
     async def send_to(self, send: ASGISendCallable) -> None:
         await send({"type": "http.response.start", "status": self.status, "headers": self.wire_headers()})
         await send({"type": "http.response.body", "body": self.body, "more_body": False})
+
+
+def warning_header(warning: str) -> str:
+    """Return the value of a `Warning` header.
+
+    A warning can quote the client, so it is escaped (RFC 9110 section 5.6.4).
+    """
+    return '299 - "{}"'.format(warning.encode("unicode_escape").decode().replace('"', '\\"'))
 
 
 def json_response(view: msgspec.Struct, headers: Mapping[str, str]) -> Response:

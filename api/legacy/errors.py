@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from api.errors import PROBLEMS, TITLE_BY_CODE, Problem, Rendered
+from api.errors import ORIGINAL_PATHS, PROBLEMS, TITLE_BY_CODE, Problem, Rendered
 
 LEGACY_JSON: Final = "application/json; charset=utf-8"
 
@@ -51,7 +51,7 @@ def render_legacy(problem: Problem, path: str) -> Rendered | None:
     if path in ("/broadcast", "/upload"):
         body = msgspec.json.encode(BroadcasterAnswer(problem.status, problem.detail)) + b"\n"
         return problem.status, LEGACY_JSON, body
-    if path in ("/postNewData", "/listAllRecentData"):
+    if path in ORIGINAL_PATHS:
         # The legacy gossip server sent its errors with status 200. Here they have an error status.
         msg = _GOSSIP_MSG_BY_CODE.get(problem.code, TITLE_BY_CODE[problem.code])
         return problem.status, LEGACY_JSON, msgspec.json.encode(OriginalAnswer(False, msg))

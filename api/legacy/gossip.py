@@ -14,7 +14,7 @@ from api.http.reply import LISTED, Reply, listing_headers, not_modified
 from api.legacy.errors import LEGACY_JSON, OriginalAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, RECORD, ResponseDoc, operation
 from api.publish import publish
-from api.routes.misplaced import parse_placed, warning_header, warning_of
+from api.routes.misplaced import parse_placed, warned, warning_of
 from api.routes.posting import body_bytes
 from node.admission import PostedRecord
 from node.node import Node
@@ -102,11 +102,22 @@ async def answer_post(node: Node, body: bytes, content_type: str) -> Reply:
     except Problem as problem:
         if problem.code == "retracted":  # legacy clients know only that an id is taken
             raise Problem("id-conflict", problem.detail) from None
+        if problem.code == "bad-signature":
+            raise Problem(problem.code, _signature_error(posted.signature, node.config.validator)) from None
         raise
     reply = _OK if is_new else _EXISTS
     if ignored:
-        return reply._replace(headers=reply.headers | {"warning": warning_header(warning_of(ignored))})
+        return reply._replace(headers=warned(reply.headers, warning_of(ignored)))
     return reply
+
+
+def _signature_error(signature: str, validator: str) -> str:
+    """Return why a signature is wrong. The validators advise to leave it out, which this route refuses."""
+    if signature.split() != [signature]:
+        return "the signature has a space or a line break; send only the hash, without md5sum's `  -`"
+    if validator == "md5":
+        return "the signature is not the MD5 of `raw` in hex; compute it with: printf %s TEXT | md5sum"
+    return f"the signature does not match; this cluster needs id and text signed with {validator}"
 
 
 def _as_posted(sent: OriginalRecord) -> PostedRecord:

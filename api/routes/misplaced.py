@@ -15,6 +15,8 @@ from quart import Blueprint, Response, current_app, g, request
 from api.errors import STATUS_BY_CODE, Problem
 from api.http.fast_path import NTFY_HEADERS
 from api.http.params import Query, header_text, parse_attributes, parse_json
+from api.http.reply import warning_header
+from api.openapi.declare import operation_of
 from node.admission import PostedRecord
 from node.inputs.json_text import ignored_note, place_or_ignore
 from node.inputs.priority import priority_level
@@ -25,6 +27,8 @@ RECORD_PARAMETERS = (*PostedRecord.__struct_fields__, *LABEL_NAMES)
 
 # Makes the record that a request would post with these fields.
 RecordOf = Callable[[Mapping[str, str]], PostedRecord]
+
+_CANNOT_WAIT = "this route does not take it; use /v1/records, /v1/series or /v1/files"
 
 _Value = TypeVar("_Value")
 
@@ -137,25 +141,28 @@ def warning_of(notes: Sequence[str]) -> str:
     return ". ".join(filter(None, notes))
 
 
-def warning_header(warning: str) -> str:
-    """Return the value of a `Warning` header.
-
-    A warning can quote the client, so it is escaped (RFC 9110 section 5.6.4).
-    """
-    return '299 - "{}"'.format(warning.encode("unicode_escape").decode().replace('"', '\\"'))
-
-
 def warned(headers: dict[str, str], warning: str) -> dict[str, str]:
     return headers | {"warning": warning_header(warning)} if warning else headers
 
 
 async def _warn_of_ignored(response: Response) -> Response:
     """Run after every view. It adds the header `Warning`, unless the view has put the same text there."""
+    if _ignores_wait():
+        ignored_in_request().append(ignored_note("wait", _CANNOT_WAIT))
     if response.status_code < 300 and (notes := ignored_in_request()):
         header = warning_header(warning_of(notes))
         if not any(header[7:-1] in given for given in response.headers.getlist("warning")):
             response.headers.add("warning", header)
     return response
+
+
+def _ignores_wait() -> bool:
+    """Return whether the request has `?wait=`, although its route declares no such parameter."""
+    if not request.query_string or not _in_query("wait"):
+        return False
+    view = current_app.view_functions.get(request.endpoint or "")
+    declared = operation_of(view) if view else None
+    return declared is not None and all(parameter.name != "wait" for parameter in declared.parameters)
 
 
 def _is_series() -> bool:
