@@ -15,6 +15,8 @@ CACHED_ADDRESSES_MAX = 4096
 
 def parse_address(text: str, *, host_optional: bool = False) -> tuple[str, int]:
     """Split `host:port` or `[IPv6]:port`; with `host_optional`, also `:port`. Raises ValueError for users."""
+    if "://" in text:
+        raise ValueError(f"{text!r} is a URL; write host:port, without {text.partition('://')[0]}://")
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
         if not bracket or (rest and not rest.startswith(":")):

@@ -2,6 +2,7 @@
 
 import os
 import sys
+from contextlib import suppress
 from typing import NoReturn, cast
 
 from node.inputs.names import UNSAFE, plain
@@ -26,6 +27,15 @@ def end(message: str, code: int) -> NoReturn:
 def tell(sentence: str) -> None:
     """Print one line to stderr."""
     sys.stderr.write(f"dayfly: {plain(sentence)}\n")
+
+
+def warn(sentence: str) -> None:
+    """Print a warning to stderr. If stderr is closed or its disk is full, the command still goes on."""
+    if sys.stderr is not None:
+        line = f"dayfly: warning: {plain(sentence)}\n"
+        # A line that stayed in the stream's buffer would fail again at exit, and change the exit code.
+        with suppress(OSError):
+            os.write(sys.stderr.fileno(), line.encode(sys.stderr.encoding, "backslashreplace"))
 
 
 def shown_json(line: bytes) -> bytes:

@@ -141,7 +141,7 @@ def _check(topics: tuple[str, ...], name: str) -> None:
         raise BadOption(f"--name: {name[:40]!r} is not valid; use up to 32 letters and digits")
     if find_spec("paho") is None:
         end(
-            "the bridge needs the extra [mqtt]; install it in a clone with: pipx install '.[mqtt]'",
+            "the bridge needs the extra [mqtt]; install it in a clone with: pipx install --force '.[mqtt]'",
             EXIT_USAGE,
         )
 

@@ -18,6 +18,7 @@ from dayfly.cli.attributes import attribute_options, headline, manifest_in
 from dayfly.cli.clock import now_ms
 from dayfly.cli.lookup import current, find_pasted, why_missing
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
+from dayfly.cli.prefixes import prefix_to_post
 from dayfly.cli.reach_words import tell_lost
 from dayfly.cli.table import byte_size, print_table
 from node.client import Client, FileView, NodeRefused
@@ -55,7 +56,7 @@ def _existing(ctx: click.Context, param: click.Parameter, patterns: tuple[str, .
     "--name", callback=text_to_send, metavar="NAME", help="Name under which others save the file or folder."
 )
 @click.option(
-    "--prefix", callback=text_to_send, metavar="TEXT", help="Begin each id with TEXT, such as backup/."
+    "--prefix", callback=prefix_to_post, metavar="TEXT", help="Begin each id with TEXT, such as backup/."
 )
 @click.option(
     "--exclude",

@@ -12,6 +12,8 @@ from typing import Any, NoReturn
 import click
 
 from dayfly.cli.commands import SECTIONS, LazyCommands
+from dayfly.cli.near_misses import warn_of_misspelt_variables
+from dayfly.cli.stray_words import warn_of_split_values
 from node.settings.folders import ForeignHome, state_folder
 from node.settings.sources import ConfigError
 from node.system import outlast_readers
@@ -55,6 +57,15 @@ class _Commands(click.Group):
             with formatter.section(title):
                 formatter.write_dl(rows)
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if not ctx.resilient_parsing:  # The shell's completion must print nothing.
+            if args[0] in ("start", "stop", "restart"):
+                ctx.fail(f"No such command {args[0]!r}. For a service, type: dayfly service {args[0]}")
+            _warn_of_mistakes(self, args)
+        return super().resolve_command(ctx, args)
+
     def invoke(self, ctx: click.Context) -> Any:
         try:
             with _ending_on_client_errors():
@@ -74,6 +85,14 @@ class _Commands(click.Group):
             if error.errno == errno.ENOSPC or ctx.invoked_subcommand not in _STREAMING:
                 end(f"cannot write the output: {error.strerror}", EXIT_REFUSED)
             ctx.exit(0)  # the reader has stopped reading, as in `dayfly list | head`
+
+
+def _warn_of_mistakes(command: click.Command, args: list[str]) -> None:
+    """Find the subcommand that `args` name, and warn of the likely mistakes in its input."""
+    while isinstance(command, click.Group) and args and args[0] in command.commands:
+        command, args = command.commands[args[0]], args[1:]
+    warn_of_split_values(command, args)
+    warn_of_misspelt_variables(command, args)
 
 
 @contextmanager

@@ -12,6 +12,7 @@ import msgspec
 from dayfly.cli.attributes import headline, manifest_in
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
+from dayfly.cli.prefixes import prefix_to_read
 from dayfly.cli.series.folding import READ_RECORDS_MAX, fold
 from dayfly.cli.series.plans import print_waiting
 from dayfly.cli.table import byte_size, print_table, time_span
@@ -27,7 +28,7 @@ from node.terminal import EXIT_USAGE, end, shown_json
     help="List only records after this: a time span (10m: last ten minutes), a Unix time or a cursor.",
 )
 @click.option(
-    "--prefix", callback=text_to_send, metavar="TEXT", help="List only records whose id begins with TEXT."
+    "--prefix", callback=prefix_to_read, metavar="TEXT", help="List only records whose id begins with TEXT."
 )
 @click.option(
     "--search",

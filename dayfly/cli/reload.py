@@ -9,6 +9,10 @@ from node.client.request import BadOption, node_url
 from node.http_client.errors import NodeUnreachable
 from node.inputs.names import plain
 
+_DEMO = (
+    "The demo (./scripts/launch) has no tokens and no destinations, and does not\n"
+    "count. If it runs, stop it first, because it uses the same port."
+)
 _OTHERS = (
     "A node of another user, in a container or with a read-only home is not listed:\n"
     "send it SIGHUP (kill -HUP PID) and read its log, or restart it."
@@ -49,7 +53,9 @@ def choose(wanted: str, others: str = OTHER_USERS) -> LocalNode:
     """Return the one node of this user that `--node` means. Raises BadOption or NodeUnreachable."""
     nodes = running_nodes()
     if not nodes:
-        raise NodeUnreachable(f"no node of this user is running; start one with: dayfly up\n{others}")
+        raise NodeUnreachable(
+            f"no node of this user is running; start one with: dayfly up\n{_DEMO}\n{others}"
+        )
     matching = [node for node in nodes if not wanted or _matches(node, wanted)]
     if not matching:
         raise NodeUnreachable(f"{wanted!r} is none of this user's nodes:\n{_lines(nodes)}\n{others}")

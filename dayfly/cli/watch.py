@@ -8,6 +8,7 @@ import click
 
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
+from dayfly.cli.prefixes import prefix_to_read
 from node.client import Client
 from node.terminal import EXIT_USAGE, end
 
@@ -29,7 +30,7 @@ state_option = click.option(
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
 @click.option(
     "--prefix",
-    callback=text_to_send,
+    callback=prefix_to_read,
     default="",
     metavar="TEXT",
     help="Print only records whose id begins with TEXT.",

@@ -4,6 +4,7 @@ Nothing here awaits, so the store cannot change between the check and the insert
 record with the same id. Between peers the store's precedence decides, so that all nodes keep the same one.
 """
 
+import math
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
@@ -312,7 +313,7 @@ class Admission:
         ttl = given.get("ttl") if posted.ttl is None else posted.ttl
         try:
             if ttl is not None:
-                ttl_s = duration_s(str(ttl))
+                ttl_s = duration_s(str(ttl), math.inf)
                 if not (ttl_s.is_integer() and TTL_S_MIN * 1000 <= ttl_s * 1000 <= self._ttl_ms):
                     raise ValueError(
                         f"{ttl!r} must be whole seconds, from {TTL_S_MIN}s to the cluster's "

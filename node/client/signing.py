@@ -3,6 +3,7 @@
 Slow to import: commands load it only when they need it.
 """
 
+import math
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -18,7 +19,7 @@ def stored_attributes(attributes: Mapping[str, str], ttl: str | int | None) -> d
     stored = dict(attributes)
     try:
         if ttl is not None:
-            stored["ttl"] = str(round(duration_s(str(ttl))))
+            stored["ttl"] = str(round(duration_s(str(ttl), math.inf)))
         write_label(stored)
     except ValueError as error:
         raise BadOption(str(error)) from None

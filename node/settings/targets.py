@@ -46,7 +46,8 @@ def parse_target(text: str) -> Target:
     from importlib.util import find_spec
 
     if find_spec("obstore") is None:
-        raise ValueError(f"{url.scheme}:// needs the extra [s3]; install Dayfly with: pip install '.[s3]'")
+        fix = "install Dayfly with: pipx install --force '.[s3]' (or pip install '.[s3]')"
+        raise ValueError(f"{url.scheme}:// needs the extra [s3]; {fix}")
     return Target(f"{url.scheme}://{url.netloc}{url.path}", url)
 
 

@@ -15,6 +15,7 @@ from typing import Any
 
 from cluster.tokens.entry import Entry, format_prefix, key_of, parse_prefix
 from node.inputs.duration import DAY_S, duration_s
+from node.inputs.prefix import prefix_warning
 from node.settings.key_files import KeyFileError, read_key_text
 
 VERSION = "v1"
@@ -48,9 +49,9 @@ def make_entry(key: bytes, name: str, rights: Mapping[str, Sequence[str]], **mor
 def comma_warning(entry: Entry) -> str:
     """Return a warning if a prefix looks like a list. It is no error, because an id may have a comma."""
     for right in RIGHTS:
-        for prefix in map(format_prefix, getattr(entry, right)):
-            if "/," in prefix:
-                return f"{prefix!r} is one prefix; for several, give {right} once for each, without commas"
+        for prefix in getattr(entry, right):
+            if "," in prefix and (warning := prefix_warning(prefix, right)):
+                return warning
     return ""
 
 

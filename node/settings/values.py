@@ -41,21 +41,27 @@ URL_CHARS_MAX = 200
 
 
 def size_bytes(text: str) -> int:
-    """Parse `1000`, `64KiB`, `20MB` and the like."""
-    units = {"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
-    units |= {"kB": 10**3, "MB": 10**6, "GB": 10**9, "TB": 10**12}
-    unit = next((u for u in units if text.endswith(u)), "")
-    number = text.removesuffix(unit).strip()
-    if not (number.isascii() and number.isdigit()) or len(number) > 12:
-        raise ValueError(f"{text!r} is not a size; write for example 512MiB")
-    return int(number) * units.get(unit, 1)
+    """Parse `1000`, `64KiB` or `1.5gb`. As in GNU's tools, GB is 10^9 bytes, and G and GiB are 2^30."""
+    if re.search(r"[0-9 ][KMGT]b\b", text):
+        raise ValueError(f"{text!r} could mean bits or bytes; give bytes, with a capital B, as in 20MB")
+    found = re.fullmatch(
+        r"([0-9]{1,12})(?:\s*b|(?:\.([0-9]{1,12}))?\s*([kmgt])(i?b?))?", text.strip().lower()
+    )
+    if found is None:
+        raise ValueError(f"{text!r} is not a size; write for example 512MiB or 1.5GB")
+    whole, fraction, letter, ending = found.groups("")
+    if not letter:
+        return int(whole)
+    base = 1000 if ending == "b" else 1024
+    unit = base ** ("kmgt".index(letter) + 1)
+    return int(int(whole + fraction) * unit // 10 ** len(fraction))
 
 
 def ttl_ms(text: str) -> int:
-    ttl_ms = round(duration_s(text) * 1000)
-    if not 1000 <= ttl_ms <= TTL_MS_MAX:
+    ttl_s = round(duration_s(text, math.inf), 3)
+    if not 1 <= ttl_s <= TTL_MS_MAX / 1000:
         raise ValueError(f"{text!r} is not allowed; use 1s to 7d")
-    return ttl_ms
+    return round(ttl_s * 1000)
 
 
 def sync_interval_s(text: str) -> float:
@@ -95,6 +101,8 @@ def peer_address(text: str) -> tuple[str, int]:
 
 
 def join_address(text: str) -> str:
+    if text.startswith(("http://", "https://")):
+        raise ValueError(f"{text!r} is a URL; write HOST:PORT without http://, with the node's --peer port")
     if re.search(r"[\s;]", text) and text.count(":") > 1:
         raise ValueError(f"{text!r} is not one address; separate several with commas")
     if parse_address(text)[1] == 0:
@@ -209,8 +217,10 @@ def network(text: str) -> IPv4Network | IPv6Network:
 
 
 def positive(text: str) -> int:
+    if re.fullmatch(r"[1-9][0-9]{0,2}([,._' ][0-9]{3}){1,3}", text):
+        raise ValueError(f"{text!r} has separators; write {re.sub('[^0-9]', '', text)}")
     if not (text.isascii() and text.isdigit()) or len(text) > 12 or int(text) < 1:
-        raise ValueError(f"{text!r} is not allowed; use a number of at least 1")
+        raise ValueError(f"{text!r} is not allowed; use a number of at least 1, in up to 12 plain digits")
     return int(text)
 
 

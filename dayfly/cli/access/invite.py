@@ -1,5 +1,6 @@
 """`dayfly invite` and `dayfly rekey`, for a machine that is in the cluster."""
 
+import math
 import sys
 from textwrap import fill
 from typing import TYPE_CHECKING, TypeVar
@@ -53,7 +54,7 @@ def invite(addresses: tuple[str, ...], expires: str, for_member: bool, wanted: s
     and replaces this node's earlier invitations. Whoever uses it gets the cluster key.
     """
     try:
-        life_s = duration_s(expires)
+        life_s = duration_s(expires, math.inf)
     except ValueError as error:
         raise BadOption(f"--expires: {error}") from None
     if not 1 <= life_s <= INVITATION_S_MAX:

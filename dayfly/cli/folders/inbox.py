@@ -8,7 +8,8 @@ from pathlib import Path
 
 import click
 
-from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
+from dayfly.cli.options import json_option, node_options, wants_json
+from dayfly.cli.prefixes import prefix_to_read
 from dayfly.cli.table import byte_size
 from node.client import Client
 from node.inputs.names import plain
@@ -20,7 +21,7 @@ from node.terminal import tell
 @click.option(
     "--prefix",
     default="",
-    callback=text_to_send,
+    callback=prefix_to_read,
     metavar="TEXT",
     help="Only files whose ids begin with this.",
 )

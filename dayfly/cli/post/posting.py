@@ -19,6 +19,7 @@ from dayfly.cli.attributes import attribute_options
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
 from dayfly.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query
+from dayfly.cli.prefixes import prefix_to_post
 from dayfly.cli.reach_words import tell_lost
 from dayfly.cli.series.plans import delay_option, print_plan
 from dayfly.cli.table import time_span
@@ -53,7 +54,7 @@ def _due_time(_ctx: click.Context, _param: click.Parameter, value: str | None) -
     "--id", callback=text_to_send, metavar="ID", help="Id of the record. By default, Dayfly creates a new id."
 )
 @click.option(
-    "--prefix", callback=text_to_send, default="", metavar="TEXT", help="Begin each id with this text."
+    "--prefix", callback=prefix_to_post, default="", metavar="TEXT", help="Begin each id with this text."
 )
 @click.option(
     "--lines",

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from dayfly.cli.prefixes import prefix_to_read
 from node.inputs.names import plain
 from node.settings.folders import config_folder, data_folder, for_writing
 from node.settings.sources import FILE_NAME, usual_file
@@ -72,7 +73,13 @@ class _Install(click.Command):
     type=click.Path(file_okay=False, path_type=Path),
     help="Install `dayfly inbox DIR` instead of a node. You can have both.",
 )
-@click.option("--prefix", default="", metavar="TEXT", help="For --inbox: only ids that begin with this.")
+@click.option(
+    "--prefix",
+    callback=prefix_to_read,
+    default="",
+    metavar="TEXT",
+    help="For --inbox: only ids that begin with this.",
+)
 @click.option("--node", "url", default="", metavar="URL", help="For --inbox: the node to ask.")
 @click.option("--token", metavar="file:PATH", help="For --inbox: the file with its token.")
 @click.option(

@@ -1,0 +1,85 @@
+"""Warn of a time or a size that the shell has split into several words, as in `--ttl 12 hours`.
+
+The option gets only the first word, and commands with a free text take the others as that text. Scripts may
+rely on this, so it is no error.
+"""
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from datetime import UTC
+from itertools import takewhile
+
+import click
+
+from node.inputs.duration import duration_s
+from node.settings.values import size_bytes
+from node.system import shell_line
+from node.terminal import warn
+
+# The longest time is like "on next friday at 9 am utc".
+_WORDS_MAX = 7
+
+
+def warn_of_split_values(command: click.Command, args: Sequence[str]) -> None:
+    """Warn of each option whose value and the words after it make one time or size."""
+    for flag, metavar, words in _options_in(command, args):
+        check = _CHECK_BY_METAVAR.get(metavar.partition("|")[0])
+        if check is None:
+            continue
+        for count in range(len(words), 1, -1):
+            try:
+                check(words[:count])
+            except ValueError:
+                continue
+            stray = " ".join(words[1:count])
+            fix = shell_line([flag, " ".join(words[:count])])
+            warn(f"{flag} gets {words[0]!r} without {stray!r}; write {fix}")
+            break
+
+
+def _options_in(command: click.Command, args: Sequence[str]) -> Iterator[tuple[str, str, list[str]]]:
+    """Yield each given option: its flag, its metavar, and its value with the unquoted words that follow."""
+    options = [param for param in command.params if isinstance(param, click.Option) and not param.is_flag]
+    metavars = {flag: option.metavar or "" for option in options for flag in option.opts}
+    at = 0
+    while at < len(args) and args[at] != "--":
+        flag, equals, value = args[at].partition("=")
+        at += 1
+        if flag in metavars and at < len(args):
+            if not equals:
+                value = args[at]
+                at += 1
+            following = takewhile(_may_be_stray, args[at : at + _WORDS_MAX - 1])
+            yield flag, metavars[flag], [value, *following]
+        elif not flag.startswith("-") and command.context_settings.get("allow_interspersed_args") is False:
+            return  # The remaining words belong to another program.
+
+
+def _may_be_stray(word: str) -> bool:
+    return word.split() == [word] and not word.startswith("-")
+
+
+def _check_duration(words: Sequence[str]) -> None:
+    whole_s = duration_s(" ".join(words), math.inf)
+    # People write the largest term first. So in `set uptime --ttl 1h 5d`, the last word is a value.
+    if words[1][0].isdigit() and whole_s >= 2 * duration_s(words[0], math.inf):
+        raise ValueError
+
+
+def _check_moment(words: Sequence[str]) -> None:
+    from node.inputs.times import future_ms  # Few commands need its patterns, which are slow to compile.
+
+    future_ms(" ".join(words), 0, UTC)
+
+
+def _check_size(words: Sequence[str]) -> None:
+    size_bytes(" ".join(words))
+
+
+# Each check raises ValueError unless the words make one value.
+_CHECK_BY_METAVAR: dict[str, Callable[[Sequence[str]], None]] = {
+    "TIME": _check_duration,
+    "DURATION": _check_duration,
+    "WHEN": _check_moment,
+    "SIZE": _check_size,
+}

@@ -1,0 +1,119 @@
+"""A line with a likely mistake keeps its meaning, and gets a warning. A right line gets none."""
+
+import shlex
+import subprocess
+
+import pytest
+
+from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "fix"),
+    [
+        ("post --ttl 12 hours hi", 0, "--ttl '12 hours'"),
+        ("post --ttl=12 hours hi", 0, "--ttl '12 hours'"),
+        ("post --in 1h 30 min tea", 0, "--in '1h 30 min'"),
+        ("post --at 7:30 pm dinner", 0, "--at '7:30 pm'"),
+        ("post --at tomorrow at 9 am dentist", 0, "--at 'tomorrow at 9 am'"),
+        ("set --ttl 30 min home/t 5", 0, "--ttl '30 min'"),
+        ("expect b/h --within 26 h -- true", 0, "--within '26 h'"),
+        ("pause b/h --for 2 days", 2, "--for '2 days'"),
+        ("token hash a --read a/ --expires 90 days", 2, "--expires '90 days'"),
+        ("up --print-config --files-max 50 GB", 2, "--files-max '50 GB'"),
+        ("list --prefix 'alerts/*'", 0, "--prefix alerts/"),
+        ("list --prefix 'alerts/#'", 0, "--prefix alerts/"),
+        ("list --prefix alerts/,b/", 0, "--prefix alerts/"),
+        ("post --prefix alerts x", 0, "--prefix alerts/"),
+        ("post --prefix 'alerts/*' x", 0, "--prefix alerts/"),
+        ("send --prefix backup LICENSE", 0, "--prefix backup/"),
+        ("restart", 2, "dayfly service restart"),
+    ],
+)
+def test_a_mistake_is_named_with_what_to_type(run, line, code, fix):
+    done = run(*shlex.split(line))
+    assert done.code == code
+    assert f" {fix}\n" in done.err
+
+
+def test_a_split_time_keeps_its_meaning(run, client):
+    (receipt,) = run("post", "--ttl", "600", "minutes", "hi").lines
+    assert receipt["expires_at"] - receipt["time_stamp"] == 600_000
+    assert client.get(receipt["id"]).raw == "minutes hi"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "post --ttl '12 hours' hi",
+        "post --ttl 60 -- days are long",
+        "post --ttl 1h '5 min'",
+        "post --title --ttl 12 hours",
+        "post --at 7:30 10 guests",
+        "set home/uptime --ttl 1h 5d",
+        "set home/count --ttl 60 5",
+        "expect b/i --within 26h -- true --ttl 12 hours",
+        "post --prefix log- x",
+        "post --prefix alerts/disk x",
+        "list --prefix al",
+        "list --prefix 'Smith, J'",
+    ],
+)
+def test_a_right_line_gets_no_warning(run, line):
+    done = run(*shlex.split(line))
+    assert done.code == 0
+    assert "warning" not in done.err
+
+
+@pytest.mark.parametrize("redirection", ["2>&-", "2>/dev/full"])
+def test_a_warning_that_cannot_be_written_stops_nothing(node, redirection):
+    line = shlex.join([*COMMAND, "post", "--node", node.url, "--ttl", "12", "hours"])
+    done = subprocess.run(["sh", "-c", f"{line} {redirection}"], env=ENVIRONMENT, check=False)
+    assert done.returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("line", "typed", "meant"),
+    [
+        ("up --print-config", "DAYFLY_PRIVAT", "DAYFLY_PRIVATE"),
+        ("up --print-config", "DAYFLY_DATADIR", "DAYFLY_DATA_DIR"),
+        ("up --print-config", "DAYFLY_JION", "DAYFLY_JOIN"),
+        ("service install --print", "dayfly_lan", "DAYFLY_LAN"),
+        ("list", "DAYFLY_TOKN", "DAYFLY_TOKEN"),
+    ],
+)
+def test_a_misspelt_variable_is_named_without_its_value(run, line, typed, meant):
+    done = run(*line.split(), **{typed: "secret"})
+    assert done.code == 0
+    assert f"{typed} is ignored; did you mean {meant}?" in done.err
+    assert "secret" not in done.err
+
+
+def test_other_variables_get_no_warning(run):
+    others = {f"DAYFLY_{name}": "1" for name in ("TOKEN", "USER", "ID", "TIME", "SIZE", "PORT", "VERSION")}
+    assert run("up", "--print-config", **others).err == ""
+    assert run("up", "--print-config", "--data-dir=x", DAYFLY_DATADIR="x").err == ""
+    assert run("list", DAYFLY_NODES="a,b", DAYFLY_PRIVAT="true").err == ""
+
+
+def test_a_command_that_finds_no_own_node_explains_the_demo(tmp_path):
+    done = dayfly("token", "add", "a", "--read", "a/", XDG_STATE_HOME=str(tmp_path))
+    assert done.code == 3
+    assert "has no tokens and no destinations" in done.err
+
+
+@pytest.mark.parametrize(
+    ("line", "cause"),
+    [
+        ("up --print-config --join http://127.0.0.1:7946", "without http://"),
+        ("up --print-config --records-max 1,000,000", "write 1000000"),
+        ("up --print-config --ttl 40d", "1s to 7d"),
+        ("up --print-config --file-rate 20Mb", "could mean bits"),
+        ("post --ttl 40d x", "the cluster's 86400s"),
+        ("invite --expires 40d", "1s to 10m"),
+    ],
+)
+def test_a_refusal_gives_the_true_cause(run, line, cause):
+    done = run(*line.split())
+    assert done.code != 0
+    assert cause in done.err
