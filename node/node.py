@@ -39,8 +39,9 @@ from node.files.targets.queues import Targets
 from node.files.uploads import UPLOAD_KIND, Uploads
 from node.loop_lag import LoopLag
 from node.media.videos import Videos
-from node.members.disks import own_disk_entries
 from node.members.driver import enrolment_of, run_monitor
+from node.members.health import Health
+from node.members.health_checks import StoreCheck, clock_finding, disk_finding
 from node.members.monitor import Monitor
 from node.new_name import new_name
 from node.notify.context import NodeContext
@@ -140,6 +141,7 @@ class Node(StoreReplica):
         index = PlanIndex()
         self.checks: Checks = Checks(registry.table, registry.write, index, store, admission, config.ttl_ms)
         self.plans = self._make_planner(index)
+        self.health = self._make_health()
         self.forwarder = self._make_forwarder()
         self.cluster.on_link_up = self._saved_peers.linked.notify
         self.cluster.on_forget = self._saved_peers.forget
@@ -181,6 +183,18 @@ class Node(StoreReplica):
         self.cluster.registry.listeners.append(scheduler.tracker.on_entries)
         return Planner(scheduler, self._store, self.admission, self.series, self.wall_ms)
 
+    def _make_health(self) -> Health:
+        registry = self.cluster.registry
+        health = Health(
+            self.id.hex(), self.name, registry.table, registry.write, registry.machines, self.cluster.reached
+        )
+        health.checks += [
+            lambda: disk_finding(self._store.trouble, registry.save_error),
+            lambda: clock_finding(self.clock_watch.error()),
+            StoreCheck(self._store, self._clock),
+        ]
+        return health
+
     def _make_forwarder(self) -> Forwarder:
         registry = self.cluster.registry
         context = NodeContext(
@@ -194,6 +208,7 @@ class Node(StoreReplica):
             registry.table,
             registry.write,
             registry.machines,
+            self.health,
         )
         expired = () if self._durability is None else self._durability.report.take_last_expired()
         return Forwarder(context, url_error, expired)
@@ -275,7 +290,7 @@ class Node(StoreReplica):
         while True:
             if self._durability is not None and self.clock_watch.is_in_doubt():
                 self._durability.doubt_clock()
-            self._tell_of_disk()
+            self.health.update(self.wall_ms())
             expired = self._store.expire(self.clock_watch.check().wall_ms, SWEEP_RECORDS)
             self.bus.publish(*(RecordExpired(record) for record in expired if not is_hidden(record)))
             self.expired_total += len(expired)
@@ -285,16 +300,6 @@ class Node(StoreReplica):
             end_ms = self._store.statistics().next_end_ms
             wait_s = SWEEP_S_MAX if end_ms is None else (end_ms - self.wall_ms()) / 1000
             await trio.sleep(min(max(wait_s, 0.01), SWEEP_S_MAX))
-
-    def _tell_of_disk(self) -> None:
-        registry = self.cluster.registry
-        is_failing = self._durability is not None and bool(
-            self._durability.writer.trouble or registry.save_error
-        )
-        member_id = registry.machines.own_id
-        entries = own_disk_entries(registry.table, member_id, self.id.hex(), is_failing, self.wall_ms())
-        if entries:
-            registry.write(entries)
 
     def rekey(self) -> None:
         """Reload the cluster keys, and close links whose key was removed.

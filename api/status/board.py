@@ -2,7 +2,7 @@
 
 Every open dashboard asks each second. So a request reads only the few facts about machines, destinations and
 the node. The rows of the checks are made again when the registry or a plan has changed, or a due time has
-passed. Nothing here reads a record from the store.
+passed. Records are read only once, to say what fills a store that has just become full.
 """
 
 from hashlib import sha256
@@ -16,7 +16,7 @@ from cluster.status import PeerView
 from node.capacity import is_store_full
 from node.checks import state as check_state
 from node.json_lines import encode_line
-from node.members.disks import with_failing_disk
+from node.members.health import CLOCK, DISK, STORE
 from node.members.notices import Absence, series_name
 from node.node import Node
 from node.schema.notify import RuleView, WarningView
@@ -33,6 +33,8 @@ from validator.stored_time import is_from_the_future
 _KEEP_MS: Final = 60_000
 # How many answers are kept, each for the clients with the same rights.
 _ANSWERS_MAX: Final = 16
+
+_FULL_FIX: Final = "post less or with a shorter ttl, or restart that node with a higher limit"
 
 
 class _Facts(NamedTuple):
@@ -118,15 +120,29 @@ class Board:
         if is_store_full(store.records, store.records_max, store.bytes, store.bytes_max):
             refusal = refusal or "the store is full"
         registry = node.cluster.registry
-        disks = with_failing_disk(registry.table, registry.machines)
-        if registry.save_error and not refusal:
-            disks.append(node.name)
+        troubles, found = self._troubles(refuses_posts=bool(refusal))
         condition = Condition(
-            node.name, node.ready, bool(refusal), is_cut_off, registry.has_lost_entries, disks
+            node.name, node.ready, bool(refusal), is_cut_off, registry.has_lost_entries, troubles
         )
-        found = link_warnings(cluster, is_cut_off) + registry_warnings(registry)
+        found += link_warnings(cluster, is_cut_off) + registry_warnings(registry)
         found += clock_warnings(node.cluster.clock_disputes.disputing_members(node.now()))
         return _Facts(condition, refusal, found, machines, rule_views(node))
+
+    def _troubles(self, *, refuses_posts: bool) -> tuple[list[tuple[str, str]], list[WarningView]]:
+        """Return the troubles of all nodes for `Condition`, and their warnings."""
+        health = self._node.health
+        health.update(self._node.wall_ms())
+        for_line: list[tuple[str, str]] = []
+        found: list[WarningView] = []
+        for node in health.troubled():
+            for trouble in node.troubles:
+                if not (node.is_own and refuses_posts and trouble.kind in (STORE, DISK, CLOCK)):
+                    for_line.append((node.name, trouble.brief))
+                if node.is_own and trouble.kind in (DISK, CLOCK):
+                    continue  # The refusal or the registry has a warning with the same reason.
+                fix = _FULL_FIX if trouble.kind == STORE else f"run dayfly doctor on {node.name}"
+                found.append(WarningView(f"{node.name} {trouble.text}", fix))
+        return for_line, found
 
     def _machines(self, known: list[PeerView]) -> tuple[list[MachineStatus], bool]:
         """Return the rows, and whether this node may be cut off."""

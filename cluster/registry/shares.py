@@ -50,7 +50,8 @@ SHARES: Final = {
     "absence": Share(256, 128 * _KIB),
     "notice": Share(256, 128 * _KIB),
     "replaced": Share(256, 96 * _KIB),
-    "disk": Share(256, 24 * _KIB),
+    "health": Share(256, 192 * _KIB),
+    "disk": Share(44, 24 * _KIB),  # Only release 0.4.0 needs these.
     "rule": Share(64, 544 * _KIB),
     "check": Share(
         CHECKS_MAX, CHECK_BYTES_MAX, "checks", "retract some checks: dayfly retract PREFIX/ --checks", 512

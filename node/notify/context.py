@@ -9,6 +9,7 @@ from cluster.registry.machines import Machines
 from cluster.registry.table import RegistryTable
 from node.admission import Admission
 from node.checks.checks import Checks
+from node.members.health import Health
 from storage import Store
 
 
@@ -25,6 +26,7 @@ class NodeContext(NamedTuple):
     table: RegistryTable
     write: Callable[[Sequence[RegistryEntry]], None]
     machines: Machines
+    health: Health
 
 
 class ClusterState(NamedTuple):

@@ -16,7 +16,7 @@ class Condition(NamedTuple):
     Attributes:
         is_cut_off: it has lost all watched machines, or has never reached its cluster.
         has_lost_entries: its saved registry was damaged, so rows may be missing.
-        failing_disks: the machines that cannot write to their disks.
+        troubles: the name of a machine and a few words, for each trouble that `refuses_posts` does not tell.
     """
 
     name: str
@@ -24,7 +24,7 @@ class Condition(NamedTuple):
     refuses_posts: bool = False
     is_cut_off: bool = False
     has_lost_entries: bool = False
-    failing_disks: Sequence[str] = ()
+    troubles: Sequence[tuple[str, str]] = ()
 
 
 def summarize(
@@ -47,11 +47,13 @@ def summarize(
         wrong.append(f"{_named(starting, 'destination')} not sending yet")
     if node.refuses_posts:
         wrong.append(f"{node.name} refuses posts")
-    # A client hears only of the machines that it may read, and a pause holds for a disk too.
+    # A client hears only of the machines that it may read, and a pause holds for their troubles too.
     up = {machine.name for machine in machines if machine.state == "up"}
-    failing_disks = [name for name in node.failing_disks if name in up or name == node.name]
-    if failing_disks:
-        wrong.append(f"{_named(failing_disks, 'machine')} cannot write to disk")
+    names_by_trouble: dict[str, list[str]] = {}
+    for name, words in node.troubles:
+        if name in up or name == node.name:
+            names_by_trouble.setdefault(words, []).append(name)
+    wrong += [f"{_named(names, 'machine')} {words}" for words, names in names_by_trouble.items()]
     if node.has_lost_entries:
         wrong.append(f"{node.name} has a damaged registry")
     if node.is_cut_off and len(down) != 1:  # of two machines, the other is the likelier cause

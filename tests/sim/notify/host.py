@@ -6,6 +6,8 @@ from math import inf
 
 from cluster.registry.machines import Enrolment
 from eventbus import RecordStored
+from node.members.health import Health
+from node.members.health_checks import StoreCheck, clock_finding, disk_finding
 from node.notify.context import ClusterState, NodeContext, is_away
 from node.notify.forwarder import Forwarder
 from tests.sim.lasting.host import CheckHost
@@ -18,6 +20,20 @@ class NotifyHost(CheckHost):
         self.forwarder = self._tick_s = None
         self._receiver, self._laptops = receiver, laptops
         super().__init__(*arguments)
+        engine = self.engine
+        self.health = Health(
+            self.node_id.hex(),
+            self.address,
+            engine.registry_table,
+            self.write,
+            engine.machines,
+            engine.reached,
+        )
+        self.health.checks += [
+            lambda: disk_finding(self.store.trouble, ""),
+            lambda: clock_finding(self.admission.clock_error(self.wall_ms())),
+            StoreCheck(self.store, self.now),
+        ]
         context = NodeContext(
             self.node_id.hex(),
             self.address,
@@ -29,6 +45,7 @@ class NotifyHost(CheckHost):
             self.engine.registry_table,
             self.write,
             self.engine.machines,
+            self.health,
         )
         self.forwarder = Forwarder(context, lambda url: "")
         self.bus.listen(self._on_news)
@@ -44,6 +61,11 @@ class NotifyHost(CheckHost):
         down_after_ms = 0 if self.machine in self._laptops else 10_000
         enrolment = Enrolment(self.address.encode().hex()[:18], self.address, down_after_ms)
         return super()._new_engine(replace(config, enrolment=enrolment))
+
+    def _sweep(self):
+        if self.forwarder is not None:
+            self.health.update(self.wall_ms())
+        super()._sweep()
 
     def _changed(self, entries):
         super()._changed(entries)

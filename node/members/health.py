@@ -1,0 +1,212 @@
+"""The troubles of running nodes: one list for the status, destinations and heartbeats. No I/O and no clock.
+
+Each node runs its own checks, and publishes what they find as the registry's entry `health/ID`. ID is the
+member's id, or the node's id if it is no member. Entries spread from memory, so they need neither a disk nor
+room in the store.
+
+Invariants:
+
+1. An entry names the node that wrote it, and counts only while that node is reached.
+2. A trouble keeps its first text and time while it lasts, so it stays the same trouble for every reader.
+3. A kind means nothing to a reader: the entry has all the words. So a later release can add kinds.
+
+Release 0.4.0 passes these entries on without reading them. It reads and writes `disk/ID`, which means a
+failing disk and nothing else. So that entry is written and read here too.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.machines import MEMBER, Machines
+from cluster.registry.table import RegistryTable, read_value
+
+HEALTH: Final = "health"
+
+# The kinds of trouble that other code asks for. `DISK` is also the kind of release 0.4.0's entry.
+STORE: Final = "store"
+DISK: Final = "disk"
+CLOCK: Final = "clock"
+
+CANNOT_WRITE: Final = "cannot write to disk"
+
+_TEXT_CHARS_MAX: Final = 240
+# The entry of a node that is neither a member nor reached is deleted at this age. If the node still runs, it
+# writes the entry again.
+_ORPHAN_MS: Final = 3_600_000
+
+
+class Finding(NamedTuple):
+    """What a check has found.
+
+    Attributes:
+        text: follows the node's name, as in "refuses posts: its store is full".
+        stops_alarms: the node can no longer be relied on to take a failure or to raise an alarm.
+        brief: follows the name in the status line, which every client sees.
+    """
+
+    kind: str
+    text: str
+    stops_alarms: bool
+    brief: str = "needs attention"
+
+
+class NodeTrouble(Struct, frozen=True):
+    """A `Finding`, and `since` when the node has had it, in Unix milliseconds by its own clock."""
+
+    kind: str
+    text: str
+    since: int
+    stops_alarms: bool
+    brief: str
+
+
+class TroubledNode(NamedTuple):
+    """A running node with troubles. `id` is that of its entry, and `node` the node's id in hex."""
+
+    id: str
+    node: str
+    name: str
+    is_own: bool
+    troubles: tuple[NodeTrouble, ...]
+
+
+class _HealthValue(Struct, frozen=True):
+    """The value of `health/ID`. `format` rises only if a field changes its meaning."""
+
+    node: str
+    name: str
+    troubles: tuple[NodeTrouble, ...]
+    format: int = 1
+
+
+class _DiskValue(Struct, frozen=True):
+    node: str
+
+
+class Health:
+    """Publishes this node's troubles, and reads those of the others.
+
+    Args:
+        reached: returns the ids of the other nodes that run, in hex.
+
+    Attributes:
+        checks: one function for each kind of trouble. They run often, so they must be cheap.
+        own: this node's troubles, as of the last `update`.
+    """
+
+    def __init__(
+        self,
+        node_id: str,
+        name: str,
+        table: RegistryTable,
+        write: Callable[[Sequence[RegistryEntry]], None],
+        machines: Machines,
+        reached: Callable[[], Collection[str]],
+    ) -> None:
+        self.checks: list[Callable[[], Finding | None]] = []
+        self.own: tuple[NodeTrouble, ...] = ()
+        self._node_id = node_id
+        self._name = name
+        self._table = table
+        self._write = write
+        self._machines = machines
+        self._reached = reached
+
+    # --- reading ----------------------------------------------------------------------------------------
+
+    @property
+    def is_full(self) -> bool:
+        """Whether this node's store is full, or hovers at its limit."""
+        return any(trouble.kind == STORE for trouble in self.own)
+
+    def troubled(self) -> list[TroubledNode]:
+        """Return the nodes with troubles, among this one and those that it reaches, by name."""
+        found = self._with_disk_entries()
+        entries = self._table.of_kind(HEALTH)
+        reached = self._reached() if entries else ()
+        for id, entry in entries.items():
+            value = read_value(entry, _HealthValue)
+            if value is not None and value.format == 1 and value.node in reached:
+                found[id] = TroubledNode(id, value.node, value.name, False, value.troubles)
+        if self.own:
+            found[self._own_id] = TroubledNode(self._own_id, self._node_id, self._name, True, self.own)
+        return sorted(found.values(), key=lambda each: (each.name, each.id))
+
+    def is_known(self, id: str) -> bool:
+        """Return False if this member's entry is from a node that is gone, so its troubles may still last."""
+        value = read_value(self._table.of_kind(HEALTH).get(id), _HealthValue)
+        return value is None or value.node == self._node_id or value.node in self._reached()
+
+    def can_raise_alarm(self) -> bool:
+        """Return whether this node, or one that it reaches, has no trouble that stops alarms."""
+        if not _stops_alarms(self.own):
+            return True
+        unable = {each.node for each in self.troubled() if _stops_alarms(each.troubles)}
+        return not unable.issuperset(self._reached())
+
+    def _with_disk_entries(self) -> dict[str, TroubledNode]:
+        """Return the other members that tell of a failing disk as release 0.4.0 does, by id."""
+        found: dict[str, TroubledNode] = {}
+        entries = self._table.of_kind(DISK)
+        for machine in self._machines.others() if entries else ():
+            entry = entries.get(machine.id)
+            if entry and machine.is_present and read_value(entry, _DiskValue) == _DiskValue(machine.node):
+                troubles = (NodeTrouble(DISK, CANNOT_WRITE, entry.version, True, CANNOT_WRITE),)
+                found[machine.id] = TroubledNode(
+                    machine.id, machine.node, machine.value.name, False, troubles
+                )
+        return found
+
+    # --- writing ----------------------------------------------------------------------------------------
+
+    @property
+    def _own_id(self) -> str:
+        return self._machines.own_id or self._node_id
+
+    def update(self, wall_ms: int) -> None:
+        """Run the checks, and write to the registry what has changed."""
+        findings = (check() for check in self.checks)
+        self.own = tuple(self._trouble_of(each, wall_ms) for each in findings if each is not None)
+        health = _HealthValue(self._node_id, self._name, self.own) if self.own else None
+        entries = self._entries_to_set(f"{HEALTH}/{self._own_id}", health, wall_ms)
+        if self._machines.own_id:
+            disk = _DiskValue(self._node_id) if any(each.kind == DISK for each in self.own) else None
+            entries += self._entries_to_set(f"{DISK}/{self._own_id}", disk, wall_ms)
+        entries += self._orphans_to_delete(wall_ms)
+        if entries:
+            self._write(entries)
+
+    def _trouble_of(self, found: Finding, wall_ms: int) -> NodeTrouble:
+        for trouble in self.own:
+            if trouble.kind == found.kind:
+                return replace(trouble, stops_alarms=found.stops_alarms)
+        # An error's text may have a path that is not valid Unicode.
+        text = found.text[:_TEXT_CHARS_MAX].encode(errors="replace").decode()
+        return NodeTrouble(found.kind, text, wall_ms, found.stops_alarms, found.brief)
+
+    def _entries_to_set(self, key: str, value: Struct | None, wall_ms: int) -> list[RegistryEntry]:
+        """Return what to write so that the key has this value, or none."""
+        held = self._table.get(key)
+        if value is None:
+            return [self._table.tombstone(key, wall_ms)] if held is not None and held.value else []
+        if read_value(held, type(value)) == value:
+            return []
+        entry = self._table.edit(key, value, wall_ms)
+        return [entry] if self._table.fits(key, len(entry.value)) else []
+
+    def _orphans_to_delete(self, wall_ms: int) -> list[RegistryEntry]:
+        members = self._table.of_kind(MEMBER)
+        old = [
+            id
+            for id, entry in self._table.of_kind(HEALTH).items()
+            if id not in members and entry.version < wall_ms - _ORPHAN_MS
+        ]
+        return [self._table.tombstone(f"{HEALTH}/{id}", wall_ms) for id in old if not self.is_known(id)]
+
+
+def _stops_alarms(troubles: Sequence[NodeTrouble]) -> bool:
+    return any(trouble.stops_alarms for trouble in troubles)
