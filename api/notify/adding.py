@@ -81,7 +81,8 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
     await wait_until(lambda: len(rule_view(node, key, rule).nodes) >= len(done.confirmed), JOIN_S)
     checks = list(node.checks.under("", "", node.wall_ms()))
     alarms = [(status.name, priority_in(status.check.attributes)) for status in checks]
-    found = list(advice.warnings(rule, alarms, answers_as_ntfy=advice.is_ntfy_answer(answer)))
+    rules = [sender.rule for sender in node.forwarder.senders.values()]
+    found = list(advice.warnings(rule, alarms, rules, answers_as_ntfy=advice.is_ntfy_answer(answer)))
     found += [str(warning) for warning in warnings(node, rule_views(node), checks)]
     if not done.saved:
         found.append("no disk has saved the destination, so it ends with the last node; use --data-dir")
@@ -170,7 +171,7 @@ async def _send_test(node: Node, rule: Rule) -> bytes:
     )
     if failure is not None:
         found = "the test failed for one of several recipients" if failure.partial else "the test failed"
-        fix = advice.native_url_fix(rule) or advice.encoding_fix(rule.url)
+        fix = advice.encoding_fix(rule.url) or advice.native_url_fix(rule)
         fix = fix or "check the URL, or add it anyway with --no-test"
         raise Problem("test-failed", f"{found}, so no destination was added: {failure.reason}; {fix}")
     if rule.every_ms:  # it takes no records, so it cannot loop

@@ -47,7 +47,9 @@ def encoding_fix(url: str) -> str:
 
 
 def native_url_fix(rule: Rule) -> str:
-    """Return what to type instead of a chat's own URL, whose test has failed, or ""."""
+    """Return what to type instead of a chat's URL whose test has failed, or ""."""
+    for found, url in _unreliable_url(rule):
+        return f"{found}; type:\n{_add_line(rule, url)}"
     for service, url in _native_url(rule):
         return f"{service} does not take a webhook's JSON, so type:\n{_add_line(rule, url)}"
     return ""
@@ -57,19 +59,26 @@ def is_ntfy_answer(body: bytes) -> bool:
     return b'"event":"message"' in body.replace(b" ", b"")
 
 
-def warnings(rule: Rule, alarms: Iterable[tuple[str, int]], *, answers_as_ntfy: bool) -> Iterator[str]:
+def warnings(
+    rule: Rule, alarms: Iterable[tuple[str, int]], rules: Iterable[Rule], *, answers_as_ntfy: bool
+) -> Iterator[str]:
     """Yield what is wrong with a rule that was added. All lines but the first of each are commands.
 
-    `alarms` has the name of each check, and the priority of its alarm.
+    `alarms` has the name of each check, and the priority of its alarm. `rules` are those of the cluster.
     """
     is_ntfy = answers_as_ntfy or _is_ntfy(rule)
     for service, url in _native_url(rule):
         yield _instead(rule, f"{service} will refuse the JSON that an https:// URL gets", url)
+    for found, url in _unreliable_url(rule):
+        yield _instead(rule, found, url)
     if rule.every_ms:
-        if found := _false_alarm(rule, is_ntfy=is_ntfy):
+        if found := _false_alarm(rule, is_ntfy=is_ntfy) or _shared_topic(rule, rules):
             yield _instead(rule, found, _heartbeat_url(rule, is_ntfy=is_ntfy))
     elif rule.is_webhook and is_ntfy:
         found = "this is an ntfy server, and the phone will show each alert as raw JSON"
+        yield _instead(rule, found, f"{_ntfy_origin(rule)}/TOPIC")
+    elif is_ntfy and _has_sequence_id(rule):
+        found = "the URL has a sequence id, so on Android each alert replaces the last one without a sound"
         yield _instead(rule, found, f"{_ntfy_origin(rule)}/TOPIC")
     unfiltered = replace(rule, min_priority=1)
     levels = [level for name, level in alarms if unfiltered.takes(name, level, True)]
@@ -105,6 +114,35 @@ def _native_url(rule: Rule) -> list[tuple[str, str]]:
     ]
 
 
+def _unreliable_url(rule: Rule) -> Iterator[tuple[str, str]]:
+    """Yield the fault and a better URL, if Apprise would have to remember something between messages."""
+    scheme, _, rest = rule.url.lower().partition("://")
+    authority, _, path = rest.partition("?")[0].partition("/")
+    if scheme in ("tgram", "telegram") and not path.strip("/") and not option_in(rule.url, "to"):
+        found = "the URL names no chat, so alerts go to whoever has lately written to the bot, or to nobody"
+        yield found, "tgram://BOT_TOKEN/CHAT_ID"
+    # With any other mode, the password is the token of a webhook.
+    if scheme in ("matrix", "matrixs") and option_in(rule.url, "mode") in ("", "off"):
+        user, _, password = authority.rpartition("@")[0].partition(":")
+        if (user or option_in(rule.url, "user")) and (password or option_in(rule.url, "pass", "password")):
+            found = "each message logs in anew, and after a few the server refuses this user for minutes"
+            yield found, f"{scheme}://ACCESS_TOKEN@HOST/#ROOM"
+
+
+def _shared_topic(heartbeat: Rule, rules: Iterable[Rule]) -> str:
+    """Return why the heartbeat needs an ntfy topic of its own, or "".
+
+    A phone that was offline asks for what ntfy has stored after its last message. If that message is an
+    alert, the heartbeat's alarm may have been stored earlier.
+    """
+    if not _is_ntfy(heartbeat):
+        return ""
+    for other in rules:
+        if not other.every_ms and _is_ntfy(other) and _ntfy_topic(other) == _ntfy_topic(heartbeat):
+            return f"the heartbeat shares its topic with {other.name}, so an offline phone can miss its alarm"
+    return ""
+
+
 def _false_alarm(rule: Rule, *, is_ntfy: bool) -> str:
     """Return why the rule's heartbeats ring although all is well, or ""."""
     every = duration_text(rule.every_ms)
@@ -132,7 +170,7 @@ def _heartbeat_url(rule: Rule, *, is_ntfy: bool) -> str:
     origin = _ntfy_origin(rule) if is_ntfy else f"ntfy+https://{_NTFY_SH}"
     minutes, seconds = divmod(delay_ms // 1000, 60)
     delay = f"{delay_ms // 1000}s" if seconds else f"{minutes}m"
-    return f"{origin}/TOPIC/house?in={delay}"
+    return f"{origin}/OTHER_TOPIC/house?in={delay}"
 
 
 def _is_ntfy(rule: Rule) -> bool:
@@ -144,7 +182,16 @@ def _is_ntfy(rule: Rule) -> bool:
 
 def _is_replaced(rule: Rule) -> bool:
     """Return whether a heartbeat replaces the one before on ntfy. Only `ntfy+` gives it a sequence id."""
-    return not rule.is_webhook or "/" in urlsplit(rule.url).path.strip("/")
+    return not rule.is_webhook or _has_sequence_id(rule)
+
+
+def _has_sequence_id(rule: Rule) -> bool:
+    return "/" in urlsplit(rule.url).path.strip("/")
+
+
+def _ntfy_topic(rule: Rule) -> str:
+    topic = urlsplit(rule.url).path.strip("/").partition("/")[0]
+    return f"{_ntfy_origin(rule)}/{topic}"
 
 
 def _delay(rule: Rule) -> str:

@@ -31,6 +31,9 @@ class Service(NamedTuple):
 
 _GOTIFY: Final = Service(("low", "moderate", "normal", "high", "emergency"), ("e", "10"))
 NTFY: Final = Service(("min", "low", "default", "high", "max"), ("ma", "urgent", "e", "5"))
+# By default, Apprise adds a plain message or a recovery to an alert that it remembers, and else drops it. A
+# new process remembers none.
+_OPSGENIE: Final = Service(options=(("action", "new"),))
 SERVICES: Final = {
     # Pushover repeats an emergency until somebody acknowledges it, so only the URL asks for one.
     "pover": Service(("low", "moderate", "normal", "high", "high"), ("e", "2")),
@@ -38,6 +41,8 @@ SERVICES: Final = {
     "gotifys": _GOTIFY,
     "ntfy": NTFY,
     "ntfys": NTFY,
+    "opsgenie": _OPSGENIE,
+    "jira": _OPSGENIE,
     # Only an embed has a colour, and Apprise makes one for this format. But `flags` can hide all embeds, and
     # `tts` does not read them aloud.
     "discord": Service(

@@ -19,7 +19,13 @@ from node.notify.message import Message
 from node.notify.rule import Rule
 
 SEND_TIMEOUT_S = 30.0
-"""For one message as a whole."""
+"""For one message as a whole. With Apprise, it counts from when that is loaded."""
+
+# healthchecks.io answers 200 to a ping that it ignores. These are its bodies, and what they mean.
+_IGNORED_PINGS = {
+    b"OK (not found)": "it has no check with this UUID",
+    b"OK (rate limited)": "it has ignored the ping, because they come too often",
+}
 
 _OWN_SCHEMES = ("http", "https", "ntfy+http", "ntfy+https")
 _URL = re.compile(r"([a-z][a-z0-9+.-]{0,31})://[^\x00-\x1f\x7f]*", re.IGNORECASE | re.ASCII)
@@ -47,9 +53,7 @@ async def check_url(url: str) -> str:
     """Like `url_error`, but also let Apprise read a URL that is meant for it. Nothing is sent."""
     if (error := url_error(url)) or _scheme(url) in _OWN_SCHEMES:
         return error
-    with trio.move_on_after(SEND_TIMEOUT_S):
-        return await through_apprise.check(url, SEND_TIMEOUT_S)
-    return f"Apprise did not read the URL within {SEND_TIMEOUT_S:g} s; try again"
+    return await through_apprise.check(url, SEND_TIMEOUT_S)
 
 
 def secret_error(secret: str) -> str:
@@ -72,24 +76,24 @@ async def send(
     connect_s: float,
     on_body: Callable[[bytes], None] | None = None,
 ) -> Failure | None:
-    """Return None if the receiver took the message. Never raises, and ends within `SEND_TIMEOUT_S`.
+    """Return None if the receiver took the message. Never raises. The receiver has `SEND_TIMEOUT_S`.
 
     `on_body` gets the start of the response with which ntfy or a webhook has taken the message.
     """
     if reason := url_error(rule.url) or secret_error(rule.secret):
-        return Failure(reason, away=True)
+        return Failure(reason, away=True, unconnected=True)
+    if _scheme(rule.url) not in _OWN_SCHEMES:
+        return await through_apprise.send(rule, message, connect_s, SEND_TIMEOUT_S)
     with trio.move_on_after(SEND_TIMEOUT_S):
-        if _scheme(rule.url) not in _OWN_SCHEMES:
-            return await through_apprise.send(rule, message, connect_s, SEND_TIMEOUT_S)
         body, headers = _body_and_headers(rule, message, cluster, ttl_ms, wall_ms())
         method = "" if message.is_probe else "POST"
-        reads_body = on_body is not None or not rule.is_webhook
+        reads_body = on_body is not None or not rule.is_webhook or rule.every_ms > 0
         request = over_http.Request(method, _http_url(rule), body, headers, reads_body)
         answer = await over_http.ask(rule, request, wall_ms, connect_s)
         if isinstance(answer, Failure):
             return answer
-        if not rule.is_webhook and _is_web_page(answer):
-            return Failure(f"{rule.shown_url} answered with a web page; it is no ntfy server", away=True)
+        if reason := _false_success(rule, answer):
+            return Failure(reason, away=True, status=answer.status)
         if on_body is not None:
             on_body(answer.body)
         return None
@@ -122,8 +126,14 @@ def _series(rule: Rule, cluster: str, message: Message | None = None) -> str:
     return f"{cluster}\n{message.sequence or message.id}"
 
 
-def _is_web_page(answer: Answer) -> bool:
-    return answer.body.lstrip().startswith(b"<")
+def _false_success(rule: Rule, answer: Answer) -> str:
+    """Return why the body shows that the message was not taken, although the status says so, or ""."""
+    body = answer.body.strip()
+    if body in _IGNORED_PINGS:
+        return f'{rule.shown_url} answered "{body.decode()}": {_IGNORED_PINGS[body]}'
+    if not rule.is_webhook and body.startswith(b"<"):
+        return f"{rule.shown_url} answered with a web page; it is no ntfy server"
+    return ""
 
 
 def _http_url(rule: Rule) -> str:

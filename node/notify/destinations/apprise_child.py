@@ -1,5 +1,7 @@
 """The program that `through_apprise` starts. It reads a job as JSON, and prints the outcome as its last line.
 
+Its first output tells the node that Apprise is loaded, and begins the time limit.
+
 A job without `text` only checks the URL. Apprise reports every failure alike, so `_Watcher` replaces some
 functions of `requests`, `smtplib` and `socket` to see the cause. The imports wait until this program has the
 node's import path, which the Debian package extends.
@@ -34,8 +36,6 @@ def main() -> None:
     job = json.loads(sys.stdin.buffer.read())
     sys.path[:] = job["path"]
     watcher = _Watcher(job["url"])
-    # This also ends the process if the node was killed.
-    threading.Timer(job["total_s"] * _TIME_SHARE, watcher.time_out).start()
     try:
         outcome = _work(job, watcher)
     except Exception as error:
@@ -66,6 +66,9 @@ def _work(job: Json, watcher: "_Watcher") -> Json:
     if scheme not in N_MGR:
         known = "ntfy+https://, https:// or a scheme of Apprise, such as tgram:// or mailtos://"
         return {"error": f"the scheme {scheme}:// is unknown; use {known}"}
+    print("loaded", flush=True)  # The search for the scheme has imported all plugins.
+    # This also ends the process if the node was killed.
+    threading.Timer(job["total_s"] * _TIME_SHARE, watcher.time_out).start()
     try:
         full_url = services.with_options(
             url, job.get("priority", 3), is_recovery=job.get("kind") == "success"
@@ -97,7 +100,15 @@ def _work(job: Json, watcher: "_Watcher") -> Json:
             return watcher.outcome()
         time.sleep(pause_s)
         watcher.begin_retry()
+    if _uses_http(service) and not watcher.is_connected:
+        reason = "Apprise made no request for this message; check the URL's options and recipients"
+        return {"error": reason, "unconnected": True}
     return {"error": ""}
+
+
+def _uses_http(service: object) -> bool:
+    """Return whether the plugin imports `requests`. Others, such as syslog, need no connection."""
+    return any(hasattr(sys.modules[base.__module__], "requests") for base in type(service).__mro__)
 
 
 def _limits_of(service: Any) -> tuple[int, int, bool]:
@@ -117,6 +128,7 @@ class _Watcher(logging.Handler):
 
     Attributes:
         failure: the fields of the outcome, from the last request that failed.
+        is_connected: whether any connection was made.
         passing_faults: for each HTTP request of this try that may succeed later, its `Retry-After` or 0.
     """
 
@@ -127,7 +139,7 @@ class _Watcher(logging.Handler):
         self._url = url
         self._served: set[str] = set()  # Apprise's keys for the recipients that have the message
         self._skipped: set[str] = set()  # those of them that had it before this try
-        self._is_connected = False
+        self.is_connected = False
         self._is_delivered = False  # to at least one recipient
         self._refusal_in_success: Json = {}  # Slack answers a bot with 200 and an error
         self._logged = ""
@@ -145,7 +157,7 @@ class _Watcher(logging.Handler):
         """Return the outcome of a failure."""
         unknown: Json = {"error": self._logged or "Apprise could not send the message"}
         failure = self.failure or self._refusal_in_success or unknown
-        unconnected = failure.get("is_silent", False) and not self._is_connected
+        unconnected = failure.get("is_silent", False) and not self.is_connected
         return {**failure, "partial": self._is_delivered, "unconnected": unconnected}
 
     def is_worth_a_retry(self) -> bool:
@@ -203,7 +215,7 @@ class _Watcher(logging.Handler):
 
         def watched(sock: socket.socket, address: Any) -> None:
             connect(sock, address)
-            self._is_connected = True
+            self.is_connected = True
             if is_probe:
                 _finish({"error": ""})
 

@@ -2,10 +2,14 @@
 
 Apprise cannot be interrupted, and would keep tens of megabytes in the node. The URL goes to the child's
 standard input, where no process list shows it.
+
+Loading Apprise costs about a second of CPU time. So only a few children load it at once, and the service's
+time limit begins afterwards. A child that waits for its service no longer counts against that number.
 """
 
 import subprocess
 import sys
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
@@ -20,7 +24,11 @@ from node.notify.message import Message
 from node.notify.rule import Rule
 from validator.series import FAILED_TAG
 
+STARTS_MAX = 2
+START_TIMEOUT_S = 60.0
+
 _CHILD = str(Path(__file__).with_name("apprise_child.py"))
+_starts = trio.lowlevel.RunVar[trio.CapacityLimiter]("starts of Apprise")
 
 
 class _Outcome(msgspec.Struct):
@@ -97,28 +105,62 @@ def _failure_in(outcome: _Outcome, rule: Rule) -> Failure | None:
         reason = f"{rule.shown_url} does not answer ({outcome.error})"
         return Failure(reason, away=True, unconnected=outcome.unconnected)
     if outcome.error:
-        return Failure(f"{rule.shown_url} failed: {outcome.error}", status=outcome.status)
+        return Failure(
+            f"{rule.shown_url} failed: {outcome.error}",
+            status=outcome.status,
+            unconnected=outcome.unconnected,
+        )
     return None
 
 
-async def _run(**job: object) -> _Outcome:
+async def _run(total_s: float, **job: object) -> _Outcome:
     """Run the child with this job, and return its outcome. Cancelling kills it."""
-    try:
-        done = await trio.run_process(
-            [sys.executable, "-I", _CHILD],
-            stdin=msgspec.json.encode({**job, "path": [str(folder) for folder in sys.path]}),
-            capture_stdout=True,
-            stderr=subprocess.DEVNULL,  # a traceback could quote the URL
-            check=False,
-            deliver_cancel=_kill,
-        )
-    except OSError as error:
-        return _Outcome(f"Apprise cannot be started ({error.strerror})")
-    try:
-        return msgspec.json.decode(done.stdout.rpartition(b"\n")[2], type=_Outcome)
-    except msgspec.DecodeError:
-        return _Outcome(f"Apprise ended without a result (exit status {done.returncode})")
+    job |= {"total_s": total_s, "path": [str(folder) for folder in sys.path]}
+    async with AsyncExitStack() as cleanup:
+        try:
+            async with _start_limiter():
+                child = await trio.lowlevel.open_process(
+                    [sys.executable, "-I", _CHILD],
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.DEVNULL,  # A traceback could quote the URL.
+                )
+                assert child.stdin is not None
+                assert child.stdout is not None
+                await cleanup.enter_async_context(child.stdout)
+                cleanup.push_async_callback(_kill, child)
+                with trio.fail_after(START_TIMEOUT_S):
+                    await _send_job(child.stdin, job)
+                    output = bytearray(await child.stdout.receive_some())
+        except OSError as error:
+            return _Outcome(f"Apprise cannot be started ({error.strerror})", unconnected=True)
+        except trio.TooSlowError:
+            reason = f"Apprise did not start within {START_TIMEOUT_S:g} s; this machine is too busy"
+            return _Outcome(reason, unconnected=True)
+        with trio.move_on_after(total_s) as limit:
+            async for chunk in child.stdout:
+                output += chunk
+            await child.wait()
+    with suppress(msgspec.DecodeError):
+        return msgspec.json.decode(output.rpartition(b"\n")[2], type=_Outcome)
+    if limit.cancelled_caught:
+        return _Outcome("timed out", is_silent=True)
+    return _Outcome(f"Apprise ended without a result (exit status {child.returncode})")
+
+
+def _start_limiter() -> trio.CapacityLimiter:
+    if _starts.get(None) is None:
+        _starts.set(trio.CapacityLimiter(STARTS_MAX))
+    return _starts.get()
+
+
+async def _send_job(stdin: trio.abc.SendStream, job: dict[str, object]) -> None:
+    async with stdin:
+        with suppress(trio.BrokenResourceError):  # The exit status says more.
+            await stdin.send_all(msgspec.json.encode(job))
 
 
 async def _kill(child: trio.Process) -> None:
     child.kill()
+    with trio.CancelScope(shield=True):
+        await child.wait()

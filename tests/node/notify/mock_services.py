@@ -21,7 +21,6 @@ URLS = {
     "pushover": f"pover://uQiRzpo4DXghDmr9QzzfQu27cmVRsG@{TOKEN}",
     "gotify": f"gotifys://gotify.test/{TOKEN}",
 }
-HOSTS = ("api.telegram.org", "hooks.slack.com", "slack.com", "discord.com", "api.pushover.net", "gotify.test")
 
 COLOURS = {"#A32037": "red", "#3AA337": "green", "#3AA3E3": "blue", "#CACF29": "yellow"}
 
@@ -88,7 +87,20 @@ def gotify(body):
     return {"title": sent["title"], "text": sent["message"], "level": sent["priority"]}
 
 
-_SERVICES = dict(zip(HOSTS, (telegram, slack, slack_bot, discord, pushover, gotify), strict=True))
+def opsgenie(body):
+    return {"text": json.loads(body)["description"]}
+
+
+_SERVICES = {
+    "api.telegram.org": telegram,
+    "hooks.slack.com": slack,
+    "slack.com": slack_bot,
+    "discord.com": discord,
+    "api.pushover.net": pushover,
+    "gotify.test": gotify,
+    "api.opsgenie.com": opsgenie,
+}
+HOSTS = tuple(_SERVICES)
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -107,7 +119,7 @@ class _Handler(BaseHTTPRequestHandler):
             if self.server.refusal:
                 raise Refused(*self.server.refusal)
             self.server.shown.append(_SERVICES[self.headers["host"]](body))
-            self._answer(200, "ok")
+            self._answer(200, {"requestId": "1"} if self.path == "/v2/alerts" else "ok")
         except Refused as refused:
             self._answer(*refused.args)
 

@@ -7,6 +7,7 @@ import threading
 import time
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import accumulate
 
 import pytest
 import trio
@@ -116,6 +117,14 @@ async def test_a_refusal_has_the_cause_and_no_secret(receiver, answer, words, pa
     assert len(receiver.requests) == 1
 
 
+@pytest.mark.parametrize("body", ["OK (not found)", "OK (rate limited)"])
+async def test_a_heartbeat_that_healthchecks_ignores_has_failed(receiver, body):
+    receiver.answer = (200, {}, body.encode())
+    assert body in (await send(f"http://{receiver.host}/uuid", every_ms=300_000)).reason
+    receiver.answer = (200, {}, b"OK")
+    assert await send(f"http://{receiver.host}/uuid", every_ms=300_000) is None
+
+
 def test_a_rule_shows_no_part_of_its_url_that_may_be_secret():
     """Only scheme, host and port are shown. For Apprise it is only the scheme, as the host may be a token."""
     for url, shown in (
@@ -174,6 +183,51 @@ async def test_apprise_sends_and_tells_the_status_and_the_pause(receiver):
     assert refusal.pause_s == 7
     [(_, _, body)] = receiver.requests
     assert (json.loads(body)["title"], json.loads(body)["message"]) == ("NAS", "Größe @\u200bhere me@here")
+
+
+SLOW_APPRISE = """
+import time
+with open({log!r}, "ab", buffering=0) as log:
+    log.write(b"+")
+    time.sleep(0.6)
+    log.write(b"-")
+raise ImportError
+"""
+
+
+async def test_few_processes_load_apprise_at_once_and_the_service_is_not_blamed_for_that_time(
+    receiver, tmp_path, monkeypatch
+):
+    log = tmp_path / "log"
+    (tmp_path / "apprise.py").write_text(SLOW_APPRISE.format(log=str(log)))
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(destinations, "SEND_TIMEOUT_S", 0.5)
+
+    async def send_one():
+        assert "Apprise raised ImportError" in (await send(f"json://{receiver.host}/hook")).reason
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(4):
+            nursery.start_soon(send_one)
+    assert max(accumulate(1 if sign == "+" else -1 for sign in log.read_text())) <= 2
+
+    monkeypatch.setattr(destinations.through_apprise, "START_TIMEOUT_S", 0.1)
+    failure = await send(f"json://{receiver.host}/hook")
+    assert "Apprise did not start within 0.1 s" in failure.reason
+    assert failure.unconnected
+
+
+async def test_a_service_that_hangs_does_not_keep_apprise_from_starting_for_another(receiver, monkeypatch):
+    monkeypatch.setattr(destinations.through_apprise, "STARTS_MAX", 1)
+    monkeypatch.setattr(destinations.through_apprise, "READ_TIMEOUT_S", 120)
+    monkeypatch.setattr(destinations, "SEND_TIMEOUT_S", 120)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(send, f"json://{receiver.host}/hang")
+        while not receiver.requests:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+        assert await send(f"json://{receiver.host}/hook") is None
+        assert nursery.child_tasks
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.heavy

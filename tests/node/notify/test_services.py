@@ -234,6 +234,13 @@ def test_a_refusal_with_the_status_of_a_success_has_its_reason(mocks):
     )
 
 
+def test_opsgenie_gets_a_plain_message_and_a_yes_without_a_request_is_a_failure(mocks):
+    assert trio.run(send, f"opsgenie://{TOKEN}") is None
+    assert mocks.shown == [{"text": "disk full"}]
+    assert "Apprise made no request" in trio.run(send, f"opsgenie://{TOKEN}?action=note").reason
+    assert mocks.requests == 1
+
+
 def test_the_pause_that_discord_asks_for_reaches_the_node(mocks):
     mocks.refusal = 429, {"message": "You are being rate limited."}, [("retry-after", "120")]
     failure = trio.run(send, URLS["discord"])

@@ -112,12 +112,13 @@ def test_a_summary_is_trouble_if_any_part_is_and_a_recovery_only_if_all_are():
     assert summary("s", [back, other], 2).loudness == 5
 
 
-def warnings(url, alarms=(), answers_as_ntfy=False, **fields):
-    return list(advice.warnings(Rule("x", url, 0, **fields), alarms, answers_as_ntfy=answers_as_ntfy))
+def warnings(url, alarms=(), answers_as_ntfy=False, others=(), **fields):
+    rules = [Rule("phone", other, 0) for other in others]
+    return list(advice.warnings(Rule("x", url, 0, **fields), alarms, rules, answers_as_ntfy=answers_as_ntfy))
 
 
 BEAT = {"every_ms": 900_000}
-BEAT_LINE = "--every 15m 'ntfy+https://ntfy.sh/TOPIC/house?in=45m'"
+BEAT_LINE = "--every 15m 'ntfy+https://ntfy.sh/OTHER_TOPIC/house?in=45m'"
 
 
 @pytest.mark.parametrize(
@@ -138,6 +139,17 @@ BEAT_LINE = "--every 15m 'ntfy+https://ntfy.sh/TOPIC/house?in=45m'"
         ("https://hooks.slack.com/services/T/B/hidden", {}, "Slack", "slack://T000/B000/XXXX"),
         ("https://discord.com/api/webhooks/1/hidden", {}, "Discord", "discord://WEBHOOK_ID/WEBHOOK_TOKEN"),
         ("tgram://hidden/1", {"min_priority": 4, "alarms": [("a", 3)]}, "no alarm of a check", "URL"),
+        (
+            "ntfy+https://ntfy.sh/hidden/house?in=45m",
+            BEAT | {"others": ["ntfy+https://ntfy.sh/hidden"]},
+            "shares its topic with phone",
+            BEAT_LINE,
+        ),
+        ("ntfy+https://ntfy.sh/hidden/house", {}, "without a sound", "ntfy+https://ntfy.sh/TOPIC"),
+        ("tgram://1:hidden/", {}, "names no chat", "tgram://BOT_TOKEN/CHAT_ID"),
+        ("telegram://bot1%3Ahidden?silent=yes", {}, "names no chat", "tgram://BOT_TOKEN/CHAT_ID"),
+        ("matrixs://me:hidden@a.test/#room", {}, "logs in", "'matrixs://ACCESS_TOKEN@HOST/#ROOM'"),
+        ("matrix://a.test/#room?user=me&pass=hidden", {}, "logs in", "'matrix://ACCESS_TOKEN@HOST/#ROOM'"),
     ],
 )
 def test_a_wrong_set_up_is_named_with_the_line_to_type(url, settings, found, line):
@@ -154,6 +166,10 @@ def test_a_wrong_set_up_is_named_with_the_line_to_type(url, settings, found, lin
         ("ntfy+https://ntfy.sh/t?in=45m", BEAT),
         ("https://ntfy.sh/t/house?in=45m", BEAT),
         ("https://hc-ping.com/1", BEAT),
+        ("ntfy+https://ntfy.sh/t/house?in=45m", BEAT | {"others": ["ntfy+https://ntfy.sh/alerts"]}),
+        ("tgram://1:t/?to=111", {}),
+        ("matrixs://token@a.test:8448/@me:a.test", {}),
+        ("matrixs://me:token@a.test?mode=slack", {}),
         ("https://hooks.slack.com/triggers/T/1/x", {}),
         ("tgram://t/1", {"min_priority": 4, "alarms": [("a", 3), ("b", 4)]}),
         ("tgram://t/1", {"min_priority": 4, "prefixes": ("alerts/",), "alarms": [("a", 3)]}),
