@@ -2,6 +2,10 @@
 
 Whoever concludes something from silence, such as that a report is missing, must know that the silence is not
 its own. Frames that waited in a socket during a pause are old news, so only a new ping's pong is an answer.
+
+After a start or a *sleep*, which is a long pause, the node waits for all nodes that it knows of. After a
+short pause, such as a stall or a step of the clock, it waits only for those to which it was linked. So pauses
+that come again and again do not renew the wait for a node that is gone.
 """
 
 from collections.abc import Collection, Sequence
@@ -12,6 +16,7 @@ from msgspec import Struct
 from cluster.membership.peers import Membership
 from cluster.membership.roster import Roster
 from cluster.protocol.engine_io import Now
+from cluster.registry.machines import Machines
 from cluster.sync.reconciliation import Reconciliation
 
 # A jump of more than this in either clock. The monotonic one stands still in a suspend.
@@ -19,6 +24,12 @@ PAUSE_S = 3.0
 
 # For so long after a start or pause, it is noted who has answered.
 WAKING_S = 60.0
+
+# A pause is a sleep if either clock has jumped by more than this.
+SLEEP_S = 60.0
+
+# Once sleeps in quick succession have made a node wait in vain for so long, further ones count as short.
+RESTLESS_S = 2 * WAKING_S
 
 
 class Contact(Struct, frozen=True, gc=False):
@@ -48,8 +59,10 @@ class Contacts(Struct, frozen=True):
     Attributes:
         awake_s: the start, or the end of the last pause.
         lost_s: when a link last ended without a goodbye.
-        unheard: a node that this one knows of is out of reach, and has neither answered nor said goodbye.
+        unheard: a node that this one waits for is out of reach, and has neither answered nor said goodbye.
         relayed: some nodes are reached only through others.
+        slept_s: the end of the last sleep; -inf if there was none.
+        is_away, has_laptops: see `Machines`.
     """
 
     awake_s: float
@@ -57,6 +70,9 @@ class Contacts(Struct, frozen=True):
     peers: Sequence[Contact]
     unheard: bool
     relayed: bool
+    slept_s: float = -inf
+    is_away: bool = False
+    has_laptops: bool = False
 
 
 class ContactLog:
@@ -76,7 +92,11 @@ class ContactLog:
         self._answered: dict[bytes, str] = {}  # with its address
         self._stale_seqs: dict[bytes, int] = {}  # the last ping before the pause, by peer
         self._paused = False
-        self._awake_s = self._lost_s = -inf
+        self._awake_s = self._slept_s = self._lost_s = -inf
+        self._all_awaited_s = -inf  # until when this node waits for all that it knows of
+        self._awaited_s: dict[bytes, float] = {}  # the same for each peer that was linked at a pause
+        self._long_pause_s = -inf  # the end of the last long pause, even if that counted as short
+        self._restless_s = 0.0  # how long this node has run between long pauses while a node was unheard
 
     def check_pause(self, last: Now, now: Now, deadline_s: float) -> None:
         """Notice whether this node was paused, and if so distrust its earlier contacts.
@@ -85,11 +105,27 @@ class ContactLog:
         """
         if last.s == -inf:
             self._awake_s = now.s
+            self._all_awaited_s = now.s + WAKING_S
         elif timer_is_late(last, now, deadline_s) or wall_clock_jumped(last, now):
+            if max(now.s - last.s, abs(now.wall_ms - last.wall_ms) / 1000) > SLEEP_S:
+                self._note_long_pause(last, now)
+            self._awaited_s = {node: until_s for node, until_s in self._awaited_s.items() if now.s < until_s}
+            self._awaited_s |= dict.fromkeys(self._membership.peers, now.s + WAKING_S)
             self._awake_s, self._paused = now.s, True
             self._answered.clear()
             self._saved.clear()
             self._stale_seqs = {node: peer.ping_seq for node, peer in self._membership.peers.items()}
+
+    def _note_long_pause(self, last: Now, now: Now) -> None:
+        ran_s = last.s - self._long_pause_s
+        self._long_pause_s = now.s
+        if ran_s < RESTLESS_S and self._unheard():
+            self._restless_s += ran_s
+        else:
+            self._restless_s = 0.0
+        if self._restless_s < RESTLESS_S:
+            self._slept_s = now.s
+            self._all_awaited_s = now.s + WAKING_S
 
     def link_up(self, node: bytes, address: str, now: Now) -> None:
         self._saved.discard(address)
@@ -105,7 +141,7 @@ class ContactLog:
         if seq > self._stale_seqs.get(node, 0):
             self._note_answer(node, now)
 
-    def snapshot(self, *, relayed: bool) -> Contacts:
+    def snapshot(self, now: Now, machines: Machines, *, relayed: bool) -> Contacts:
         reconciliation = self._reconciliation
         peers = [
             Contact(
@@ -120,9 +156,20 @@ class ContactLog:
             )
             for node, peer in self._membership.peers.items()
         ]
-        return Contacts(self._awake_s, self._lost_s, peers, self._unheard(), relayed)
+        is_waiting = now.s < max([self._all_awaited_s, *self._awaited_s.values()])
+        return Contacts(
+            awake_s=self._awake_s,
+            lost_s=self._lost_s,
+            peers=peers,
+            unheard=is_waiting and self._unheard(),
+            relayed=relayed,
+            slept_s=self._slept_s,
+            is_away=machines.is_away,
+            has_laptops=machines.has_laptops,
+        )
 
     def _note_answer(self, node: bytes, now: Now) -> None:
+        self._awaited_s.pop(node, None)
         if now.s < self._awake_s + WAKING_S:
             self._answered[node] = self._membership.peers[node].address
 

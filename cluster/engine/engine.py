@@ -199,7 +199,7 @@ class Engine:
     def contacts(self, now: Now) -> Contacts:
         last, self._last = self._last, now
         self._contacts.check_pause(last, now, self.deadline_s)
-        return self._contacts.snapshot(relayed=self.size > 1 + len(self._peers))
+        return self._contacts.snapshot(now, self.machines, relayed=self.size > 1 + len(self._peers))
 
     def reached(self) -> set[str]:
         """Return the ids, in hex, of the other nodes that are linked or reached through others."""

@@ -143,6 +143,28 @@ class Machines:
     def has_others(self) -> bool:
         return bool(self._others)
 
+    @property
+    def reaches_no_watched(self) -> bool:
+        """Whether this node knows other watched members, and reaches none of them."""
+        watched = [machine for machine in self._others if machine.value.down_after_ms]
+        return bool(watched) and not any(machine.is_present for machine in watched)
+
+    @property
+    def is_away(self) -> bool:
+        """Whether this node is not watched, knows watched members, and reaches none of them.
+
+        It is then like a laptop in a café, to which every job at home looks late.
+        """
+        if self.own is not None and self.own.down_after_ms:
+            return False
+        return self.reaches_no_watched
+
+    @property
+    def has_laptops(self) -> bool:
+        """Whether a member can be away, because some members are watched and others are not."""
+        watched = [value for value in self._values.values() if value.down_after_ms]
+        return 0 < len(watched) < len(self._values)
+
     def addresses(self) -> dict[str, str]:
         """Return the names of the other members by their addresses. Nothing if this node is no member."""
         if not self.own_id:

@@ -15,6 +15,7 @@ The version of `notice/ID` is the time stamp of the latest notice, down or back.
 after a cut, the key has a value exactly if the last word on that member is "down".
 
 An observer that reaches nobody and newly misses several members reports itself instead, under its own id.
+Members that have said goodbye or are paused do not count for that, and a paused observer names the others.
 A pause of `nodes/NAME` holds back steps 1 and 2. In a large cluster a few observers take each step first,
 and the others only if it is still open a moment later.
 
@@ -63,7 +64,7 @@ STOPPED_FACTOR = 30
 # For a member that the observer did not see go. Machines start at different speeds after a power cut.
 UNSEEN_FACTOR = 10
 
-# Links that end so soon after a pause of this node were broken by that pause.
+# Links that end so soon after a sleep of this node were broken by that sleep.
 AFTER_PAUSE_S = 10.0
 
 # An absence that nobody has reported by then is written anew, so that its notice is not old at birth.
@@ -108,8 +109,6 @@ class Monitor:
         self._missed: dict[str, _Missed] = {}  # by member id
         # When to answer for each member that runs without its entry. Set when it is first seen so.
         self._answer_for_s: dict[str, float] = {}
-        # `Contacts.awake_s` at the first tick. A later value means that this node was paused.
-        self._first_awake_s: float | None = None
         self._is_cut_off = False  # This node reaches nobody, and has written an absence about itself.
         # Since when a notice has been due while this node waits for its peers, or infinity.
         self._waiting_since_s = inf
@@ -163,7 +162,7 @@ class Monitor:
         if not due_times_ms:
             self._waiting_since_s = inf
             return None
-        self._waiting_since_s = max(min(self._waiting_since_s, now.s), contacts.awake_s)
+        self._waiting_since_s = max(min(self._waiting_since_s, now.s), contacts.slept_s)
         return firing.probe(contacts, now, min(due_times_ms), self._waiting_since_s)
 
     def _wake_in(self, seconds: float) -> None:
@@ -177,10 +176,7 @@ class Monitor:
 
     def _note_missing(self, missing: Sequence[Machine], contacts: Contacts, now: Now) -> None:
         """Start the wait for each member that is newly missing, and end it for those that are back."""
-        if self._first_awake_s is None:
-            self._first_awake_s = contacts.awake_s
-        was_paused = contacts.awake_s != self._first_awake_s
-        saw_them_go = not was_paused or now.s >= contacts.awake_s + AFTER_PAUSE_S
+        saw_them_go = now.s >= contacts.slept_s + AFTER_PAUSE_S
         if self._is_cut_off and contacts.peers:
             # The links return one by one, so the waits start anew.
             self._missed = {}
@@ -224,11 +220,17 @@ class Monitor:
             return []
         own_id = self._machines.own_id
         names = _distinct({m.id: m.value.name for m in others} | {own_id: own.name})
-        newly_missing = [m for m in missing if self._read(NOTICE, m.id) is None]
-        newly_overdue = [m for m in overdue if self._read(NOTICE, m.id) is None]
-        if self._is_cut_off or (not contacts.peers and len(newly_missing) > 1 and newly_overdue):
-            if self._is_paused(own.name, now):
-                return []
+        newly_missing = {
+            m.id
+            for m in missing
+            if self._read(NOTICE, m.id) is None and not is_in_maintenance(m, self._pauses, now.wall_ms)
+        }
+        newly_overdue = [m for m in overdue if m.id in newly_missing]
+        has_lost_all = not contacts.peers and len(newly_missing) > 1 and bool(newly_overdue)
+        if self._is_paused(own.name, now):
+            if self._is_cut_off and self._read(NOTICE, own_id) is not None:
+                return []  # Its notice from before the pause stands for all the others.
+        elif self._is_cut_off or has_lost_all:
             text = f"{names[own_id]} {LOST_CONTACT}"
             return [(own_id, self._absence(own_id, names[own_id], text, (newly_overdue or overdue)[0], now))]
         doubt = "" if contacts.peers else f", or {names[own_id]} is cut off"
@@ -395,6 +397,13 @@ class Monitor:
             else:
                 changes += self._end_absence(id, contacts, now)
         return changes
+
+
+def is_in_maintenance(machine: Machine, pauses: Pauses, wall_ms: int) -> bool:
+    """Return whether a missing machine has said goodbye or is paused. It is then no sign of a cut."""
+    if machine.known is not None and machine.known.stopped:
+        return True
+    return bool(pauses.until(series_name(machine.value.name), wall_ms))
 
 
 def _distinct(names: dict[str, str]) -> dict[str, str]:

@@ -30,13 +30,13 @@ class Settling:
     def waits_for_comparison(self, contacts: Contacts, now: Now) -> bool:
         """Return whether a peer may hold receipts that this node has yet to fetch.
 
-        The first True starts the timer for `COMPARING_S_MAX`. It starts again when the node wakes.
+        The first True starts the timer for `COMPARING_S_MAX`. It starts again after a sleep.
         """
         is_steady = firing.links_are_steady(contacts, now)
         if is_steady and all(firing.is_compared(peer, contacts, now) for peer in contacts.peers):
             self.reset_comparison_wait()
             return False
-        self._comparing_since_s = max(min(self._comparing_since_s, now.s), contacts.awake_s)
+        self._comparing_since_s = max(min(self._comparing_since_s, now.s), contacts.slept_s)
         return now.s < self._comparing_since_s + COMPARING_S_MAX
 
     def reset_comparison_wait(self) -> None:
