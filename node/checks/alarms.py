@@ -28,6 +28,7 @@ from node.checks import failures, messages
 from node.checks.alert_schedule import AlertSchedule
 from node.checks.checks import Checks
 from node.checks.entries import HeldFailure, LastAlert, Report
+from node.checks.origins import Origins
 from node.checks.state import Status
 from node.plans.index import PlanIndex
 from node.plans.plan import RETRY_MS, Draft, Plan, message_of
@@ -54,6 +55,7 @@ class Alarms:
         self, checks: Checks, index: PlanIndex, store: Store, admission: Admission, ttl_ms: int
     ) -> None:
         self.due = Timers()
+        self.origins = Origins(admission)
         self._checks = checks
         self._index = index
         self._store = store
@@ -132,7 +134,7 @@ class Alarms:
             self._checks.write_last_alerts({status.name: failures.reminded(horizon_ms)})
         self.due.set(status.name, wall_ms + RETRY_MS)  # until the failure's entry moves the timer
         time_stamp = self._schedule(status).keep_alive(held.planned, horizon_ms)
-        return _Fired(self._checks.held_failures.post(status, held, time_stamp, wall_ms))
+        return _Fired(self._checks.held_failures.post(status, held, time_stamp, wall_ms, self.origins))
 
     def _remind_of_failure(self, status: Status, due_ms: int, horizon_ms: int, wall_ms: int) -> _Fired | None:
         at_ms = max(due_ms, status.paused_until)
@@ -156,7 +158,9 @@ class Alarms:
             self.due.set(status.name, at_ms)
             return None
         alert = self._avoid_taken_id(status.report, schedule.alert_at(horizon_ms), wall_ms)
-        result = self._fire(status.name, self._draft(status, alert), wall_ms)
+        result = self._fire(
+            status.name, self._draft(status, alert), wall_ms, is_copy=alert == status.last_alert
+        )
         if result is PostResult.FULL:
             return _Fired(result)
         if result is PostResult.REFUSED or alert == status.last_alert:
@@ -195,10 +199,15 @@ class Alarms:
 
     # --- the record -------------------------------------------------------------------------------------
 
-    def _fire(self, name: str, draft: Draft, wall_ms: int) -> PostResult:
-        """Store the record of an alert. The timer is set for a retry, until the alert's entry moves it."""
+    def _fire(self, name: str, draft: Draft, wall_ms: int, *, is_copy: bool = False) -> PostResult:
+        """Store the record of an alert. The timer is set for a retry, until the alert's entry moves it.
+
+        `is_copy` says that the alert was raised before, and this node only replaces its lost record.
+        """
         self.due.set(name, wall_ms + RETRY_MS)
-        return self._admission.store_own(*draft, wall_ms).result
+        if is_copy:
+            return self._admission.store_own(*draft, wall_ms).result
+        return self.origins.raise_alert(draft, wall_ms)
 
     def _schedule(self, status: Status) -> AlertSchedule:
         return AlertSchedule(status.check, status.report, status.last_alert, self._ttl_ms)

@@ -12,6 +12,7 @@ from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
 from node.checks import messages, recovery
 from node.checks.entries import HELD, HeldFailure
+from node.checks.origins import Origins
 from node.checks.outputs import Outputs
 from node.checks.state import Status
 from node.plans.plan import Plan
@@ -57,7 +58,9 @@ class HeldFailures:
         self._admission.store_own(_text_id(plan.name, plan.planned), text, label, plan.planned, wall_ms)
         return True
 
-    def post(self, status: Status, held: HeldFailure, time_stamp: int, wall_ms: int) -> PostResult:
+    def post(
+        self, status: Status, held: HeldFailure, time_stamp: int, wall_ms: int, origins: Origins
+    ) -> PostResult:
         """Store the failure, with its text if that is still there. Every node makes the same record."""
         kept = self._store.get(_text_id(status.name, held.planned), wall_ms)
         if kept is not None and kept.is_tombstone:
@@ -65,7 +68,7 @@ class HeldFailures:
         else:
             text = f"{status.name} failed during a pause" if kept is None else kept.raw
             draft = messages.held_failure(status.name, status.check, status.report, text, time_stamp)
-            result = self._admission.store_own(*draft, wall_ms).result
+            result = origins.raise_alert(draft, wall_ms)
             self._outputs.note_posted(status.name, draft.id)
         if result not in (PostResult.FULL, PostResult.REFUSED):
             self.release(status.name, wall_ms)

@@ -80,7 +80,7 @@ class Scheduler:
         )
         self._admission = admission
         # The monotonic time since which something has been due while the node waits for its peers, or
-        # infinity. Any firing resets it, and a pause of the node moves it to the pause's end.
+        # infinity. Any firing resets it, and a sleep of the node moves it to the sleep's end.
         self._waiting_since_s = inf
         self._last: Now | None = None  # the time of the last call of `wait_s` or `tick`
         self.tracker.load(expired)
@@ -126,8 +126,9 @@ class Scheduler:
         self._erase_retracted(now.wall_ms)
         self.checks.notices.store_all(now.wall_ms)
         if self._first_due_ms(now.wall_ms) is not None:
-            self._waiting_since_s = max(min(self._waiting_since_s, now.s), contacts.awake_s)
+            self._waiting_since_s = max(min(self._waiting_since_s, now.s), contacts.slept_s)
             if firing.is_informed(contacts, now, self._waiting_since_s):
+                self.alarms.origins.follow(contacts)
                 horizon_ms = firing.horizon_ms(contacts, now)
                 self._fire_alarms(horizon_ms, now.wall_ms)
                 self._fire_plans(horizon_ms, now.wall_ms)
@@ -179,7 +180,10 @@ class Scheduler:
         if self.checks.owns(plan):
             self.index.due.clear(plan.name)
             return
-        result = self._admission.store_own(*message_of(plan), wall_ms).result
+        if plan.expects:
+            result = self.alarms.origins.raise_alert(message_of(plan), wall_ms)
+        else:
+            result = self._admission.store_own(*message_of(plan), wall_ms).result
         if result is PostResult.FULL:
             self.index.due.set(plan.name, wall_ms + RETRY_MS)
             return
