@@ -16,6 +16,11 @@ class Wakeup:
         self._lot = trio.lowlevel.ParkingLot()
         self.pending = False  # notified since the last `take`
 
+    @property
+    def has_waiters(self) -> bool:
+        """Whether a task waits. One that was notified or cancelled does not, even before it has run again."""
+        return bool(self._lot)
+
     def notify(self) -> None:
         self.pending = True
         if self._lot:

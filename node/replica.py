@@ -6,7 +6,7 @@ from cluster.protocol.items import Items
 from cluster.protocol.messages import WireRecord
 from cluster.protocol.replica import Admitted
 from node.admission import Admission
-from storage import Store
+from storage import Store, candidates_of
 from validator import Record, key_bound
 
 
@@ -28,6 +28,10 @@ class StoreReplica:
 
     def page(self, after: bytes, count_max: int) -> list[Record]:
         return self._store.page(after, self.wall_ms(), count_max)
+
+    def stamped_since(self, floor_ms: int, seq: int, count_max: int) -> list[tuple[int, Record]]:
+        """Return the arrivals after `seq` that are stamped from `floor_ms` on, and perhaps older ones."""
+        return candidates_of(self._store)(seq, self.wall_ms(), count_max, floor_ms=floor_ms)
 
     def __len__(self) -> int:
         return self._store.statistics().records

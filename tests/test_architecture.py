@@ -73,7 +73,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "node/media": ("programs", "confine", "process", "encoder", "worker", "videos"),
     "dayfly/cli/service": ("command", "managers", "node_service", "inbox_service", "presence"),
     "api/access": ("grant_watcher",),
-    "api/feeds": ("hub",),
+    "api/feeds": ("hub", "reader", "fanout"),
     "api/ntfy": ("upstream", "routes", "publishing", "reading", "series", "resume"),
     "api/openapi": (),
     "api/redis": ("session", "server"),

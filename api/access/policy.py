@@ -70,6 +70,7 @@ class Exemption(Enum):
     LOGIN = "no method needs credentials"
     READS_ONLY = "a POST changes nothing"
     NO_RECORD = "a DELETE retracts nothing"
+    AUTH_IN_QUERY = "credentials may be in the URL, as `EventSource` and `WebSocket` cannot set headers"
     PING = "every method but OPTIONS posts, with credentials from the request's URL or `Authorization`"
 
 
@@ -144,6 +145,8 @@ def _as_declared(
         policy = policy._replace(writes=False)
     if Exemption.NO_RECORD in exemptions:
         policy = policy._replace(retracts=False)
+    if Exemption.AUTH_IN_QUERY in exemptions:
+        policy = policy._replace(has_auth_in_query=True)
     if Exemption.PING in exemptions and method != "OPTIONS":
         policy = policy._replace(writes=True, retracts=False, has_auth_in_query=True, ignores_sessions=True)
     return policy

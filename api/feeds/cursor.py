@@ -9,7 +9,7 @@ A `TIME` with leading zeros is the start of a `since=now` feed: while `SEQ` is v
 import math
 import re
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from api.errors import Problem
 from api.openapi.declare import Parameter
@@ -57,6 +57,7 @@ class Position:
         floor_until: the last seq to which `floor_ms` applies; 0 if it applies to all.
         picks, picks_until: up to the seq `picks_until`, only the seqs in `picks` are read. They ascend.
         skips: seqs that are not read.
+        foreign_cursor: with `reset`, the cursor that the client sent.
     """
 
     after_seq: int = 0
@@ -69,6 +70,7 @@ class Position:
     picks: tuple[int, ...] = ()
     picks_until: int = 0
     skips: frozenset[int] = frozenset()
+    foreign_cursor: str = field(default="", compare=False)
 
 
 def make_cursor(boot: str, seq: int, floor_ms: int, start_ms: int = 0) -> str:
@@ -93,7 +95,7 @@ def parse_since(text: str | None, boot: str, wall_ms: int, newest_seq: int) -> P
     if match := _CURSOR.fullmatch(text):
         cursor_boot, seq, time = match.groups()
         if cursor_boot != boot:
-            return Position(floor_ms=int(time), reset=True)
+            return Position(floor_ms=int(time), reset=True, foreign_cursor=text)
         floor_ms, start_ms = _times(time)
         return Position(int(seq), floor_ms, start_ms=start_ms)
     if text.rstrip()[-1:].isalpha():  # a number without a unit is a time, not seconds to go back

@@ -71,10 +71,20 @@ class PeerEvent(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="even
     reason: str = ""
 
 
-class ResetEvent(msgspec.Struct, frozen=True, tag_field="event", tag="reset"):
+class ResetEvent(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="event", tag="reset"):
     """The cursor that the client sent is not valid: it came from another node, or from before a restart. So
-    the node sends its records again, from the time at which the feed began."""
+    the node sends its records again, from the time at which the feed began. With `partial`, the node has
+    used the client's checkpoint, and sends only the records that the client may lack."""
 
+    cursor: str
+    partial: bool = False
+
+
+class CheckpointEvent(msgspec.Struct, frozen=True, tag_field="event", tag="checkpoint"):
+    """Describes the records that the client has received so far. To resume on any node, send the last
+    `checkpoint` together with the last cursor. Only a client that asks for checkpoints gets this event."""
+
+    checkpoint: str
     cursor: str
 
 
@@ -86,15 +96,36 @@ class SkippedEvent(msgspec.Struct, frozen=True, tag_field="event", tag="skipped"
     cursor: str
 
 
-class KeepAliveEvent(msgspec.Struct, frozen=True, tag_field="event", tag="keepalive"):
-    """Shows that the connection still works. It is sent when nothing else was sent for a while."""
+class KeepAliveEvent(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="event", tag="keepalive"):
+    """Shows that the connection still works. It is sent when nothing else was sent for a while. A client that
+    has set the parameter `keepalive` gets it every `interval_s` seconds. Then `trouble` says if the node may
+    lack new records: it is `full` or `isolated`."""
 
     cursor: str
+    interval_s: int = 0
+    trouble: str = ""
 
 
 FeedEvent = (
-    RecordEvent | RetractedEvent | ExpiredEvent | SupersededEvent | PeerEvent | ResetEvent | SkippedEvent
+    RecordEvent
+    | RetractedEvent
+    | ExpiredEvent
+    | SupersededEvent
+    | PeerEvent
+    | ResetEvent
+    | SkippedEvent
+    | CheckpointEvent
+    | KeepAliveEvent
 )
+
+
+class RecordsEvent(msgspec.Struct, frozen=True, tag_field="event", tag="records"):
+    """Several records at once, on a WebSocket whose client has subscribed with a `batch` above 1."""
+
+    feed: str
+    cursor: str
+    records: list[RecordEvent]
+
 
 _KINDS = {kind: str(kind.__struct_config__.tag).encode() for kind in get_args(FeedEvent)}
 
@@ -183,8 +214,7 @@ class JsonFrameEncoding:
         return text_frame(b'{"feed":%b,' % _encode(self.feed) + _encode(event)[1:])
 
     def _many(self, records: list[RecordEvent]) -> bytes:
-        head = {"event": "records", "feed": self.feed, "cursor": records[-1].cursor}
-        return text_frame(_encode(head)[:-1] + b',"records":' + _encode(records) + b"}")
+        return text_frame(_encode(RecordsEvent(self.feed, records[-1].cursor, records)))
 
 
 class Encoding(Protocol):

@@ -8,20 +8,25 @@ encoded chunk through the `ChunkCache`.
 
 import math
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import islice
+from typing import NamedTuple
 
 from cachetools import LRUCache
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.access.grant import ALL
 from api.feeds.backlog import Backlog
+from api.feeds.checkpoint import Checkpoint
 from api.feeds.cursor import START_DIGITS, UNTIL_READY, Position, make_cursor
 from api.feeds.encodings import (
+    CheckpointEvent,
     Encoding,
     ExpiredEvent,
     FeedEvent,
     PeerEvent,
+    RecordEvent,
     ResetEvent,
     RetractedEvent,
     SkippedEvent,
@@ -32,7 +37,7 @@ from api.feeds.watches import Watch
 from eventbus import Event, PeerDown, PeerUp, RecordExpired, RecordSuperseded
 from node.node import Node
 from validator import Record
-from validator.series import ending_of
+from validator.series import ending_of, is_readable
 
 # About 1 ms of encoding before other tasks run.
 CHUNK_RECORDS = 250
@@ -57,6 +62,9 @@ CHUNK_OVERHEAD_BYTES = 500
 # For this many of the newest records, the node remembers which peer sent them.
 SOURCES_MAX = 4096
 
+# A floor from this time on has 13 digits. The blank for a shorter one could occur in a record by chance.
+SHARED_FLOOR_MS_MIN = 10**12
+
 Notice = ExpiredEvent | SupersededEvent | PeerEvent
 
 
@@ -74,7 +82,7 @@ class FeedPosition(Struct, frozen=True, gc=False):
     quiet_until: int = 0
     # See `Position.floor_until`. Once the client has read that far, this and `floor_ms` are 0.
     floor_until: int = 0
-    # What cursors carry in place of `floor_ms`: a start time, or `ChunkCache.blank_start`.
+    # What cursors carry in place of `floor_ms`: the feed's time, or as much of `ChunkCache.blank_start`.
     start: str = ""
     # See `Position.start_ms`. Once the client has read past the `Backlog`, this is 0.
     start_ms: int = 0
@@ -85,6 +93,8 @@ class FeedPosition(Struct, frozen=True, gc=False):
     hides_peers: bool = False
     # See `Position.skips`. Once the client has read past them, this is empty.
     skips: frozenset[int] = frozenset()
+    # The prefixes of the grant, if the id alone does not tell whether they cover a record.
+    readable: tuple[str, ...] = ()
 
 
 class Chunk(Struct, frozen=True, gc=False):
@@ -94,12 +104,21 @@ class Chunk(Struct, frozen=True, gc=False):
         data: empty if all events were filtered out.
         position: the client's, after this write.
         valid_until_ms: until when the chunk may be served from the cache, in Unix milliseconds.
+        oldest_ms: the earliest time stamp of its records and tombstones.
     """
 
     data: bytes
     position: FeedPosition
     records: int
     valid_until_ms: int
+    oldest_ms: int = 0
+
+
+class ReplayStep(NamedTuple):
+    """The events of one write, and the seq that the feed has then reached. None: it has reached none yet."""
+
+    events: list[FeedEvent]
+    seq: int | None
 
 
 class Notices:
@@ -176,6 +195,16 @@ class ChunkCache:
             self._kept[key] = chunk
         return chunk
 
+    def after_floor(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
+        """Like `after`, for a feed that has caught up and has a floor.
+
+        Each such feed has another floor, but it rarely excludes a new record. So they can share one chunk.
+        """
+        chunk = self.after(replace(position, floor_ms=0), prefix, encoding)
+        if chunk is None or chunk.oldest_ms < position.floor_ms:
+            return self.after(position, prefix, encoding)
+        return replace(chunk, position=replace(chunk.position, floor_ms=position.floor_ms))
+
     def clear(self) -> None:
         """Must be called on a retraction, since a chunk may hold the text."""
         self._kept.clear()
@@ -209,7 +238,7 @@ class ChunkCache:
         events: list[FeedEvent] = []
         seq, records, size, valid_until_ms = position.seq, 0, 0, 1 << 62
         floor_until, time = position.floor_until, position.start or floor_ms
-        backlog = self.backlog
+        backlog, oldest_ms = self.backlog, 1 << 62
         start_ms = position.start_ms
         skips = position.skips
         if floor_until == UNTIL_READY and not backlog.is_growing:
@@ -218,10 +247,15 @@ class ChunkCache:
         for seq, record in arrived:
             if record is None or not record.id.startswith(prefix) or seq in skips:
                 continue
-            if record.time_stamp < floor_ms and not 0 < floor_until < seq:
+            if position.readable and not is_readable(record, position.readable):
+                continue
+            time_stamp = record.time_stamp
+            if time_stamp < floor_ms and not 0 < floor_until < seq:
                 continue
             if start_ms and backlog.predates(start_ms, seq, record):
                 continue
+            if time_stamp < oldest_ms:
+                oldest_ms = time_stamp
             cursor = f"{node.boot}.{seq}.{time}"
             if record.is_tombstone or (record.label and ending_of(record)):
                 valid_until_ms = 0  # whether a phone gets this depends on messages that are yet to come
@@ -247,16 +281,23 @@ class ChunkCache:
         if start_ms and not backlog.reaches_past(seq):
             start_ms = 0
         end = FeedPosition(seq, floor_ms, notice, quiet_until, floor_until, position.start, start_ms)
-        if position.hides_peers:
-            end = replace(end, hides_peers=True)
+        if position.hides_peers or position.readable:
+            end = replace(end, hides_peers=position.hides_peers, readable=position.readable)
         if skips and seq < max(skips):
             end = replace(end, skips=skips)
         if seq < position.picks_until:
             end = replace(end, picks=position.picks, picks_until=position.picks_until)
-        return Chunk(encoding.encode(events), end, records, valid_until_ms)
+        return Chunk(encoding.encode(events), end, records, valid_until_ms, oldest_ms)
 
 
 class Feed:
+    """One client's place in the store.
+
+    Attributes:
+        readable: the prefixes that the client may read. `prefix` must lie within them.
+        sent_seq: where the last chunk with records has ended.
+    """
+
     def __init__(
         self,
         chunks: ChunkCache,
@@ -264,36 +305,65 @@ class Feed:
         prefix: Prefix,
         encoding: Encoding,
         *,
-        hides_peers: bool = False,
+        readable: tuple[str, ...] = ALL,
     ) -> None:
         self._chunks = chunks
         self.prefix = prefix
+        self.readable = readable
+        is_cut_in_name = any(each and not each.endswith("/") for each in readable)
         self.watch: Watch | None = None  # set by `Reader.attach`
         self._encoding = encoding
-        digits = f"{start.start_ms:0{START_DIGITS}}"
-        blank = chunks.blank_start or digits
+        self._has_floor = start.floor_ms >= SHARED_FLOOR_MS_MIN and not start.floor_until
+        digits = str(start.floor_ms) if self._has_floor else ""
+        if start.start_ms:
+            digits = f"{start.start_ms:0{START_DIGITS}}"
+        blank = chunks.blank_start[: len(digits)] or digits
         self._position = FeedPosition(
             start.after_seq,
             start.floor_ms,
             chunks.notices.newest,
             start.quiet_until,
             start.floor_until,
-            blank if start.start_ms else "",
+            blank,
             start.start_ms if chunks.backlog.reaches_past(start.after_seq) else 0,
             start.picks,
             start.picks_until,
-            hides_peers,
+            readable != ALL,
             start.skips,
+            readable if is_cut_in_name else (),
         )
         self._start_ms = start.start_ms
         self._fill = blank.encode(), digits.encode()
         self._reset_due = start.reset
+        self._replay: Iterator[ReplayStep] | None = None
+        self._foreign_cursor = ""  # stands for this feed's cursor until the replay has reached a seq
+        self._offered: tuple[Checkpoint, bytes] | None = None
+        self._has_caught_up = False
+        self.sent_seq = 0
         self.is_behind = True  # whether more may have been waiting when `next_chunk` last returned
 
     @property
     def cursor(self) -> str:
         self._skip()
-        return self._chunks.cursor(self._position, self._start_ms)
+        return self._foreign_cursor or self._chunks.cursor(self._position, self._start_ms)
+
+    @property
+    def passed_seq(self) -> int:
+        """The client needs no more records up to this one. It is -1 during a replay."""
+        if self._replay is not None:
+            return -1
+        self._skip()
+        return self._position.seq
+
+    def begin_with(self, replay: Iterator[ReplayStep], foreign_cursor: str) -> None:
+        """Send `replay` in place of the `reset` event, and go on where it ends."""
+        self._replay, self._foreign_cursor, self._reset_due = replay, foreign_cursor, False
+
+    def offer(self, checkpoint: Checkpoint, scope: bytes) -> None:
+        """Make this checkpoint the next chunk."""
+        self._offered = checkpoint, scope
+        if self.watch is not None:
+            self.watch.wake()
 
     def next_chunk(self, bytes_max: float = math.inf) -> Chunk | None:
         """Return the next chunk and advance, or None if nothing is new.
@@ -302,24 +372,51 @@ class Feed:
         """
         if self._reset_due:
             self._reset_due = False
-            return Chunk(self._encoding.encode([ResetEvent(self.cursor)]), self._position, 0, 0)
+            return self._own_chunk([ResetEvent(self.cursor)])
+        if self._replay is not None:
+            # The size of a step is not known before it is taken.
+            return self._replay_chunk(self._replay) if bytes_max == math.inf else None
+        if self._offered is not None:
+            (checkpoint, scope), self._offered = self._offered, None
+            return self._own_chunk([CheckpointEvent(checkpoint.encode(scope), self.cursor)])
         chunks, self.is_behind = self._chunks, False
         if self.watch is not None and self.watch.is_resting:
             return None
         self._skip()
-        chunk = chunks.after(self._position, self.prefix, self._encoding)
+        if self._has_floor and self._has_caught_up and chunks.is_shared:
+            chunk = chunks.after_floor(self._position, self.prefix, self._encoding)
+        else:
+            chunk = chunks.after(self._position, self.prefix, self._encoding)
         if chunk is not None:
             if len(chunk.data) > bytes_max:
                 self.is_behind = True
                 return None
             self._position = end = chunk.position
             self.is_behind = end.seq < chunks.newest_seq or end.notice < chunks.notices.newest
-            if self._start_ms:
+            if chunk.records:
+                self.sent_seq = end.seq
+            if end.start:
                 chunk = Chunk(chunk.data.replace(*self._fill), end, chunk.records, chunk.valid_until_ms)
         # Only `ChunkCache._make` lifts a temporary floor, so a feed that has one must not skip.
         if self.watch is not None and not self.is_behind and not self._position.floor_until:
             self.watch.rest()
+            self._has_caught_up = True
         return chunk
+
+    def _replay_chunk(self, replay: Iterator[ReplayStep]) -> Chunk:
+        step = next(replay, None)
+        if step is None:
+            self._replay, self.sent_seq = None, self._position.seq
+            return self._own_chunk([])
+        if step.seq is not None:
+            self._position, self._foreign_cursor = replace(self._position, seq=step.seq), ""
+        return self._own_chunk(step.events)
+
+    def _own_chunk(self, events: list[FeedEvent]) -> Chunk:
+        """Encode events that no other feed shares."""
+        self.is_behind = self.watch is None or not self.watch.is_resting
+        records = sum(isinstance(event, RecordEvent) for event in events)
+        return Chunk(self._encoding.encode(events), self._position, records, 0)
 
     def _skip(self) -> None:
         """Pass the records and notices that did not concern this feed."""

@@ -1,16 +1,13 @@
 """The feeds of a node: their limits, and waking their readers.
 
-Each client has a `Reader` and a task of its own, so a slow one delays only itself. The task calls
-`reset_wakeup`, then polls its feeds, then calls `wait_for_wakeup`; in that order it misses nothing. Only an
-event that one of its watches selects wakes it. A `Pacer` batches the wake-ups under load.
-With few events and readers, the task that stored a record writes to the clients directly, which saves
-a task switch.
+An event makes only those readers due whose watches select it. A `Pacer` batches the deliveries under load.
+With few events and readers, the task that stored a record writes to the clients itself, which saves a task
+switch. Otherwise `Fanout` does.
 """
 
-import math
 import secrets
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Final, Self
 
@@ -25,9 +22,12 @@ from api.access.pool import Pool, share_of
 from api.errors import Problem
 from api.feeds.cursor import START_DIGITS, Position, parse_before, parse_since
 from api.feeds.encodings import Encoding
-from api.feeds.feed import Chunk, ChunkCache, Feed, Prefix
-from api.feeds.outgoing import SMALL_BYTES_MAX, Outgoing
-from api.feeds.watches import Watch, WatchIndex
+from api.feeds.fanout import Fanout
+from api.feeds.feed import ChunkCache, Feed, Prefix
+from api.feeds.outgoing import Outgoing
+from api.feeds.reader import Reader as Reader
+from api.feeds.resume import CHECKPOINT_EVERY_S, Checkpoints
+from api.feeds.watches import WatchIndex
 from api.http.limits import HttpLimits
 from api.http.state import CURRENT_SLOT
 from cluster.address import is_loopback
@@ -43,7 +43,7 @@ from node.admission import RUN_AHEAD_MS_MAX
 from node.node import Node
 
 # Each woken reader adds this to the pause between deliveries, so more readers get larger batches and need
-# no more CPU. A feed needs half of this time on the CPU.
+# no more CPU.
 PAUSE_PER_FEED_S: Final = 100e-6
 
 # A shorter pause is skipped.
@@ -54,13 +54,13 @@ LONGEST_PAUSE_S: Final = 0.1
 # Events times readers that the storing task delivers itself. More would delay the client that posted.
 DIRECT_EVENTS_MAX: Final = 8
 
+# Each step of making a checkpoint is followed by this pause, so that a flood of posts loses little CPU to it.
+CHECKPOINT_STEP_PAUSE_S: Final = 0.005
+
 # Arrivals searched for the newest time stamp, since peers deliver out of order.
 LATEST_RECORDS: Final = 64
 
 FEED_KINDS: Final = ("sse", "ndjson", "poll", "ws", "raw", "publish", "ntfy", "redis")
-
-# The other kinds send records only.
-KINDS_WITH_NOTICES: Final = ("sse", "ndjson", "ws")
 
 # Topics, prefixes, channels and patterns of all readers. Each takes up to 1 KB.
 PREFIXES_MAX: Final = 200_000
@@ -127,116 +127,6 @@ class FeedStatistics:
     refused: int = 0
 
 
-class Reader:
-    """A client that counts as an open feed until `close`."""
-
-    def __init__(self, feeds: "Feeds", kind: str, address: str) -> None:
-        self.feeds = feeds
-        self.kind = kind
-        self.address = address
-        self._wakeup = Wakeup()
-        self._send_now: Callable[[], bool] | None = None
-        self._watches: list[Watch] = []
-        self._held_bytes = 0
-
-    def watch(self, prefix: Prefix) -> Watch:
-        """Wake this reader for the ids that begin with `prefix`, until `unwatch` or `close`."""
-        wants_notices = self.kind in KINDS_WITH_NOTICES
-        watch = Watch(self.feeds.watches, self._mark_due, self.address, wants_notices=wants_notices)
-        watch.select([prefix] if isinstance(prefix, str) else prefix)
-        self._watches.append(watch)
-        return watch
-
-    def unwatch(self, watch: Watch | None) -> None:
-        if watch in self._watches:
-            self._watches.remove(watch)
-            watch.select(())
-
-    def attach(self, feed: Feed) -> None:
-        feed.watch = self.watch(feed.prefix)
-
-    def _mark_due(self) -> None:
-        self.feeds.due[self] = None
-
-    @property
-    def has_room(self) -> bool:
-        """Whether the reader may be sent a large chunk now."""
-        return self.feeds.outgoing.full(self.address) is None
-
-    async def take(self, feed: Feed) -> Chunk | None:
-        """Return the next chunk. A large one may have to wait, and counts as outgoing until `release`."""
-        chunk = feed.next_chunk(math.inf if self.has_room else SMALL_BYTES_MAX)
-        if chunk is None and feed.is_behind:
-            await self.feeds.outgoing.wait(self.address)
-            chunk = feed.next_chunk()
-        if chunk is not None:
-            self.hold(len(chunk.data))
-        return chunk
-
-    def hold(self, size: int) -> None:
-        if size > SMALL_BYTES_MAX:
-            self._held_bytes += size
-            self.feeds.outgoing.add(self.address, size)
-
-    def release(self) -> None:
-        if self._held_bytes:
-            self.feeds.outgoing.add(self.address, -self._held_bytes)
-            self._held_bytes = 0
-
-    def deliver(self) -> None:
-        """Send new events without blocking. If that fails, wake the client's task."""
-        if self._send_now is None or self._wakeup.pending or not self._send_now():
-            self._wakeup.notify()
-
-    def notify(self) -> None:
-        self._wakeup.notify()
-
-    def reset_wakeup(self) -> None:
-        self._wakeup.pending = False
-
-    async def wait_for_wakeup(self, send_now: Callable[[], bool] | None = None) -> None:
-        """Wait for a `notify`. Any since the last `reset_wakeup` counts.
-
-        Meanwhile, other tasks may deliver through `send_now`. If that returns False, the wait ends.
-        """
-        self._send_now = send_now
-        try:
-            await self._wakeup.peek()
-        finally:
-            self._send_now = None
-
-    def count_sent(self, records: int) -> None:
-        self.feeds.statistics.records[self.kind] += records
-
-    async def chunks(self, feed: Feed, silence_s: float = math.inf) -> AsyncGenerator[bytes]:
-        """Yield the feed's data until the node stops, and `b""` after each `silence_s` without any."""
-        self.attach(feed)
-        due_s = trio.current_time() + silence_s
-        while not self.feeds.closing:
-            self.reset_wakeup()
-            chunk = None
-            with trio.move_on_at(due_s):
-                if (chunk := await self.take(feed)) is None:
-                    await self.wait_for_wakeup()
-            if chunk is not None and chunk.data:
-                yield chunk.data
-                self.release()
-                self.count_sent(chunk.records)
-                due_s = trio.current_time() + silence_s
-            elif chunk is not None:
-                await trio.lowlevel.checkpoint()
-            if trio.current_time() >= due_s:
-                yield b""
-                due_s = trio.current_time() + silence_s
-
-    def close(self, *, cut_at: str | None = None) -> None:
-        """`cut_at` is the client's last cursor, if it was disconnected for not reading."""
-        self.release()
-        while self._watches:
-            self._watches.pop().select(())
-        self.feeds.remove(self, cut_at)
-
-
 class Feeds:
     """`closing` is set when the node stops. Every feed then ends by itself."""
 
@@ -256,16 +146,31 @@ class Feeds:
         )
         self.due: dict[Reader, None] = {}  # to be woken by the next delivery
         self.outgoing = Outgoing()
+        self.fanout = Fanout()
+        self.checkpoints = Checkpoints(node, self._chunks)
+        self._checkpoints_wanted = Wakeup()
         self._undelivered = 0
         self._pacer = Pacer(self._deliver)
         node.bus.listen(self._on_events)
 
     async def run(self) -> None:
-        """Run the pacer until the node stops."""
+        """Deliver events and checkpoints until the node stops."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._pacer.run)
+            nursery.start_soon(self.fanout.run)
+            nursery.start_soon(self._issue_checkpoints)
             await self.node.bus.closed.wait()
             nursery.cancel_scope.cancel()
+
+    async def _issue_checkpoints(self) -> None:
+        while True:
+            if not self.checkpoints.are_wanted:
+                await self._checkpoints_wanted.wait()
+            await trio.sleep(CHECKPOINT_EVERY_S)
+            for _ in self.checkpoints.issue():
+                await trio.sleep(CHECKPOINT_STEP_PAUSE_S)
+            if self.due:
+                self._pacer.notify()
 
     def open(self, kind: str, address: str) -> Reader:
         """Register a reader, which the caller must close. Raises Problem at a limit or at shutdown."""
@@ -326,13 +231,21 @@ class Feeds:
         """See `ChunkCache.source`."""
         return self._chunks.source(seq)
 
-    def follow(self, start: Position, prefix: Prefix, encoding: Encoding) -> Feed:
-        """Follow the part of `prefix` that the current request, if there is one, may read."""
+    def follow(self, start: Position, prefix: Prefix, encoding: Encoding, checkpoint: str = "") -> Feed:
+        """Follow the part of `prefix` that the current request, if there is one, may read.
+
+        With any `checkpoint`, the feed also sends checkpoints. The caller must then attach it to a reader.
+        """
         grant = CURRENT_GRANT.get(None)
         if grant is None or grant.reads_everything:
-            return Feed(self._chunks, start, prefix, encoding)
-        allowed = grant.narrow([prefix] if isinstance(prefix, str) else prefix)
-        return Feed(self._chunks, start, allowed, encoding, hides_peers=True)
+            feed = Feed(self._chunks, start, prefix, encoding)
+        else:
+            allowed = grant.narrow([prefix] if isinstance(prefix, str) else prefix)
+            feed = Feed(self._chunks, start, allowed, encoding, readable=grant.read)
+        if checkpoint:
+            self.checkpoints.add(feed, start, checkpoint)
+            self._checkpoints_wanted.notify()
+        return feed
 
     def remove(self, reader: Reader, cut_at: str | None) -> None:
         """Idempotent."""
@@ -379,11 +292,12 @@ class Feeds:
         """Return the seconds to pause before the next delivery."""
         due, self.due = self.due, {}
         self.watches.rearm()
-        is_direct, self._undelivered = self._undelivered * len(due) <= DIRECT_EVENTS_MAX, 0
-        for reader in due:
-            if is_direct:
-                reader.deliver()
-            else:
-                reader.notify()
+        events, self._undelivered = max(self._undelivered, 1), 0
+        if events * len(due) <= DIRECT_EVENTS_MAX and all(len(reader.attached) <= 1 for reader in due):
+            now_s = trio.current_time()
+            for reader in due:
+                reader.deliver(now_s)
+        else:
+            self.fanout.enqueue(due)
         pause_s = len(due) * PAUSE_PER_FEED_S
         return min(pause_s, LONGEST_PAUSE_S) if pause_s > SHORTEST_PAUSE_S else 0.0

@@ -18,6 +18,7 @@ from api.errors import Problem
 from api.files.ranges import requested_range
 from api.files.slots import Slots
 from api.http.body import Live, LiveResponse, client_address
+from api.http.exchange import SendNow
 from api.http.limits import HttpLimits
 from api.http.reply import not_modified
 from api.openapi.declare import BYTES, NOT_MODIFIED, TEXT, Parameter, ResponseDoc
@@ -123,7 +124,7 @@ class Downloads:
         def over(_cut: bool) -> None:
             slot.close()
 
-        def begin() -> Live:
+        def begin(_: SendNow) -> Live:
             slot.enter_context(self._slots.one(address))
             return Live(read_pieces(self._files, file, start, stop), over)
 

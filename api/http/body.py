@@ -20,7 +20,7 @@ from quart_trio.asgi import TrioASGIHTTPConnection
 from werkzeug.wrappers import Response as WerkzeugResponse
 
 from api.errors import Problem
-from api.http.exchange import CUT, Exchange
+from api.http.exchange import CUT, FLUSH, Exchange, SendNow
 from api.http.heads import is_ping, is_upload, may_be_attachment
 from api.http.reply import Reply
 from node.files.files import FileError
@@ -40,7 +40,7 @@ class Live(NamedTuple):
     """The content of an open-ended response.
 
     Attributes:
-        pieces: may yield empty pieces.
+        pieces: an empty piece flushes what `SendNow` has left.
         over: called at the end, with True if the server cut off a client that had stopped reading.
     """
 
@@ -51,7 +51,7 @@ class Live(NamedTuple):
 class LiveResponse(Response):
     """An open-ended response. `begin` may raise a Problem."""
 
-    def __init__(self, headers: dict[str, str], begin: Callable[[], Live]) -> None:
+    def __init__(self, headers: dict[str, str], begin: Callable[[SendNow], Live]) -> None:
         super().__init__(None, 200, headers)
         self.begin = begin
 
@@ -68,7 +68,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
         try:
             answer = await self._answer(receive, send)
             if isinstance(answer, LiveResponse) and self.scope["method"] != "HEAD":
-                live = answer.begin()
+                live = answer.begin(Exchange.of(self.scope).send_now)
         except Problem as problem:
             answer = Exchange.of(self.scope).state.refuse(problem, self.scope["path"])
         finally:  # before the response is sent, as a slow client may take long to read it
@@ -188,8 +188,8 @@ async def _send_head(send: ASGISendCallable, response: Response | WerkzeugRespon
 
 
 async def _send_piece(send: ASGISendCallable, data: bytes) -> None:
-    await send({"type": "http.response.body", "body": data, "more_body": True})
-    await trio.lowlevel.checkpoint()  # for an empty piece, `send` returns without letting other tasks run
+    await send({"type": "http.response.body", "body": data, "more_body": True} if data else FLUSH)
+    await trio.lowlevel.checkpoint()  # for an empty piece, `send` may return without letting other tasks run
 
 
 @asynccontextmanager

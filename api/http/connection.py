@@ -60,7 +60,7 @@ class ClientConnection:
         self._may_write_now = False
         self._was_cut = False
         self._slot: ClientSlot
-        self._unsent = b""  # what `_send_frames_now` has left for the next write
+        self._unsent = b""  # what `_send_now` has left for the next write
         self._left_s = 0.0
 
     async def run(self) -> None:
@@ -120,7 +120,7 @@ class ClientConnection:
             self._state,
             lambda: self._http.finished,
             lambda: self._http.send_continue(),
-            self._send_frames_now,
+            self._send_now,
         )
         with self._all_tasks:
             async with tasks:
@@ -265,11 +265,11 @@ class ClientConnection:
         if self._client_ended and sent:  # the client has stopped sending, but still reads
             self._all_tasks.deadline = trio.current_time() + self._left_s
 
-    def _send_frames_now(self, frames: bytes) -> bool:
-        """Send WebSocket frames without waiting. Return False if a part is left for the next write."""
-        if self._http.is_open_socket:
-            written = 0 if self._unsent or self._sending.locked() else send_now(self._stream, frames)
-            self._unsent += frames[written:]
+    def _send_now(self, data: bytes) -> bool:
+        """Write a part of a feed without waiting. Return False if some is left for the next write."""
+        data = self._http.framed(data)
+        written = 0 if self._unsent or self._sending.locked() else send_now(self._stream, data)
+        self._unsent += data[written:]
         return not self._unsent
 
     async def _write_rest(self, rest: memoryview) -> bool:

@@ -50,6 +50,12 @@ _EXTENSION: Final = "dayfly"
 # An ASGI event of our own: the application was cancelled, because its token is no longer valid.
 _GRANT_ENDED: Final = cast("ASGISendEvent", {"type": "dayfly.grant_ended"})
 
+# An ASGI event of our own: send what `SendNow` has left of a response.
+FLUSH: Final = cast("ASGISendEvent", {"type": "dayfly.flush"})
+
+# Writes without blocking. On False some bytes are left in the connection, and the next send flushes them.
+SendNow = Callable[[bytes], bool]
+
 _log: structlog.stdlib.BoundLogger = structlog.get_logger("api.http.server")
 
 
@@ -59,7 +65,7 @@ class Exchange(NamedTuple):
     Attributes:
         is_over: whether the connection has ended.
         send_continue: sends `100 Continue`, if the client waits for it.
-        send_now: sends WebSocket frames without waiting; see `Socket.send_now`.
+        send_now: for WebSocket frames, or for a piece of a response whose first piece has been sent.
     """
 
     state: ServerState
@@ -68,7 +74,7 @@ class Exchange(NamedTuple):
     # reads.
     is_over: Callable[[], bool]
     send_continue: Callable[[], Awaitable[None]]
-    send_now: Callable[[bytes], bool]
+    send_now: SendNow
 
     @classmethod
     def of(cls, scope: HTTPScope | WebsocketScope) -> "Exchange":
@@ -129,7 +135,7 @@ class ConnectionTasks(TaskGroup):
         state: ServerState,
         is_over: Callable[[], bool],
         send_continue: Callable[[], Awaitable[None]],
-        send_now: Callable[[bytes], bool],
+        send_now: SendNow,
     ) -> None:
         super().__init__()
         self._state = state
@@ -196,6 +202,8 @@ class GuardedHTTPStream(HTTPStream):
                     .state.refuse(ended(), self.scope["path"])
                     .send_to(super().app_send)
                 )
+        elif message is FLUSH and not self.closed:
+            await self.send(Data(stream_id=self.stream_id, data=b""))
         elif not self.closed:
             if message is None and self.state is ASGIHTTPState.REQUEST:
                 # Otherwise hypercorn would send a 500 without a text.

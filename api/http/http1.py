@@ -68,6 +68,16 @@ def _path(request: h11.Request) -> str:
     return unquote(request.target.partition(b"?")[0].decode("ascii"))
 
 
+def _is_event_source(request: h11.Request | None) -> bool:
+    """Return whether the request has the headers of the `EventSource` of a browser or of Node.js."""
+    sent = dict(request.headers) if request is not None else {}
+    is_fetch = sent.get(b"user-agent", b"").startswith(b"Mozilla/") or b"sec-fetch-mode" in sent
+    return is_fetch and (sent.get(b"accept"), sent.get(b"cache-control")) == (
+        b"text/event-stream",
+        b"no-cache",
+    )
+
+
 # curl sends `?search=Küche` as it was typed. h11 refuses that, and has no hook before its parser.
 def _escape_target(buffer: bytearray) -> None:
     """Percent-encode the bytes outside ASCII in the request line at the start of `buffer`."""
@@ -114,9 +124,13 @@ class GuardedH11(H11Protocol):
         """Whether all requests are answered, and no byte of the next one has arrived."""
         return self.connection.their_state is h11.IDLE and not self.connection.trailing_data[0]
 
-    @property
-    def is_open_socket(self) -> bool:
-        return isinstance(self.stream, GuardedWSStream) and self.stream.is_open
+    def framed(self, data: bytes) -> bytes:
+        """Return the bytes that send `data` on the open WebSocket or response; none if that has ended."""
+        if isinstance(self.stream, GuardedWSStream):
+            return data if self.stream.is_open else b""
+        if self.finished or self.stream is None:
+            return b""
+        return self._serialise(h11.Data(data=data))
 
     @property
     def answering(self) -> bool:
@@ -201,6 +215,8 @@ class GuardedH11(H11Protocol):
             headers, method, path, self._address, now_s, is_websocket=is_socket, query=query
         )
         if isinstance(grant, Problem):
+            if await self._drop_event_source(grant.status):
+                return
             self._drop_body()
             await self._send_reply(state.refuse(grant, path), request)
             await self._maybe_recycle()
@@ -209,6 +225,18 @@ class GuardedH11(H11Protocol):
         if not self._is_upload:  # that route first checks whether the file fits
             await self.send_continue()
         await self._create_stream(request)
+
+    async def _drop_event_source(self, status: int) -> bool:
+        """Close the connection in place of a 503 to an `EventSource`, and return whether it was closed.
+
+        An `EventSource` tries again after a network error, but never after an error status (HTML Living
+        Standard, section 9.2.2).
+        """
+        if status != HTTPStatus.SERVICE_UNAVAILABLE or not _is_event_source(self._request):
+            return False
+        await self._close_stream()
+        await self.send(Closed())
+        return True
 
     def _drop_body(self) -> None:
         """Skip the part of a request's body that has already arrived."""
@@ -278,6 +306,8 @@ class GuardedH11(H11Protocol):
 
     async def stream_send(self, event: StreamEvent) -> None:
         if isinstance(event, Response) and event.status_code >= 200:
+            if event.status_code >= 500 and await self._drop_event_source(event.status_code):
+                return
             # The headers are sent together with the first part of the body.
             self._head = self._serialise(self._response(event.status_code, event.headers))
         elif isinstance(event, Body):

@@ -16,7 +16,9 @@ from api.errors import Problem
 from api.feeds.cursor import Position
 from api.feeds.feed import Feed
 from api.feeds.hub import Feeds, Reader
+from api.feeds.reader import KeepAlive
 from api.http.body import Live, LiveResponse
+from api.http.exchange import SendNow
 from api.http.params import Query
 from api.http.reply import Reply
 from api.ntfy.later import waiting
@@ -125,13 +127,13 @@ class TopicFeeds:
         if wanted.polls:
             return _poll_response(wanted, headers)
 
-        def begin() -> Live:
+        def begin(send_now: SendNow) -> Live:
             reader = self._feeds.open("ntfy", address)
 
             def end(cut: bool) -> None:
                 reader.close(cut_at=wanted.feed.cursor if cut else None)
 
-            return Live(self._pieces(reader, wanted), end)
+            return Live(self._pieces(reader, wanted, send_now), end)
 
         return LiveResponse(headers, begin)
 
@@ -199,14 +201,17 @@ class TopicFeeds:
             detail = f"since={since[:40]!r} is not valid; use all, none, latest, 10m, a Unix time or an id"
             raise Problem(problem.code, detail, ntfy=40008) from None
 
-    async def _pieces(self, reader: Reader, wanted: WantedMessages) -> AsyncGenerator[bytes]:
+    async def _pieces(
+        self, reader: Reader, wanted: WantedMessages, send_now: SendNow
+    ) -> AsyncGenerator[bytes]:
         node, control_event = self._feeds.node, wanted.encoding.control_event
         yield control_event("open", node.wall_ms())
         for data in wanted.scheduled or ():
             yield data
-        async with aclosing(reader.chunks(wanted.feed, KEEP_ALIVE_S)) as chunks:
+        keep_alive = KeepAlive(lambda: control_event("keepalive", node.wall_ms()), KEEP_ALIVE_S)
+        async with aclosing(reader.chunks(wanted.feed, send_now, keep_alive)) as chunks:
             async for data in chunks:
-                yield data or control_event("keepalive", node.wall_ms())
+                yield data
                 del data  # a retracted text must not stay in memory
 
 

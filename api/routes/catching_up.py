@@ -12,6 +12,7 @@ import trio
 from quart import Response, request
 
 from api.errors import Problem
+from api.feeds.cursor import Position
 from api.openapi.declare import TEXT, Parameter
 from node.node import Node
 
@@ -35,6 +36,18 @@ async def require_ready(node: Node) -> None:
     if not node.ready:
         detail = "this node is still copying the records of its peers; ask another node, or again in a moment"
         raise Problem("catching-up", detail, {"retry-after": "1"})
+
+
+async def require_comparable(node: Node, start: Position, checkpoint: str) -> None:
+    """Raise Problem if a feed resumes at a checkpoint while the node copies records: all would differ."""
+    if not start.reset or checkpoint in ("", "new"):
+        return
+    try:
+        await require_ready(node)
+    except Problem:
+        # A node that only waits for its peers copies nothing, and may be the reader's last one.
+        if node.cluster.engine.membership.peers:
+            raise
 
 
 async def await_registry(node: Node) -> None:

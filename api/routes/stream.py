@@ -6,26 +6,53 @@ from contextlib import aclosing
 from quart import Blueprint, Response, request
 
 from api.access.grant import Need, current_grant, needs
+from api.access.policy import Exemption, exempt
+from api.errors import Problem
 from api.feeds.cursor import PREFIX_PARAMETER, SINCE_PARAMETER
 from api.feeds.encodings import FeedEvent, KeepAliveEvent, NdjsonEncoding, SseEncoding
 from api.feeds.feed import Feed
 from api.feeds.hub import Feeds, Reader
+from api.feeds.reader import KeepAlive
 from api.http.body import Live, LiveResponse, client_address
+from api.http.exchange import SendNow
 from api.http.params import Query
 from api.openapi.declare import NDJSON, SSE_EVENT, TEXT, Parameter, ResponseDoc, operation
+from api.routes.catching_up import require_comparable
 
 SSE = "text/event-stream"
 
 # `x-accel-buffering` stops nginx from delaying the stream.
 _HEADERS = {"cache-control": "no-store", "x-accel-buffering": "no"}
 
+KEEP_ALIVE_S_MAX = 15
+
+AUTH_PARAMETER = Parameter(
+    "auth", "query", "For web pages: the value of the header `Authorization`, in URL-safe base64.", TEXT
+)
+_CHECKPOINT = Parameter(
+    "checkpoint",
+    "query",
+    "Ask for `checkpoint` events: `new`, or the last checkpoint, with the last cursor as `since`.",
+    TEXT,
+)
+_KEEP_ALIVE = Parameter(
+    "keepalive",
+    "query",
+    "Send a `keepalive` event at this interval in seconds, also between other events.",
+    {"type": "integer", "minimum": 1, "maximum": KEEP_ALIVE_S_MAX},
+)
 _LAST_EVENT_ID = Parameter(
     "Last-Event-ID", "header", "Like `since`. If both are sent, this is used.", SINCE_PARAMETER.schema
 )
 _stream = operation(
-    ResponseDoc(200, "Events, until the client disconnects.", {SSE: SSE_EVENT, NDJSON: TEXT}),
-    parameters=(SINCE_PARAMETER, PREFIX_PARAMETER, _LAST_EVENT_ID),
-    server_messages=(FeedEvent, KeepAliveEvent),
+    ResponseDoc(
+        200,
+        "Events, until the client disconnects. Each is a line of NDJSON, or the `data` of an SSE event.",
+        {SSE: SSE_EVENT, NDJSON: FeedEvent},
+    ),
+    problems=("catching-up",),
+    parameters=(SINCE_PARAMETER, PREFIX_PARAMETER, _CHECKPOINT, _KEEP_ALIVE, AUTH_PARAMETER, _LAST_EVENT_ID),
+    server_messages=(FeedEvent,),
     example="curl -N '{node}/v1/stream?since=10m'",
 )
 
@@ -35,6 +62,7 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
 
     @routes.get("/v1/stream")
     @needs(Need.READ)
+    @exempt(Exemption.AUTH_IN_QUERY)
     @_stream
     async def stream() -> Response:
         """Receive an event whenever a record arrives, expires or is replaced.
@@ -48,27 +76,54 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
         wants_ndjson = request.accept_mimetypes.best_match([SSE, NDJSON]) == NDJSON
         address, prefix = client_address(request.scope), query.get("prefix", "")
         current_grant().require_narrowed([prefix])
+        interval_s, checkpoint = _interval_s(query.get("keepalive")), query.get("checkpoint", "")
+        await require_comparable(feeds.node, position, checkpoint)
 
-        def begin() -> Live:
+        def begin(send_now: SendNow) -> Live:
             reader = feeds.open("ndjson" if wants_ndjson else "sse", address)
             encoding = NdjsonEncoding() if wants_ndjson else SseEncoding()
-            feed = feeds.follow(position, prefix, encoding)
+            feed = feeds.follow(position, prefix, encoding, checkpoint)
+            reader.attach(feed)
+            keep_alive = _keep_alive(feeds, feed, encoding, interval_s)
 
             def end(cut: bool) -> None:
                 reader.close(cut_at=feed.cursor if cut else None)
 
-            return Live(_pieces(reader, feed, encoding), end)
+            return Live(_pieces(reader, feed, send_now, keep_alive), end)
 
         return LiveResponse({**_HEADERS, "content-type": NDJSON if wants_ndjson else SSE}, begin)
 
     return routes
 
 
+def _interval_s(text: str | None) -> int:
+    """Parse the parameter `keepalive`, and return 0 without it. Raises Problem."""
+    if text is None:
+        return 0
+    if text not in map(str, range(1, KEEP_ALIVE_S_MAX + 1)):
+        detail = f"keepalive={text[:40]!r} is not valid; use a number of seconds from 1 to {KEEP_ALIVE_S_MAX}"
+        raise Problem("bad-request", detail)
+    return int(text)
+
+
+def _keep_alive(
+    feeds: Feeds, feed: Feed, encoding: NdjsonEncoding | SseEncoding, interval_s: int
+) -> KeepAlive:
+    if not interval_s:
+        return KeepAlive(lambda: encoding.keep_alive(feed.cursor), feeds.limits.keep_alive_s)
+
+    def encode() -> bytes:
+        return encoding.encode([KeepAliveEvent(feed.cursor, interval_s)])
+
+    # An isolated node still has the posts of its own clients, so silence would not come to report it.
+    return KeepAlive(encode, interval_s, is_regular=True)
+
+
 async def _pieces(
-    reader: Reader, feed: Feed, encoding: NdjsonEncoding | SseEncoding
+    reader: Reader, feed: Feed, send_now: SendNow, keep_alive: KeepAlive
 ) -> AsyncGenerator[bytes]:
-    yield encoding.keep_alive(feed.cursor)  # gives the client a cursor before the first event
-    async with aclosing(reader.chunks(feed, reader.feeds.limits.keep_alive_s)) as chunks:
+    yield keep_alive.encode()  # gives the client a cursor before the first event
+    async with aclosing(reader.chunks(feed, send_now, keep_alive)) as chunks:
         async for data in chunks:
-            yield data or encoding.keep_alive(feed.cursor)
+            yield data
             del data  # do not keep a text that may be retracted

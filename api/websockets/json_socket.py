@@ -15,6 +15,7 @@ from api.feeds.feed import Chunk, Feed
 from api.feeds.hub import Feeds, Reader
 from api.http.params import parse_json
 from api.publish import Publisher, ReceiptView, refusal
+from api.routes.catching_up import require_comparable
 from api.routes.misplaced import parse_placed, warning_of
 from api.websockets.socket import GOING_AWAY, TRY_AGAIN_LATER, UNSUPPORTED_DATA, Closed, Socket
 from eventbus import Wakeup
@@ -39,8 +40,8 @@ Ref = int | float | str | None
 class ClientMessage(msgspec.Struct, frozen=True):
     """A message from the client. `op` is `post`, `retract`, `subscribe`, `unsubscribe` or `ping`. The answer
     repeats `ref`, so that you know which message it answers. Send `id`, `raw`, `signature`, `attributes` and
-    `ttl` with `post`, and `id` and `signature` with `retract`. Send `feed`, `since`, `prefix` and `batch`
-    with `subscribe`, and `feed` with `unsubscribe`."""
+    `ttl` with `post`, and `id` and `signature` with `retract`. Send `feed`, `since`, `prefix`, `batch` and
+    `checkpoint` with `subscribe`, and `feed` with `unsubscribe`."""
 
     op: str
     ref: Ref = None
@@ -53,6 +54,7 @@ class ClientMessage(msgspec.Struct, frozen=True):
     since: str = "now"
     prefix: str = ""
     batch: int = 1
+    checkpoint: str = ""
 
 
 class SocketAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -132,7 +134,6 @@ class JsonSession:
         self._unanswered_bytes = 0
         self._answered = Wakeup()
         self._all_read = False
-        self._has_unsent = False  # `_send_now` has left bytes in the connection
         self._closed: Closed | None = None
         self._followed: dict[str, Feed] = {}
 
@@ -180,32 +181,19 @@ class JsonSession:
                 if self._closed is not None:
                     raise self._closed
                 return
-            if self._has_unsent:
-                await self._socket.send(b"")
-                self._has_unsent = False
-                self._reader.release()
             for feed in self._followed.values():
                 await self._socket.send(self._frames(await self._reader.take(feed)))
                 self._reader.release()
             if any(feed.is_behind for feed in self._followed.values()):
-                self._reader.notify()
-            await self._reader.wait_for_wakeup(self._send_now if len(self._followed) == 1 else None)
+                self._feeds.fanout.enqueue([self._reader])
+            await self._reader.wait_for_wakeup(self._socket.send_now)
+            if self._reader.has_unsent:
+                await self._socket.send(b"")
+                self._reader.release()
         # One message for each feed, because the close message is too short for several cursors.
         ends = [SocketAnswer("unsubscribed", None, name, f.cursor) for name, f in self._followed.items()]
         await self._socket.send(b"".join([text_frame(_encode(end)) for end in ends]))
         raise Closed(GOING_AWAY, self.cursors if len(self._followed) == 1 else "")
-
-    def _send_now(self) -> bool:
-        """Send without blocking, for a client with one feed. On False, `answer` must send the rest."""
-        (feed,) = self._followed.values()
-        if not self._reader.has_room:
-            return False
-        frames = self._frames(feed.next_chunk())
-        if self._socket.send_now(frames):
-            return not feed.is_behind
-        self._reader.hold(len(frames))
-        self._has_unsent = True
-        return False
 
     def _frames(self, chunk: Chunk | None) -> bytes:
         if chunk is None:
@@ -222,7 +210,7 @@ class JsonSession:
             if op:
                 answers += await self._change(op, [m for m in group if isinstance(m, ClientMessage)])
             else:
-                answers += [_warned(self._answer(message), message) for message in group]
+                answers += [_warned(await self._answer(message), message) for message in group]
         return b"".join([text_frame(_encode(answer)) for answer in answers])
 
     async def _change(self, op: str, messages: list[ClientMessage]) -> list[PostAnswer]:
@@ -244,18 +232,18 @@ class JsonSession:
             return self._access.check_retract(self._socket.headers, self._socket.address)
         return None
 
-    def _answer(self, message: ClientMessage | SocketAnswer) -> SocketAnswer:
+    async def _answer(self, message: ClientMessage | SocketAnswer) -> SocketAnswer:
         if isinstance(message, SocketAnswer):
             # `read` queued this error in place of an invalid message.
             return message
         try:
             if message.op == "subscribe":
-                return self._subscribe(message)
+                return await self._subscribe(message)
             if message.op == "unsubscribe":
                 feed = self._followed.pop(message.feed, None)
                 if feed is None:
                     raise Problem("not-found", f"you do not follow a feed named {message.feed!r}")
-                self._reader.unwatch(feed.watch)
+                self._reader.detach(feed)
                 return SocketAnswer("unsubscribed", message.ref, message.feed, feed.cursor)
             if message.op == "ping":
                 return SocketAnswer("pong", message.ref)
@@ -266,7 +254,7 @@ class JsonSession:
         except Problem as problem:
             return _error(message.ref, problem)
 
-    def _subscribe(self, message: ClientMessage) -> SocketAnswer:
+    async def _subscribe(self, message: ClientMessage) -> SocketAnswer:
         name, most = message.feed, self._feeds.limits.subscriptions_max
         if name in self._followed:
             raise Problem(
@@ -281,8 +269,9 @@ class JsonSession:
         prefix = message.prefix[: ID_BYTES_MAX + 1]  # matches the same ids, and bounds the memory
         prefixes = self._grant.require_narrowed((prefix,))
         start = self._feeds.position(message.since)
+        await require_comparable(self._feeds.node, start, message.checkpoint)
         encoding = JsonFrameEncoding(name, message.batch)
-        feed = self._followed[name] = self._feeds.follow(start, prefixes, encoding)
+        feed = self._followed[name] = self._feeds.follow(start, prefixes, encoding, message.checkpoint)
         self._reader.attach(feed)
         return SocketAnswer("subscribed", message.ref, name, feed.cursor, start.reset)
 

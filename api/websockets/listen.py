@@ -33,7 +33,7 @@ async def send_feed(
             nursery.start_soon(stop_at_end)
             if greeting:
                 await socket.send(greeting)
-            async with aclosing(reader.chunks(feed)) as chunks:
+            async with aclosing(reader.chunks(feed, socket.send_now)) as chunks:
                 async for frames in chunks:
                     await socket.send(frames)
                     del frames  # a retracted text must not stay in memory

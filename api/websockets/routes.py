@@ -10,13 +10,15 @@ from quart_trio import QuartTrio
 from quart_trio.asgi import TrioASGIWebsocketConnection
 
 from api.access.grant import Need, current_grant, needs, require_declared
+from api.access.policy import Exemption, exempt
 from api.access.rules import Access
 from api.errors import Problem
-from api.feeds.encodings import FeedEvent
+from api.feeds.encodings import FeedEvent, RecordsEvent
 from api.feeds.hub import Feeds
 from api.http.exchange import Exchange
 from api.http.reply import send_handshake_refusal
 from api.openapi.declare import ResponseDoc, operation
+from api.routes.stream import AUTH_PARAMETER
 from api.websockets.json_socket import ClientMessage, PostAnswer, SocketAnswer, serve_json
 from api.websockets.socket import Closed, Socket
 
@@ -54,11 +56,13 @@ def make_blueprint(feeds: Feeds, access: Access, sockets: SocketRoutes) -> Bluep
 
     @routes.get("/v1/ws")
     @any_right
+    @exempt(Exemption.AUTH_IN_QUERY)
     @operation(
         UPGRADED,
         problems=UPGRADE_PROBLEMS,
         client_messages=(ClientMessage,),
-        server_messages=(SocketAnswer, PostAnswer, FeedEvent),
+        server_messages=(SocketAnswer, PostAnswer, FeedEvent, RecordsEvent),
+        parameters=(AUTH_PARAMETER,),
     )
     async def json_socket() -> Response:
         """Post records and receive new ones over a WebSocket, with JSON in both directions."""

@@ -37,11 +37,13 @@ class Socket:
     Attributes:
         cut: whether the node closed the connection because the client did not read.
         ping_interval_s: replaces the server's interval, if it is set before `accept`.
+        send_now: sends complete frames without blocking.
     """
 
     def __init__(self, scope: WebsocketScope, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
         self.cut = False
         self.ping_interval_s: float | None = None
+        self.send_now = Exchange.of(scope).send_now
         self._scope = scope
         self._receive = receive
         self._send = send
@@ -88,10 +90,6 @@ class Socket:
     async def send(self, frames: bytes) -> None:
         """Send complete frames, as `api.feeds.encodings.text_frame` makes them."""
         await self._send(cast("ASGISendEvent", {"type": "websocket.send", "frames": frames}))
-
-    def send_now(self, frames: bytes) -> bool:
-        """Send without blocking. On False some bytes are left, and the caller must soon call `send`."""
-        return Exchange.of(self._scope).send_now(frames)
 
     def hold(self, size: int) -> bool:
         """See `HeldMessages.resize`. The caller must end with 0."""

@@ -13,6 +13,7 @@ from trio.testing import MockClock
 from api import Access, Credentials, Feeds
 from api.access.grant import CURRENT_GRANT, EVERYTHING
 from api.access.topics import FILE_ROUTES, TopicPaths
+from api.feeds.fanout import TIMER_SLACK_S
 from api.feeds.feed import CHUNK_RECORDS
 from api.http.body import LiveResponse
 from api.ntfy.posting import NtfyParams
@@ -233,10 +234,17 @@ async def test_a_silent_stream_shows_that_it_lives(autojump_clock: MockClock) ->
         CURRENT_GRANT.set(EVERYTHING)
         response = await TopicFeeds(feeds, TopicPaths([])).answer("a", "json", NtfyParams({}, {}), "", "")
         assert isinstance(response, LiveResponse)
-        stream, began_s = response.begin(), trio.current_time()
+        written = []
+
+        def send_now(data):
+            written.append((json.loads(data)["event"], trio.current_time() - began_s))
+            return True
+
+        stream, began_s = response.begin(send_now), trio.current_time()
         assert json.loads(await anext(stream.pieces))["event"] == "open"
-        assert json.loads(await anext(stream.pieces))["event"] == "keepalive"
-        assert trio.current_time() - began_s == pytest.approx(KEEP_ALIVE_S)
+        with trio.move_on_after(KEEP_ALIVE_S + 1):
+            await anext(stream.pieces)
+        assert written == [("keepalive", pytest.approx(KEEP_ALIVE_S + TIMER_SLACK_S))]
         await stream.pieces.aclose()
         stream.over(False)
         node.close()
