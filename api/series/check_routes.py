@@ -5,7 +5,7 @@ from heapq import merge
 from typing import Final
 
 import msgspec
-from quart import Blueprint, Response, current_app, request
+from quart import Blueprint, Response, request
 
 from api.access.grant import Need, current_grant, needs
 from api.errors import Problem
@@ -113,8 +113,8 @@ def _add_defining(routes: Blueprint, node: Node) -> None:
     async def put_check(name: str) -> Response:
         """State a check, and report nothing. The body is the text of its alarm, and may be empty.
 
-        A new check is watched from now. An existing one keeps its runs, and a changed schedule counts from
-        its last report. Each request states the whole definition."""
+        A new check is watched from now. An existing one keeps its runs, and a changed period counts from
+        its last report. A changed calendar counts from now. Each request states the whole definition."""
         check_name(name)
         current_grant().require_post(name)
         body = await body_bytes()
@@ -132,7 +132,7 @@ def _readable(node: Node, query: Query) -> Iterator[Status]:
 
 
 def _detail(node: Node, status: Status) -> CheckDetail:
-    return check_detail(status, node.checks, node.series)
+    return check_detail(status, node.checks, node.series, node.wall_ms())
 
 
 async def _define(node: Node, name: str, body: bytes, query: Query) -> Definition:
@@ -151,8 +151,9 @@ async def _define(node: Node, name: str, body: bytes, query: Query) -> Definitio
         alarm = as_value(name, msgspec.structs.replace(alarm, id=None), due_ms)
     stated = await define_check(node, name, alarm, back, schedule, requested_options(query))
 
-    reserved = current_app.extensions["topic_paths"].reserved
-    notes = [stated.warning, unheard_warning(name, stated.alarm_id, reserved)]
+    notes = [stated.warning]
+    if stated.result == "created":
+        notes.append(unheard_warning(node, name, stated.alarm_id))
     if node.journal is None and not node.cluster.has_healthy_peer:
         notes.append(_ONE_COPY)
     status = node.checks.status(name, node.wall_ms())

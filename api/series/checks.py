@@ -2,9 +2,11 @@
 
 import math
 import re
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
+
+from quart import current_app
 
 from api.access.topics import is_name
 from api.errors import Problem
@@ -19,8 +21,9 @@ from node.checks.messages import tagged
 from node.checks.schedule import DAY_MS, GRACE_MS_DEFAULT, SPAN_MS_MAX, Schedule
 from node.inputs.duration import duration_s
 from node.inputs.json_text import ignored_note
-from node.inputs.run import exit_of, failures_of
+from node.inputs.run import HOST_HEADER, exit_of, failures_of
 from node.node import Node
+from node.notify.message import priority_in
 from validator.series import FAILED_TAG
 
 UUID: Final = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
@@ -29,6 +32,8 @@ _GIVEN: Final = {**TEXT, "minLength": 1}
 # A request that is no report ignores these, so their schema allows an empty text.
 _IGNORED: Final = ("grace", "tz", "failures", "keep_output", "rid", "took", "exit")
 _SCHEMAS: Final = {"values": SWITCH, **dict.fromkeys(_IGNORED, TEXT)}
+
+HOST: Final = Parameter(HOST_HEADER, "header", "With a report: the host on which the job ran.", TEXT)
 
 CHECK_PARAMETERS: Final = tuple(
     Parameter(name, "query", text, _SCHEMAS.get(name, _GIVEN))
@@ -141,10 +146,18 @@ def span_ms(query: Query, name: str, default_ms: int = 0) -> int:
         raise Problem("bad-delay", f"{name}: {error}") from None
 
 
-def unheard_warning(name: str, alarm_id: str, reserved: Container[str]) -> str:
-    """Return why no subscriber of ntfy can get this alarm, if none can. `reserved` names are no topics."""
+def unheard_warning(node: Node, name: str, alarm_id: str) -> str:
+    """Return a warning if neither a subscriber of ntfy nor a destination can get this check's alarm.
+
+    Give it only when the check is created, because cron would mail it after each run.
+    """
+    reserved = current_app.extensions["topic_paths"].reserved
     topic = alarm_id.rpartition("/")[0]
     if is_name(topic) and topic not in reserved:
+        return ""
+    status = node.checks.status(name, node.wall_ms())
+    priority = priority_in({} if status is None else status.check.attributes)
+    if any(sender.rule.takes(name, priority, True) for sender in node.forwarder.senders.values()):
         return ""
     first, slash, rest = name.partition("/")
     if not (slash and is_name(first)) or first in reserved:

@@ -101,6 +101,7 @@ async def _answer(
     may_repeat = repeated_id is not None and node.get(repeated_id) is not None
     if run.id and not may_repeat:
         may_repeat = node.plans.repeats.is_known_run(name, run, has_failed=bool(failure))
+    creates_check = is_report and not node.checks.is_expected(name)
     made = await schedule(
         node, name, posted, due_ms, back, wait, failure, report_id, check_schedule, options, run
     )
@@ -114,9 +115,8 @@ async def _answer(
             own = msgspec.structs.asdict(check_schedule) | options._asdict() | {"failures_in_a_row": 0}
             check = replace(check, **own, last_report=shown.planned, due_at=shown.due_at, results=[])
     notes = [*ignored, made.warning]
-    if is_report:
-        reserved = current_app.extensions["topic_paths"].reserved
-        notes.append(unheard_warning(name, made.plan.id, reserved))
+    if creates_check:
+        notes.append(unheard_warning(node, name, made.plan.id))
     header = warning_of(notes)
     has_one_copy = made.reach.ok < 2 and node.journal is None
     view = ScheduledView(

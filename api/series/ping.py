@@ -22,8 +22,8 @@ from api.routes.catching_up import await_registry
 from api.routes.misplaced import warned
 from api.routes.posting import body_bytes
 from api.routes.records import ID
-from api.series.checks import UUID, given_run
-from api.series.planning import define_check, report
+from api.series.checks import HOST, UUID, given_run
+from api.series.planning import define_check, report, with_sender
 from api.series.values import SWITCHES, check_name, is_on
 from node.admission import PostedRecord
 from node.checks.entries import NO_OPTIONS, Check, GivenRun
@@ -79,7 +79,13 @@ _ping = operation(
             "In place of `rid`: a UUID that no other run has, so that a retry counts once at any time.",
             {**TEXT, "pattern": f"^{UUID}$"},
         ),
-        Parameter("Dayfly-Took", "header", "The run time, such as `12.5s`, in place of a `/start`.", TEXT),
+        Parameter(
+            "Dayfly-Took",
+            "header",
+            "The run time, such as `12.5s`. With `/start` and `Dayfly-Run`: how long the job has run so far.",
+            TEXT,
+        ),
+        HOST,
         Parameter(
             "Dayfly-Exit", "header", "An exit code or a signal such as `TERM`. Only 0 is a success.", TEXT
         ),
@@ -132,7 +138,7 @@ def make_blueprint(node: Node) -> Blueprint:
             new = _new_check(target.name)
             await define_check(node, target.name, PostedRecord(new.raw), new.back, new.schedule, NO_OPTIONS)
         if target.suffix == "start":
-            node.plans.start(target.name, run.id)
+            node.plans.start(target.name, with_sender(run))
         if refusal is not None:
             refusal.detail += f". The failure of {target.name!r} was recorded all the same"
             refusal.subcode = "failure-posted"

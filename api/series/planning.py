@@ -7,8 +7,9 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 import trio
+from quart import has_request_context, request
 
-from api.access.grant import CURRENT_GRANT
+from api.access.grant import CURRENT_GRANT, current_grant
 from api.errors import Problem
 from api.publish import (
     Wait,
@@ -24,10 +25,12 @@ from api.publish import (
 from node.admission import PostedRecord, Submission
 from node.checks.entries import NO_OPTIONS, UNKNOWN_RUN, Check, GivenRun, Options
 from node.checks.schedule import Schedule
+from node.inputs.run import HOST_HEADER, host_of, sender_of
 from node.node import Node
 from node.plans.plan import Plan
 from node.reach import Reach
 from node.scheduling.results import Scheduled, Stated
+from node.status.changes import change_warning
 
 # A plan exists to outlive its node, so its answer waits this long for one peer's copy.
 PLAN_COPY_S = 1.0
@@ -39,6 +42,12 @@ class Planned(NamedTuple):
     plan: Plan
     reach: Reach
     warning: str
+
+
+def with_sender(run: GivenRun) -> GivenRun:
+    """Return the run with the host that the current request names, or else with the name of its token."""
+    host = host_of(request.headers.get(HOST_HEADER, "")) if has_request_context() else ""
+    return run._replace(sender=sender_of(host, current_grant().name))
 
 
 async def schedule(
@@ -60,8 +69,10 @@ async def schedule(
         grant.require_post(report_id or name)
     if posted.id is not None:  # else the planner makes one for the name
         permitted(node, posted)
+    run = with_sender(run)
     return await _plan(
         node,
+        name,
         lambda: node.plans.schedule(
             name, posted, due_ms, back, failure, report_id, check_schedule, options=options, run=run
         ),
@@ -80,7 +91,7 @@ async def report(
     """Report to a defined check (see `Planner.report`). Otherwise it is like `schedule`."""
     if (grant := CURRENT_GRANT.get(None)) is not None:
         grant.require_post(name)
-    return await _plan(node, lambda: node.plans.report(name, check, failure, run), wait)
+    return await _plan(node, name, lambda: node.plans.report(name, check, failure, with_sender(run)), wait)
 
 
 async def define_check(
@@ -101,17 +112,22 @@ async def define_check(
     return stated
 
 
-async def _plan(node: Node, act: Callable[[], Scheduled | Submission], wait: Wait | None) -> Planned:
+async def _plan(
+    node: Node, name: str, act: Callable[[], Scheduled | Submission], wait: Wait | None
+) -> Planned:
     """Store a plan by `act`, and wait for the disk and for peers. Raises Problem."""
     brief = Wait(2, PLAN_COPY_S if node.cluster.has_healthy_peer else 0)
     with begin_wait(node, 1, wait or brief) as waiter:
         assert waiter is not None
+        before = node.checks.definition(name)
         made = act()
         if isinstance(made, Submission):
             accepted(node, made)
             raise AssertionError("a plan was refused without a reason; this is a bug")
         digest = made.records[-1].digest
-        warning = take_warning(node, made.records[-1])
+        after = node.checks.definition(name)
+        changed = change_warning(name, before, after, with_values=current_grant().may_read(name))
+        warning = "; ".join(filter(None, (changed, take_warning(node, made.records[-1]))))
         waiter.ask([digest])
         error = await node.wait_until_safe(made.records, hand_off=needs_handoff(wait))
         if error:

@@ -25,7 +25,7 @@ from api.routes.listing import PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.posting import body_bytes, post_one, posted_text, requested_wait
 from api.routes.records import CACHE_HEADERS, ID, LOCATION, RETRACT_PROBLEMS, STORED, TEXT_BODY
 from api.series.check_routes import add_check_routes
-from api.series.checks import CHECK_PARAMETERS
+from api.series.checks import CHECK_PARAMETERS, HOST
 from api.series.later import (
     AT,
     IN,
@@ -88,7 +88,7 @@ _put = operation(
     ResponseDoc(200, "The node already held the value with this `Dayfly-Id`.", {JSON: ReceiptView}, LOCATION),
     *(answer._replace(content={JSON: _STORED_OR_PLANNED}) for answer in STORED),
     problems=(*EXTENDED_RECORD, "bad-delay"),
-    parameters=(_NAME, IN, AT, *CHECK_PARAMETERS, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
+    parameters=(_NAME, IN, AT, *CHECK_PARAMETERS, HOST, TTL, ATTRIBUTE, WAIT_FOR_NODES, TIMEOUT),
     body={PLAIN: TEXT_BODY},
     example="curl -X PUT -d 21.5 {node}/v1/series/home/temp",
 )

@@ -105,7 +105,10 @@ class Board:
             return False
         self._failed = [each for each in self._statuses if each.state == "failed"]
         self._failures = {each.name: self._failure_text(each) for each in self._failed}
-        self._checks = bad_first(check_row(s, self._failures.get(s.name, "")) for s in self._statuses)
+        self._checks = bad_first(
+            check_row(each, self._failures.get(each.name, ""), node.checks.reports.history_for_row(each.name))
+            for each in self._statuses
+        )
         return True
 
     def _failure_text(self, status: check_state.Status) -> str:

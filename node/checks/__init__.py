@@ -26,9 +26,9 @@ Each question has one module:
     state           Is a check paused, late, failed or up?
     alarms          When does an alarm or a reminder fire?
     failures        When does a failure make a check failed?
-    history         Which runs does a check remember?
+    history         Which runs, senders and late periods does a check remember?
     reports         How does a node derive `report/NAME`?
-    starts          How long did a run take, by its pings?
+    starts          How long did a run take, by its pings? Which runs have not ended?
     outputs         When is a failure's output kept, and erased?
     held_failures   What becomes of a failure during a pause?
     future_reports  What if a wrong clock has stamped the last report?

@@ -26,6 +26,7 @@ from node.checks.entries import (
 )
 from node.checks.future_reports import FAULT, FutureReports
 from node.checks.held_failures import HeldFailures
+from node.checks.history import LatePeriod
 from node.checks.legacy import LegacyPlans
 from node.checks.notice_queue import NoticeQueue
 from node.checks.outputs import Outputs
@@ -79,7 +80,7 @@ class Checks:
         self.pauses = Pauses(table)
         self.reports = Reports(table)
         self.outputs = Outputs(table, write, store, self.reports)
-        self.starts = Starts(store, admission, ttl_ms)
+        self.starts = Starts(store, admission, self.reports, ttl_ms)
         self.held_failures = HeldFailures(table, write, store, admission, self.outputs)
         self.legacy = LegacyPlans(table, index, self.pauses, partial(self.define, is_guess=True))
         self.future_reports = FutureReports(table, self.reports)
@@ -238,7 +239,7 @@ class Checks:
         schedule = held.schedule
         if {schedule.tz, check.schedule.tz} == {"", "UTC"}:  # two names of one zone
             schedule = replace(schedule, tz=check.schedule.tz)
-        return replace(held, schedule=schedule, stated=0) == check
+        return replace(held, schedule=schedule, stated=0, calendar_since=0) == check
 
     def fit(self, name: str, check: Check) -> tuple[Check, str]:
         """Return a definition that fits into an entry and into the checks' share, and a warning, if any.
@@ -275,6 +276,8 @@ class Checks:
         if before is not None:
             is_moved = check.schedule != before.check.schedule
             check = replace(check, stated=at_ms if is_moved else before.check.stated)
+            has_new_calendar = check.schedule.calendar != before.check.schedule.calendar
+            check = replace(check, calendar_since=at_ms if has_new_calendar else before.check.calendar_since)
             report = before.report if self.definition(name) is None else self._report(name, before.check)
             entries.append(self.reports.as_stated(name, report, check))
         elif name in self._table.of_kind(REPORT):
@@ -367,6 +370,7 @@ class Checks:
             if has_reported[name]:
                 self._follow_guess(name)
                 self.reports.follow(name, wall_ms)
+                self.starts.drop_ended(name, wall_ms)
             self.outputs.follow(name, wall_ms)
             check = self.definition(name)
             if check is not None and has_reported[name]:
@@ -412,6 +416,7 @@ class Checks:
         if entry is None:
             return False
         self.reports.merge(entry)
+        self.starts.drop_ended(plan.name, wall_ms)
         if plan.run is None:  # It may be a failure from an earlier release, which leaves the output as it is.
             self.outputs.follow(plan.name, wall_ms)
         return True
@@ -434,8 +439,17 @@ class Checks:
                 return self.reports.with_newest(plan, previous)
             return None if previous is None else self.reports.with_earlier(plan, previous)
         if previous is None:
-            return self.reports.with_newest(plan, None)
+            return self.reports.with_newest(plan, None, late=self._late_period(plan, wall_ms))
         if self.future_reports.is_newer(plan, previous, wall_ms):
             replaced = self.future_reports.replaced_by(plan, previous, wall_ms)
-            return self.reports.with_newest(plan, previous, replaced)
+            return self.reports.with_newest(plan, previous, replaced, self._late_period(plan, wall_ms))
         return self.reports.with_earlier(plan, previous)
+
+    def _late_period(self, plan: Plan, wall_ms: int) -> LatePeriod | None:
+        """Return the period for which the report in this plan was overdue, if it was."""
+        if plan.since != plan.planned:
+            return None  # The node that took the report found it punctual (`order.continuity`).
+        last = self.last_plan(plan.name, wall_ms)
+        if last is None or last.planned == _GUESS_VERSION or plan.planned < last.due_at:
+            return None
+        return LatePeriod(last.planned, last.due_at, plan.planned)

@@ -34,12 +34,14 @@ class GivenRun(NamedTuple):
     Attributes:
         exit: an exit code or a signal's name. It counts only for a failure.
         is_id_reusable: later runs may have this id too, as with the `rid` of a ping.
+        sender: see `node.inputs.run.sender_of`.
     """
 
     id: str = ""
     took_ms: int | None = None
     exit: int | str = ""
     is_id_reusable: bool = False
+    sender: str = ""
 
 
 NO_OPTIONS: Final = Options()
@@ -49,12 +51,13 @@ UNKNOWN_RUN: Final = GivenRun()
 class Check(Struct, frozen=True):
     """The definition of a check. `raw` and `attributes` are its alarm's, and `back` is its recovery.
 
-    The last three fields are outside `schedule`, because release 0.3.0 drops what it does not know there.
+    The last four fields are outside `schedule`, because release 0.3.0 drops what it does not know there.
 
     Attributes:
         failures: it is failed after this many failures in a row. With 0, each failure is posted.
         keep_output: the end of its last failure's output is kept.
         stated: when its schedule was changed without a report, or 0.
+        calendar_since: when its `cron` or `tz` was changed without a report, or 0.
     """
 
     schedule: Schedule
@@ -64,6 +67,7 @@ class Check(Struct, frozen=True):
     failures: int = 0
     keep_output: bool = False
     stated: TimeMs = 0
+    calendar_since: TimeMs = 0
 
     @property
     def options(self) -> Options:

@@ -9,18 +9,28 @@ Invariants:
 1. No two runs have the same time, and no two with the same outcome have the same id.
 2. No run is from before the check was last retracted. Only `later` has those after the newest report.
 3. `failed_since` is 0, or the earliest failure since the last success that was not tolerated.
+4. No run lies between the two reports of a late period.
+
+Release 0.4.0 drops `senders` and `late` whenever it writes a history, and the next union brings them back. It
+does not see that union as a change, so it does not write again.
 """
 
 from base64 import urlsafe_b64encode
-from collections.abc import Iterable
+from bisect import bisect_right
+from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from typing import Final, Literal, NamedTuple
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cluster.registry.machines import TimeMs
 from node.inputs.run import RUNS_MAX
+
+# For this long, a ping's `rid` names one run. This covers the retries of runitor and of `curl --retry 5`, and
+# is less than cron's shortest period.
+RETRY_WINDOW_MS: Final = 50_000
 
 # Reports that two nodes take at once can change places by a few milliseconds.
 _SLACK_MS: Final = 1_000
@@ -47,6 +57,14 @@ class Run(Struct, frozen=True, array_like=True, gc=False):
         return self.exit != 0
 
 
+class LatePeriod(NamedTuple):
+    """After the report at `previous`, the next one was due at `since`, and came only at `until`."""
+
+    previous: TimeMs
+    since: TimeMs
+    until: TimeMs
+
+
 class Streak(NamedTuple):
     """The failures since the last success. `since` is 0 while all are tolerated. `exit` is the last one's."""
 
@@ -66,6 +84,9 @@ class History(Struct, frozen=True, omit_defaults=True):
         later: the runs that do not count yet, because they are later than the newest report.
         replaced: the times of reports that lay in the future when an earlier time took their place
             (`future_reports`).
+        senders: for each host or token, a bit set of its runs. The bits count `success`, `failure`, `runs`
+            and `later`, in this order. A field in each run would not fit into the registry's share.
+        late: the periods that one of `runs` has ended, with the newest last.
     """
 
     runs: list[Run] = []
@@ -75,6 +96,25 @@ class History(Struct, frozen=True, omit_defaults=True):
     after: TimeMs = 0
     later: list[Run] = []
     replaced: list[TimeMs] = []
+    senders: dict[str, int] = {}
+    late: list[LatePeriod] = []
+
+    def sender_by_run(self) -> dict[Run, str]:
+        """Return the sender of each run that has one."""
+        runs = self._numbered_runs()
+        return {run: sender for sender, bits in self.senders.items() for bit, run in runs if bits >> bit & 1}
+
+    def with_senders(self, sender_by_run: Mapping[Run, str]) -> "History":
+        """Return this history with the given senders in place of its own."""
+        senders: dict[str, int] = {}
+        for bit, run in self._numbered_runs():
+            if sender := sender_by_run.get(run):
+                senders[sender] = senders.get(sender, 0) | 1 << bit
+        return replace(self, senders=senders)
+
+    def _numbered_runs(self) -> list[tuple[int, Run]]:
+        runs = (self.success, self.failure, *self.runs, *self.later)
+        return [(bit, run) for bit, run in enumerate(runs) if run is not None]
 
     @property
     def streak(self) -> Streak:
@@ -108,6 +148,12 @@ def short_id(run_id: str) -> str:
     return urlsafe_b64encode(sha256(run_id.encode(errors="replace")).digest())[:6].decode()
 
 
+def dated_ids(run_id: str, at_ms: int) -> tuple[str, str]:
+    """Return the ids that a ping's `rid` gets in the retry window before `at_ms`, and in that of `at_ms`."""
+    window = at_ms // RETRY_WINDOW_MS
+    return f"{run_id} {window - 1}", f"{run_id} {window}"
+
+
 def joined(first: History, second: History, newest_ms: int, runs_max: int = RUNS_MAX) -> History:
     """Return the union of two histories, for a check whose newest report is from `newest_ms`.
 
@@ -133,7 +179,30 @@ def joined(first: History, second: History, newest_ms: int, runs_max: int = RUNS
     replaced = sorted({*first.replaced, *second.replaced})[-_REPLACED_MAX:]
     if replaced and replaced[-1] <= newest_ms:
         replaced = []  # None of them can pass for the newest any more.
-    return History(runs[-runs_max:], success, failure, failed_since, after, later, replaced)
+
+    periods = (period for period in (*first.late, *second.late) if period.until in valid_ms)
+    late = _late_periods(periods, runs, runs_max)
+    history = History(runs[-runs_max:], success, failure, failed_since, after, later, replaced, late=late)
+    if not first.senders and not second.senders:
+        return history
+    senders = first.sender_by_run()
+    for run, sender in second.sender_by_run().items():
+        senders[run] = max(sender, senders.get(run, ""))
+    return history.with_senders(senders)
+
+
+def _late_periods(periods: Iterable[LatePeriod], runs: list[Run], runs_max: int) -> list[LatePeriod]:
+    """Return the periods that belong to the last runs, and that no run disproves.
+
+    A node that was cut off has missed reports, and so may have taken a punctual one for late.
+    """
+    oldest_ms = runs[-runs_max].at if len(runs) >= runs_max else 0
+    by_end: dict[int, LatePeriod] = {}
+    for period in sorted(periods):
+        following = bisect_right(runs, period.previous, key=lambda run: run.at)
+        if following < len(runs) and oldest_ms <= period.until <= runs[following].at:
+            by_end[period.until] = period
+    return [by_end[until] for until in sorted(by_end)][-runs_max:]
 
 
 def _last_of_each(runs: list[Run]) -> tuple[Run | None, Run | None]:

@@ -10,13 +10,13 @@ newer than the history counts as a run, and this release writes one version high
 from collections.abc import Sequence
 from typing import Final
 
-from msgspec import field
+from msgspec import Struct, field
 from msgspec.structs import asdict, replace
 
-from cluster.protocol.table_messages import RegistryEntry
+from cluster.protocol.table_messages import VALUE_BYTES_MAX, RegistryEntry
 from cluster.registry.table import REPORT, RegistryTable, read_value
 from node.checks.entries import CHECK, RESULTS_MAX, Check, Outcome, Report, outcome_of, report_of
-from node.checks.history import History, Run, joined
+from node.checks.history import History, LatePeriod, Run, joined
 from node.plans.plan import Plan
 from validator.stored_time import is_from_the_future
 
@@ -27,6 +27,17 @@ class _WithHistory(Report, frozen=True):
     """The whole value. Most readers need only the `Report`, which is quicker to decode."""
 
     history: History = field(default_factory=History)
+
+
+class _HistoryOutline(Struct):
+    senders: dict[str, int] = {}
+    late: list[LatePeriod] = []
+
+
+class _Outline(Struct):
+    """The part of the value that tells whether the runs are worth decoding."""
+
+    history: _HistoryOutline = field(default_factory=_HistoryOutline)
 
 
 class Reports:
@@ -40,9 +51,32 @@ class Reports:
     def history(self, name: str) -> History:
         return _history_in(self._table.get(f"{REPORT}/{name}"))
 
-    def with_newest(self, plan: Plan, previous: Report | None, replaced: Sequence[int] = ()) -> RegistryEntry:
-        """Return the entry in which this plan is the newest report, and has replaced those of these times."""
-        added = History([_run_of(plan)], replaced=list(replaced))
+    def history_for_row(self, name: str) -> History:
+        """Return the late periods, and the rest of the history only if it has several senders.
+
+        The status asks this for every check, and most of the time for decoding would go into the runs.
+        """
+        outline = read_value(self._table.get(f"{REPORT}/{name}"), _Outline) or _Outline()
+        if len(outline.history.senders) > 1:
+            return self.history(name)
+        return History(late=outline.history.late)
+
+    def with_newest(
+        self,
+        plan: Plan,
+        previous: Report | None,
+        replaced: Sequence[int] = (),
+        late: LatePeriod | None = None,
+    ) -> RegistryEntry:
+        """Return the entry in which this plan is the newest report.
+
+        Args:
+            replaced: the times of the reports from the future that it has replaced.
+            late: the period that it has ended.
+        """
+        run = _run_of(plan)
+        added = History([run], replaced=list(replaced), late=[late] if late else [])
+        added = added.with_senders({run: plan.sender})
         return self._entry(plan.name, report_of(plan, previous), self.history(plan.name), added)
 
     def with_earlier(self, plan: Plan, newest: Report) -> RegistryEntry | None:
@@ -52,12 +86,16 @@ class Reports:
             return None
         history = self.history(plan.name)
         run = _run_of(plan)
-        if run in history.runs:
+        if run in history.runs and (not plan.sender or run in history.sender_by_run()):
             return None
         added = History([run], replaced=[run.at] if run.at > newest.planned else [])
+        added = added.with_senders({run: plan.sender})
         if joined(history, added, newest.planned) == history:
             return None
-        return self._entry(plan.name, newest, history, added)
+        entry = self._entry(plan.name, newest, history, added)
+        if _history_in(entry) == history:
+            return None  # There is no room for what the plan adds.
+        return entry
 
     def as_stated(self, name: str, report: Report, check: Check) -> RegistryEntry:
         """Return the entry with the due time that a definition without a report gives to this one."""
@@ -94,10 +132,17 @@ class Reports:
     def _entry(
         self, name: str, report: Report, held: History, added: History, check: Check | None = None
     ) -> RegistryEntry:
-        """Return the entry with both histories. Past the share of reports, it keeps fewer runs."""
+        """Return the entry with both histories.
+
+        Past the share of reports, it first loses the senders and late periods, and then the older runs.
+        """
         check = check or self._definition(name)
         report = _with_due_time(report, check)
         history = joined(held, added, report.planned)
+        entry = self._edit(name, report, history)
+        if len(entry.value) <= VALUE_BYTES_MAX and self._table.fits(entry.key, len(entry.value)):
+            return entry
+        history = replace(history, senders={}, late=[])
         entry = self._edit(name, report, history)
         if self._table.fits(entry.key, len(entry.value)):
             return entry
@@ -158,7 +203,8 @@ def _with_due_time(report: Report, check: Check | None) -> Report:
         return report
     if report.due_at <= check.stated:
         return replace(report, stated=check.stated)
-    return replace(report, due_at=check.schedule.due_ms(report.planned), stated=check.stated)
+    due_at = check.schedule.due_ms(report.planned, check.calendar_since)
+    return replace(report, due_at=due_at, stated=check.stated)
 
 
 def _run_of(plan: Plan) -> Run:

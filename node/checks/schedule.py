@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
 from typing import Final
 
@@ -20,6 +21,7 @@ GRACE_MS_DEFAULT: Final = 3_600_000
 EARLY_MS: Final = 60_000
 
 CRON_CHARS_MAX: Final = 200
+_ZONE_CHARS_MAX: Final = 64
 _EXAMPLE: Final = "write minute, hour, day, month and weekday, such as '30 2 * * 1-5', or @daily"
 _MACROS: Final = {
     "@hourly": "0 * * * *",
@@ -49,17 +51,25 @@ class Schedule(Struct, frozen=True):
     remind_ms: TimeMs = DAY_MS
     values: bool = False
 
-    def due_ms(self, report_ms: int) -> int:
-        """Return when the report after this one is overdue.
+    @property
+    def calendar(self) -> tuple[str, str]:
+        """The cron expression and the zone, with one spelling for macros and for UTC."""
+        return _MACROS.get(self.cron.lower(), self.cron), self.tz or "UTC"
+
+    def due_ms(self, report_ms: int, calendar_since_ms: int = 0) -> int:
+        """Return when the report after this one is overdue. No match before `calendar_since_ms` counts.
 
         The result is a day later if this node cannot read an expression or a zone that another has accepted.
         """
         if not self.cron:
             return report_ms + self.within_ms
         try:
-            return self._next_match_ms(report_ms) + self.grace_ms
+            match_ms = self._next_match_ms(report_ms)
+            if match_ms < calendar_since_ms:
+                match_ms = next(self._matches(calendar_since_ms))
         except ValueError:
-            return report_ms + DAY_MS + self.grace_ms
+            match_ms = max(report_ms, calendar_since_ms) + DAY_MS
+        return match_ms + self.grace_ms
 
     def error(self, wall_ms: int) -> str:
         """Return why a check cannot have this schedule, or an empty text."""
@@ -132,7 +142,8 @@ def span_error(what: str, span_ms: int) -> str:
 def _zone(name: str) -> tzinfo:
     from zoneinfo import ZoneInfo  # it loads `sysconfig`, which only a node with a calendar needs
 
-    try:
-        return ZoneInfo(name) if name else UTC
-    except (KeyError, ValueError, OSError):
-        raise ValueError(f"tz: there is no zone {name[:64]!r}; write one such as Europe/Berlin") from None
+    # `zoneinfo` recurses once for each slash, so a long name could exhaust the stack.
+    if len(name) <= _ZONE_CHARS_MAX:
+        with suppress(KeyError, ValueError, OSError):
+            return ZoneInfo(name) if name else UTC
+    raise ValueError(f"tz: there is no zone {name[:_ZONE_CHARS_MAX]!r}; write one such as Europe/Berlin")

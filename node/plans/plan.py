@@ -55,6 +55,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         due_at, id, raw, label: the message. An empty plan keeps the first two if the message was sent.
         expects: the message is an alarm for a missing report.
         run: of a report, unless that is a success of which nothing more is known.
+        sender: of a report (`node.inputs.run.sender_of`). Releases up to 0.4.0 ignore it.
     """
 
     name: str
@@ -67,6 +68,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     label: str = ""
     expects: bool = False
     run: RunNote | None = None
+    sender: str = ""
 
     @property
     def attributes(self) -> dict[str, str]:

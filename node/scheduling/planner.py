@@ -212,7 +212,8 @@ class Planner:
         if isinstance(plan, Submission):
             return plan
         if plan.expects:
-            plan = replace(plan, run=self._note_of(before, request.run, fate, wall_ms))
+            note = self._note_of(before, request.run, fate, wall_ms)
+            plan = replace(plan, run=note, sender=request.run.sender)
         stored = self.scheduler.store(plan, wall_ms)
         if stored.verdict is not None or stored.record is None:
             return stored
@@ -282,14 +283,14 @@ class Planner:
         self, name: str, check: Check, failure: str = "", run: GivenRun = UNKNOWN_RUN
     ) -> Scheduled | Submission:
         """Report under a definition. A run that is repeated with its id counts once."""
-        id, series = member(name, token_of(run.id, name, failure))
-        posted = PostedRecord(check.raw, attributes=check.attributes | {"series": series})
         wall_ms = self._wall_ms()
-        due_ms = check.schedule.due_ms(wall_ms)
-        report_id = id if run.id and failure else None
         status = self._checks.status(name, wall_ms)
         if run.is_id_reusable:
             run = self.repeats.with_dated_id(name, status, run, failure, wall_ms)
+        id, series = member(name, token_of(run.id, name, failure))
+        posted = PostedRecord(check.raw, attributes=check.attributes | {"series": series})
+        due_ms = check.schedule.due_ms(wall_ms)
+        report_id = id if run.id and failure else None
         # A name that is expected has its definition already, or `check` is guessed from its plan.
         is_guess = status is not None
         return self.schedule(
@@ -305,12 +306,12 @@ class Planner:
             is_guess=is_guess,
         )
 
-    def start(self, name: str, run_id: str) -> None:
-        """Note that a run of this check begins. Only a run time depends on it, so a refusal is ignored."""
+    def start(self, name: str, run: GivenRun) -> None:
+        """Note that a run of this check begins. No alarm depends on it, so a refusal is ignored."""
         wall_ms = self._wall_ms()
         status = self._checks.status(name, wall_ms)
         if status is not None:
-            self._checks.starts.add(status, run_id, self._rank(name, wall_ms), wall_ms)
+            self._checks.starts.add(status, run, self._rank(name, wall_ms), wall_ms)
 
     def define(
         self, name: str, alarm: PostedRecord, back: str, schedule: Schedule, options: Options

@@ -6,11 +6,10 @@ then a success puts off the alarm.
 """
 
 from collections.abc import Callable
-from typing import Final
 
 from node.admission import Admission, PostedRecord, Submission
 from node.checks.entries import GivenRun
-from node.checks.history import short_id
+from node.checks.history import RETRY_WINDOW_MS, dated_ids, short_id
 from node.checks.state import Status
 from node.plans import order
 from node.plans.plan import LIFE_MS_MIN, Plan
@@ -20,9 +19,6 @@ from node.scheduling.scheduler import Scheduler
 from node.series.values import Values
 from storage import Store
 from validator.series import is_planned, name_of, rank_of
-
-# This covers the retries of runitor and of `curl --retry 5`, and is less than cron's shortest period.
-RETRY_WINDOW_MS: Final = 50_000
 
 
 class Repeats:
@@ -88,11 +84,11 @@ class Repeats:
         the one before if the run was first sent then. The start is looked up here, by the client's own id.
         """
         history = self._checks.reports.history(name)
-        window = wall_ms // RETRY_WINDOW_MS
-        recent_ids = {each.id for each in history.runs if wall_ms - each.at < RETRY_WINDOW_MS}
-        id = f"{run.id} {window - 1}"
-        if short_id(id) not in recent_ids:
-            id = f"{run.id} {window}"
+        previous_id, id = dated_ids(run.id, wall_ms)
+        earlier = history.find(short_id(previous_id), has_failed=bool(failure))
+        earlier = earlier or history.find(short_id(previous_id), has_failed=not failure)
+        if earlier is not None and wall_ms - earlier.at < RETRY_WINDOW_MS:
+            id = previous_id
         known = history.find(short_id(id), has_failed=bool(failure))
         took_ms = run.took_ms
         if took_ms is None and status is not None:

@@ -46,11 +46,14 @@ class Run(CheckResult, frozen=True):
     Attributes:
         exit_code, signal: how a failed run ended, if its report says so. A signal is a name such as `TERM`.
         run_time_ms: None if it was not measured.
+        host, token: where it ran, or else the name of the token that reported it. Both may be empty.
     """
 
     exit_code: int | None = None
     signal: str = ""
     run_time_ms: int | None = None
+    host: str = ""
+    token: str = ""
 
 
 class Check(msgspec.Struct, frozen=True):

@@ -6,10 +6,33 @@ from node.schema.notify import WarningView
 from node.schema.results import Check, Run
 
 
-class CheckStatus(Check, frozen=True):
+class LatePeriod(msgspec.Struct, frozen=True):
+    """A report was due at `since`, and came at `until`, which is None while the check is late."""
+
+    since: int
+    until: int | None
+
+
+class OpenRun(msgspec.Struct, frozen=True):
+    """A run that has started, and has not reported its end. `host` and `token` are as in `Run`."""
+
+    started: int
+    host: str = ""
+    token: str = ""
+
+
+class _HistoryNotes(Check, frozen=True, kw_only=True):
+    """Fields of `CheckStatus`. They are keyword-only, so that those of `CheckDetail` keep their positions."""
+
+    late_periods: list[LatePeriod] = msgspec.field(default_factory=list[LatePeriod])
+    shared_by: list[str] = msgspec.field(default_factory=list[str])
+
+
+class CheckStatus(_HistoryNotes, frozen=True):
     """A check, whose `state` is `up`, `late`, `failed` or `paused`. `schedule` is in words, such as
     `every 26 h`. `text` is the first line of its alarm or its failure, a note such as `failed 2 of 3 times`,
-    or empty."""
+    or empty. `late_periods` has those of the last 30 runs, oldest first. `shared_by` names the hosts and
+    tokens that take turns among these runs."""
 
     schedule: str = ""
     text: str = ""
@@ -25,6 +48,7 @@ class CheckDetail(CheckStatus, frozen=True):
         output: the kept end of the last failure's output, or else that of a posted failure that still lives.
         output_at, output_id: the time of that run, and the id by which to retract its output.
         raw, attributes, back: the alarm, and the text of the recovery.
+        open_runs: the runs that have started and not ended, oldest first, until their starts expire.
     """
 
     runs: list[Run] = msgspec.field(default_factory=list[Run])
@@ -37,6 +61,7 @@ class CheckDetail(CheckStatus, frozen=True):
     raw: str = ""
     attributes: dict[str, str] = msgspec.field(default_factory=dict[str, str])
     back: str = ""
+    open_runs: list[OpenRun] = msgspec.field(default_factory=list[OpenRun])
 
 
 class CheckPage(msgspec.Struct, frozen=True):

@@ -2,14 +2,14 @@
 
 from typing import Final
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from node.checks import history
 from node.checks.checks import Checks
 from node.checks.state import Status
-from node.inputs.run import failure_heading, without_heading
+from node.inputs.run import failure_heading, host_and_token, without_heading
 from node.schema.results import Run
-from node.schema.status import CheckDetail
+from node.schema.status import CheckDetail, OpenRun
 from node.series.values import Values
 from node.status.rows import check_row
 from validator import Record
@@ -19,10 +19,11 @@ from validator.series import FAILED_TAG, MISSING_TAG, REMINDER_TAG, is_planned, 
 _VALUES_MAX: Final = 100
 
 
-def check_detail(status: Status, checks: Checks, values: Values) -> CheckDetail:
+def check_detail(status: Status, checks: Checks, values: Values, wall_ms: int) -> CheckDetail:
     known = checks.reports.history(status.name)
+    senders = known.sender_by_run()
     # A legacy plan has only its own result.
-    runs = [_run(each) for each in known.runs] or [Run(*result) for result in status.report.results]
+    runs = [_run(each, senders) for each in known.runs] or [Run(*result) for result in status.report.results]
     output, output_at, output_id = "", None, ""
     kept = checks.outputs.get(status.name)
     if kept is not None:
@@ -32,12 +33,13 @@ def check_detail(status: Status, checks: Checks, values: Values) -> CheckDetail:
         if posted is not None:
             output, output_id = without_heading(status.name, posted.raw), posted.id
             output_at = rank_of(posted)[0] if is_planned(posted) else posted.time_stamp + 1
-    row = check_row(status, failure_text(status, checks, values))
+    row = check_row(status, failure_text(status, checks, values), known)
+    starts = checks.starts.open(status.name, wall_ms)
     return CheckDetail(
         **asdict(row),
         runs=runs,
-        last_success=None if known.success is None else _run(known.success),
-        last_failure=None if known.failure is None else _run(known.failure),
+        last_success=None if known.success is None else _run(known.success, senders),
+        last_failure=None if known.failure is None else _run(known.failure, senders),
         failed_since=known.failed_since or None,
         output=output,
         output_at=output_at,
@@ -45,6 +47,7 @@ def check_detail(status: Status, checks: Checks, values: Values) -> CheckDetail:
         raw=status.check.raw,
         attributes=status.check.attributes,
         back=status.check.back,
+        open_runs=[OpenRun(start.at, *host_and_token(start.sender)) for start in starts],
     )
 
 
@@ -65,9 +68,11 @@ def _is_failure(record: Record) -> bool:
     return FAILED_TAG in tags and MISSING_TAG not in tags and REMINDER_TAG not in tags
 
 
-def _run(run: history.Run) -> Run:
+def _run(run: history.Run, senders: dict[history.Run, str]) -> Run:
+    host, token = host_and_token(senders.get(run, ""))
+    shown = Run(run.at, "ok", run_time_ms=run.took, host=host, token=token)
     if not run.has_failed:
-        return Run(run.at, "ok", run_time_ms=run.took)
+        return shown
     if isinstance(run.exit, int):
-        return Run(run.at, "failed", exit_code=run.exit, run_time_ms=run.took)
-    return Run(run.at, "failed", signal=run.exit, run_time_ms=run.took)
+        return replace(shown, result="failed", exit_code=run.exit)
+    return replace(shown, result="failed", signal=run.exit)

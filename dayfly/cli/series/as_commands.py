@@ -6,11 +6,11 @@ from contextlib import suppress
 
 from node.inputs.duration import DAY_S, duration_s, duration_text
 from node.inputs.names import UNSAFE
+from node.inputs.run import OPTION_OF_ATTRIBUTE
 from node.schema.status import CheckDetail
 
 _GRACE_MS_DEFAULT = 3_600_000
 _REMIND_MS_DEFAULT = DAY_S * 1000
-_OPTION_OF_ATTRIBUTE = {"title": "--title", "priority": "--priority", "tags": "--tag", "ttl": "--ttl"}
 
 
 def define_line(check: CheckDetail) -> str:
@@ -53,8 +53,8 @@ def _other_options(check: CheckDetail) -> list[str]:
     if check.keep_output:
         options.append("--keep-output")
     for name, value in check.attributes.items():
-        option = _OPTION_OF_ATTRIBUTE.get(name, "--attribute")
-        given = value if name in _OPTION_OF_ATTRIBUTE else f"{name}={value}"
+        option = OPTION_OF_ATTRIBUTE.get(name, "--attribute")
+        given = value if name in OPTION_OF_ATTRIBUTE else f"{name}={value}"
         # A word `--` would begin a command.
         options += [f"{option}={given}"] if given.startswith("-") else [option, given]
     return options

@@ -60,6 +60,7 @@ async def test_a_wrong_definition_changes_nothing_but_its_failure_is_posted(pass
         "cron=": ("bad-delay", "empty"),
         "cron=0+0+30+2+*": ("bad-delay", "0 0 30 2 *"),
         "cron=@daily&tz=Mars": ("bad-delay", "Mars"),
+        f"cron=@daily&tz={'a/' * 600}b": ("bad-delay", "no zone"),
     }
     async with live() as it:
         before = (await say(it, "PUT", REPORT, "alarm"))["check"]

@@ -65,7 +65,7 @@ async def test_a_repeated_failure_shows_the_plan_of_another_only_to_a_reader():
         assert (again.status, json.loads(again.body)["raw"]) == (201, "mine")
         for private in ("SECRET", other["id"], str(other["due_at"])):
             assert private.encode() not in again.body
-        assert json.loads((await it.ask(ADMIN, *request)).body) == other
+        assert json.loads((await it.ask(ADMIN, *request)).body) == other | {"warning": first["warning"]}
 
 
 async def test_repeating_the_sent_message_of_another_does_not_show_its_attributes():

@@ -71,7 +71,7 @@ async def test_a_run_time_counts_from_the_start_with_the_same_id_or_else_the_las
         for path in (f"start?rid={rid(1)}", f"start?rid={rid(2)}", "start", "start"):
             await ping(it, f"a/b/{path}")
             pass_time(it.node, 100)
-        assert await check(it) == before
+        assert await check(it) | {"open_runs": []} == before
         for path in ("0", f"0?rid={rid(2)}", f"1?rid={rid(1)}", "0"):
             await ping(it, f"a/b/{path}")
         *measured, unstarted = [run["run_time_ms"] for run in (await check(it))["runs"]]
@@ -127,7 +127,7 @@ async def test_a_constant_rid_fails_and_recovers(pass_time):
             await ping(it, f"a/b/{suffix}?rid={rid(1)}", log)
         pass_time(it.node, 600)
         await ping(it, f"a/b/fail?rid={rid(1)}", b"two")
-        assert posted(it) == ["a/b failed\none", "a/b failed\ntwo", "a/b reports again"]
+        assert posted(it) == ["a/b failed\none", "a/b failed\ntwo", "a/b reports again", "a/b failed\ntwo"]
 
 
 async def test_the_failures_of_a_constant_rid_count_in_a_row(pass_time):

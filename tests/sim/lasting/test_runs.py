@@ -54,7 +54,7 @@ def test_a_run_that_both_sides_of_a_cut_have_taken_counts_once():
 @pytest.mark.parametrize("run_id", ["", "the run"])
 def test_a_start_reaches_another_node_and_outlasts_a_power_cut(run_id):
     cluster, a, _ = pair()
-    a.plans.start(NAME, run_id)
+    a.plans.start(NAME, GivenRun(run_id))
     cluster.run(1)
     _, b = cluster.blackout(90)
     cluster.run(9)
@@ -98,3 +98,34 @@ def test_a_report_that_crosses_a_new_schedule_is_due_by_that():
     cluster.heal()
     cluster.run(90)
     assert {host.status(NAME).report.due_at for host in (a, b)} == {plan.planned + 9 * DAY_S * 1000}
+
+
+def test_a_node_that_was_cut_off_leaves_no_false_late_period():
+    cluster, a, b = pair()
+    cluster.state(a, NAME, every(60))
+    cluster.run(1)
+    cluster.cut(a)
+    for host, sender in ((b, "db"), (b, "db"), (a, "web")):
+        cluster.run(40)
+        cluster.ping(host, NAME, run=GivenRun(sender=sender))
+    assert len(a.checks.reports.history(NAME).late) == 1
+    cluster.heal()
+    cluster.run(200)
+    history = history_of(cluster)
+    assert history.late == []
+    assert [history.sender_by_run()[run] for run in history.runs] == ["db", "db", "web"]
+
+
+def test_an_open_run_outlasts_a_power_cut_and_ends_at_a_node_with_a_slower_clock():
+    cluster, a, b = pair()
+    quick = GivenRun("quick", is_id_reusable=True)
+    b.plans.start(NAME, GivenRun("hanging", sender="web"))
+    b.plans.start(NAME, quick)
+    cluster.run(0.3)
+    cluster.ping(a, NAME, run=quick)
+    cluster.run(6)
+    for host in cluster.blackout(90):
+        now_ms = host.status(NAME).report.planned + 100_000
+        assert [(start.run_id, start.sender) for start in host.checks.starts.open(NAME, now_ms)] == [
+            ("hanging", "web")
+        ]
