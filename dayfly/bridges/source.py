@@ -1,14 +1,14 @@
 """Post records that come from another system. Retry until a node accepts them, so that none is lost."""
 
-import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
 
-from cluster.pacing import backoff_s
 from node.client import Client, NodeRefused, NodeUnreachable
+from node.client.policy import Patience, RequestError
 from node.client.progress import RECONNECT_S
+from node.client.transport import keep_trying
 from node.http_client.media_types import NDJSON
 
 # The JSON of a post. It has an id, so posting it is idempotent.
@@ -41,25 +41,22 @@ def post_with_retries(
         NodeRefused: the request itself is wrong, for example its credentials.
     """
     done: dict[int, LineReceipt] = {}
-    failures = 0
     reported = False
-    while records := {number: record for number, record in batch().items() if number not in done}:
-        try:
+
+    def post_rest() -> None:
+        while records := {number: record for number, record in batch().items() if number not in done}:
             _post(client, records, done)
-        except (NodeRefused, NodeUnreachable) as error:
-            refused = error if isinstance(error, NodeRefused) else NodeRefused(503)
-            if refused.status < 500 and refused.status not in (408, 429):
-                raise
-            if refused.status != 429:  # a rate limit only slows us down
-                if not reported:
-                    report(f"waiting: {error}")
-                reported = True
-                client.addresses = [*client.addresses[1:], client.addresses[0]]
-            failures += 1
-            time.sleep(refused.pause_s or backoff_s(failures, *RECONNECT_S))
-        else:
             if reported:
                 report("a node takes records again")
+
+    def on_wait(error: RequestError) -> None:
+        nonlocal reported
+        is_rate_limit = isinstance(error, NodeRefused) and error.status == 429  # That only slows us down.
+        if not (reported or is_rate_limit):
+            report(f"waiting: {error}")
+            reported = True
+
+    keep_trying(post_rest, Patience.ENDLESS, pauses_s=RECONNECT_S, on_wait=on_wait)
     for warning in filter(None, (receipt.warning for receipt in done.values())):
         report(warning)
     return done
@@ -74,8 +71,10 @@ def _post(client: Client, records: Mapping[int, NewRecord], done: dict[int, Line
     with client.ask("POST", "/v1/records", body, content_type=NDJSON, repeatable=True) as response:
         receipts = [receipt for _, receipt in response.items(LineReceipt)]
     if len(receipts) != len(records):
+        client.transport.health.failed(response.address)
         raise NodeUnreachable("the answer of the node broke off")
     done |= {number: each for number, each in zip(records, receipts, strict=True) if each.status < 500}
     for receipt in receipts:
         if receipt.status >= 500:
+            client.transport.health.failed(response.address)  # The status of the batch was 200.
             raise NodeRefused(receipt.status, receipt.code, receipt.detail)

@@ -13,6 +13,9 @@ from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
 from dayfly.cli.table import print_table, time_span, wrapped
 from node.client import Client, NodeRefused, VideoView
+from node.client.request import RESPONSE_TIMEOUT_S
+from node.client.transport import Repeat, Request
+from node.http_client.media_types import JSON
 from node.inputs.names import plain
 from node.media.views import JOB_STATES, JobsView
 from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, shown_json
@@ -42,7 +45,9 @@ def jobs(action: str | None, id: str | None, state: str | None, client: Client, 
         end(f"name the video, for example: dayfly jobs {action} holiday.mp4", EXIT_USAGE)
     path = f"/v1/jobs/{_key(client, id)}"
     method, path = ("POST", f"{path}/retry") if action == "retry" else ("DELETE", path)
-    with client.ask(method, path, repeatable=True) as response:
+    # A retry that a frozen node runs late would undo a later cancellation, and the reverse.
+    request = Request(method, path, None, {"accept": JSON}, Repeat.AFTER_FAILURE)
+    with client.transport.ask(client.addresses, request, RESPONSE_TIMEOUT_S) as response:
         video = response.decode(VideoView)
     if action == "cancel" and video.state != "cancelled":
         end(f"{video.id} is already {video.state}; to delete it, use dayfly retract", EXIT_REFUSED)

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, contextmanager
 from copy import copy
 from datetime import datetime
 from pathlib import Path
-from typing import IO, Any, Literal
+from typing import IO, Any, Literal, Self
 from urllib.parse import urlencode
 
 import msgspec
@@ -14,18 +14,26 @@ from msgspec.structs import replace
 
 from node.client.checks import CheckRequests, RunFacts, When
 from node.client.download import destination, save_file, write_file
-from node.client.encoding import decoded_text, record_path, wait_query, with_query, without_none
-from node.client.failover import ask_any
+from node.client.encoding import (
+    decoded_text,
+    is_small_utf8,
+    record_path,
+    require_text,
+    wait_query,
+    with_query,
+    without_none,
+)
 from node.client.ids import LearnedPrefix
 from node.client.progress import WatchState
 from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S, NodeAddress, NodeResponse, node_url
 from node.client.series import OLD_NODE, SeriesRequests, due_query
 from node.client.transfer import FileTransfer, OnFileProgress
+from node.client.transport import Repeat, Request, Transport
 from node.client.watch import Watch
 from node.files.views import FileView
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.media_types import JSON, NDJSON, OCTETS
-from node.inputs.text import sniff
+from node.inputs.text import guess_warning, sniff
 from node.media.views import VideoView, video_path
 from node.new_id import new_id
 from node.schema.records import ReceivedRecord, RecordPage
@@ -37,15 +45,18 @@ from node.schema.status import CheckDetail, Status
 class Client:
     """Posts, lists and watches records over HTTP, through one or more nodes of a cluster.
 
-    Several threads can use the same client.
+    Several threads can use the same client, also after a fork. It keeps some connections open, which `close`
+    or a `with` block closes. A client that nobody closes does no harm.
 
     Args:
         nodes: URLs of nodes, such as `http://127.0.0.1:8080`, or only a host or a port. If a node does not
-            answer, or has trouble of its own such as a full disk, the client asks the next.
+            answer, or has trouble of its own such as a full disk, the client asks the next. It goes back
+            when the earlier node is well again.
         user: `name:password`, if the nodes need a password. `name:file:PATH` reads it from a file.
         token: a bearer token, if the nodes need one. `file:PATH` reads it from a file.
         ca: PEM file with the certificates to trust for https; None to trust those of the system.
         timeout_s: stop waiting for a node if it has sent nothing for this many seconds; None for the default.
+            If a silent node also fails a probe, most requests go to another node after a few seconds.
     """
 
     def __init__(
@@ -63,6 +74,18 @@ class Client:
         ]
         self._timeout_s = RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s
         self._prefix = LearnedPrefix()
+        self._in_order = False  # If True, the first address is asked first even if it is not well.
+        self.transport = Transport()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the kept connections. Watches go on, and a later call opens a new connection."""
+        self.transport.close()
 
     @property
     def _series(self) -> SeriesRequests:
@@ -82,6 +105,7 @@ class Client:
         ttl: str | int | None = None,
         wait: Literal["all"] | int | None = None,
         wait_s: float = 2.0,
+        prefix: str = "",
     ) -> Receipt:
         """Post a record. If a node does not answer, try the next one.
 
@@ -92,10 +116,12 @@ class Client:
             attributes: for example `{"title": "Door", "priority": "high"}`.
             ttl: how long the record lives, such as `10m`, or a number of seconds; None for the default.
             wait: return when this many nodes hold the record, or after `wait_s` seconds.
+            prefix: put this before the id, such as `alerts/`.
 
         Raises:
             NodeRefused: the node refused the record.
             NodeUnreachable: no node answered.
+            TypeError: `raw` is neither `str` nor bytes.
             UnicodeDecodeError: `raw` is no text. Without `signature`, `attributes` and `ttl`, the node
                 refuses it instead.
         """
@@ -104,8 +130,10 @@ class Client:
         def post(id: str) -> Receipt:
             asked = self.ask_post(raw, waiting, id=id, signature=signature, attributes=attributes, ttl=ttl)
             with asked as response:
-                return response.decode(Receipt)
+                return _receipt(response, raw)
 
+        if prefix:
+            return post(prefix + (new_id(_now_ms()) if id is None else id))
         return self._prefix.use(self.ask, new_id(_now_ms()), post) if id is None else post(id)
 
     def retract(
@@ -174,6 +202,7 @@ class Client:
                 page = response.decode(RecordPage)
             # A cursor belongs to one node, so stay there even if an earlier one becomes ready.
             client.addresses = sorted(self.addresses, key=response.address.__ne__)
+            client._in_order = True
             if page.reset and begun:  # another node has answered, which received the records in another order
                 raise NodeUnreachable("the node stopped answering in the middle of the listing; list again")
             yield page
@@ -206,9 +235,10 @@ class Client:
         """Give `name` a new value. Arguments and errors are those of `post`; `key_file` is as for `send`.
 
         The client chooses the id of the value, so a failover stores it once. It cancels a plan of `name`.
+        A call that raised may still take effect, even after later calls.
         """
         with self._series.ask_set(name, raw, attributes, ttl, key_file, wait_query(wait, wait_s)) as response:
-            return response.decode(Receipt)
+            return _receipt(response, raw)
 
     def newest(self, name: str) -> ReceivedRecord | None:
         """Return the current value of `name`, or None. A record whose id is `name` counts as a value."""
@@ -400,7 +430,7 @@ class Client:
         name = name or (str(file) if isinstance(file, str | Path) else id)
         name = sent_name(name or new_id(_now_ms()))
         metadata = FileMetadata(name, id, attributes or {}, ttl, key_file, version)
-        transfer = FileTransfer(self.addresses, self._timeout_s, on_progress)
+        transfer = FileTransfer(self.addresses, self._timeout_s, on_progress, self.transport)
         with read_file(file, name, type, transfer, signed=key_file is not None) as local:
             sender = FileSender(transfer, local, metadata, UploadLocations(resume_dir), wait, wait_s)
             return transfer.retry(sender.attempt)
@@ -427,7 +457,7 @@ class Client:
             NodeUnreachable: no node sent the right bytes.
             OSError: the file exists, or cannot be written.
         """
-        transfer = FileTransfer(self.addresses, self._timeout_s, on_progress)
+        transfer = FileTransfer(self.addresses, self._timeout_s, on_progress, self.transport)
         file = transfer.retry(lambda: transfer.availability(id, newest=not exact))
         if isinstance(to, str | Path):
             save_file(transfer, file, destination(to, file.name), force)
@@ -490,12 +520,18 @@ class Client:
         Without `id` the node chooses one, so a post that may have arrived is not sent to the next node.
         """
         fields = {"signature": signature, "attributes": attributes, "ttl": ttl}
-        body = raw.encode() if isinstance(raw, str) else raw
+        if hasattr(raw, "read"):  # An open file can be read only once, and the request may be repeated.
+            raw = raw.read()
+        require_text(raw)
+        body = raw.encode() if isinstance(raw, str) else bytes(raw)
         # The node decodes a bare body, which would change a `str` that looks like UTF-16 or has a BOM.
-        if fields == dict.fromkeys(fields) and not (isinstance(raw, str) and sniff(body)[0]):
+        may_be_bare = fields == dict.fromkeys(fields) and not (isinstance(raw, str) and sniff(body)[0])
+        # The node's fast path takes a small POST without a query, but no PUT.
+        is_json_cheaper = bool(id) and not without_none(query) and is_small_utf8(body)
+        if may_be_bare and not is_json_cheaper:
             method, path = ("POST", "/v1/records") if id is None else ("PUT", record_path(id))
-            return self.ask(method, with_query(path, query), body)
-        text = raw if isinstance(raw, str) else decoded_text(raw, exact=signature is not None)
+            return self.ask(method, with_query(path, query), body, repeatable=id is not None)
+        text = raw if isinstance(raw, str) else decoded_text(body, exact=signature is not None)
         body = msgspec.json.encode(without_none({"id": id, "raw": text, **fields}))
         path = with_query("/v1/records", query)
         return self.ask("POST", path, body, content_type=JSON, repeatable=id is not None)
@@ -505,7 +541,7 @@ class Client:
     ) -> AbstractContextManager[NodeResponse]:
         """Like `retract`, but return the undecoded response, as `ask` does. `query` has URL parameters."""
         headers = {} if signature is None else {"dayfly-signature": signature}
-        return self.ask("DELETE", with_query(record_path(id), query), headers=headers)
+        return self.ask("DELETE", with_query(record_path(id), query), headers=headers, repeatable=True)
 
     def ask_list(
         self,
@@ -537,15 +573,16 @@ class Client:
         headers: Mapping[str, str] = {},
         repeatable: bool = False,
     ) -> Generator[NodeResponse]:
-        """Send one request to the first node that answers. Use the response in a `with` block.
+        """Send one request to the first node that is well. Use the response in a `with` block.
 
         A node that is catching up is skipped if its response could be incomplete. If no other
         answers, the client waits for it, at most `timeout_s`. A node is also skipped if its refusal
         `is_local_trouble`. A refusal that `is_uncertain` counts like a missing answer.
 
         Args:
-            repeatable: whether a POST request without an answer may be sent again to the next node. That is
-                safe if the posted record has an id.
+            repeatable: whether the request may run twice or late, as a post with an id may. Like a GET, it
+                then leaves a silent node within seconds. Any other request waits `timeout_s` once it is
+                sent, and after that a POST is not sent again.
 
         Raises:
             NodeRefused: a node refused the request itself, or each that answered had trouble.
@@ -553,8 +590,30 @@ class Client:
             BadOption: an address or a credential cannot be used.
         """
         given = {"accept": accept, "content-type": content_type, "prefer": "caught-up", **headers}
-        with ask_any(self.addresses, self._timeout_s, method, path, body, given, repeatable) as response:
+        if (repeatable or method in ("GET", "HEAD")) and (body is None or isinstance(body, bytes)):
+            repeat = Repeat.ANY_TIME
+        elif repeatable or method != "POST":
+            repeat = Repeat.AFTER_FAILURE
+        else:
+            repeat = Repeat.NEVER
+        request = Request(method, path, body, given, repeat, is_long="?wait=" in path or "&wait=" in path)
+        with self.transport.ask(
+            self.addresses, request, self._timeout_s, in_order=self._in_order
+        ) as response:
             yield response
+
+
+def _receipt(response: NodeResponse, raw: str | bytes) -> Receipt:
+    """Decode the receipt for `raw`, and add the warnings that the node has not given."""
+    receipt = response.decode(Receipt)
+    warnings = [receipt.warning]
+    if isinstance(raw, bytes | bytearray) and (guess := guess_warning(raw)) not in receipt.warning:
+        warnings.append(guess)
+    if response.trouble == "isolated":
+        warnings.append(
+            f"{response.address.node} has lost its peers, which get the record when they are back"
+        )
+    return replace(receipt, warning=". ".join(filter(None, warnings)))
 
 
 def _now_ms() -> int:

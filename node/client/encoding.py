@@ -4,10 +4,34 @@ from collections.abc import Mapping
 from typing import Literal
 from urllib.parse import quote, urlencode
 
-from node.inputs.text import NotText, decode
+from node.inputs.text import NotText, decode, sniff
+
+# The JSON of a text up to this size usually fits the node's fast path.
+_SMALL_BYTES_MAX = 16 * 1024
+
+
+def require_text(raw: object) -> None:
+    """Raise TypeError for a value that has to be serialised first."""
+    if not isinstance(raw, str | bytes | bytearray | memoryview):
+        kind = type(raw).__name__
+        raise TypeError(
+            f"the text must be str or bytes, not {kind}; convert it first, such as with json.dumps"
+        )
+
+
+def is_small_utf8(body: object) -> bool:
+    """Return whether `body` is a small text that means the same as a bare body and as a string in JSON."""
+    if not isinstance(body, bytes) or not 0 < len(body) <= _SMALL_BYTES_MAX or sniff(body)[0]:
+        return False
+    try:
+        body.decode()
+    except UnicodeDecodeError:
+        return False
+    return True
 
 
 def decoded_text(raw: bytes, *, exact: bool) -> str:
+    require_text(raw)
     try:
         return decode(raw, exact=exact)
     except NotText as error:  # callers catch the error of `bytes.decode`

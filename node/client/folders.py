@@ -32,7 +32,7 @@ def put_index(
     if wait != 1:
         limit_s = STALL_S if wait_s is None else min(wait_s, STALL_S)
         query |= {"wait": str(wait), "timeout": f"{max(round(limit_s * 1000), 1)}ms"}
-    transfer = FileTransfer(client.addresses, RESPONSE_TIMEOUT_S, None, is_under_way=True)
+    transfer = FileTransfer(client.addresses, RESPONSE_TIMEOUT_S, None, client.transport, is_under_way=True)
     body = msgspec.json.encode(index)
     headers = {"content-type": JSON, "content-length": str(len(body))}
 
@@ -50,7 +50,7 @@ def put_index(
 
 def read_folder(client: Client, prefix: str) -> FolderView:
     """Return the view of a folder, which is empty if the node keeps no indexes. Raises BadIndex."""
-    transfer = FileTransfer(client.addresses, RESPONSE_TIMEOUT_S, None)
+    transfer = FileTransfer(client.addresses, RESPONSE_TIMEOUT_S, None, client.transport)
 
     def attempt() -> FolderView:
         with transfer.ask("GET", _path(prefix)) as response:

@@ -1,10 +1,11 @@
-"""One HTTP request to one node."""
+"""The address of a node, its response, and the steps of a request: connect, send and read."""
 
 import http.client
+import io
 import json
 import socket
 import ssl
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import chain
@@ -15,10 +16,10 @@ from urllib.parse import urlsplit
 import msgspec
 
 from cluster.address import is_loopback
+from node.client.trust import shared_context, trust_version
 from node.http_client.connection import basic_auth, http_connection
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.retry_after import asked_pause_s
-from node.settings.certificates import trusting
 from node.settings.values import secret_text
 
 PORT_DEFAULT = 8080
@@ -34,6 +35,9 @@ LISTING_LIMIT = 1000
 PAUSE_S = 0.5
 
 LOCAL_SOURCE = "127.0.0.2"
+
+# A node answers `Prefer: health` with this header: `ok`, `full` or `isolated`.
+HEALTH_HEADER = "dayfly-health"
 
 
 def node_url(text: str) -> str:
@@ -53,6 +57,10 @@ class BadOption(ValueError):
 
 class CertificateChanged(NodeUnreachable):
     """The certificate is not the pinned one."""
+
+
+class NodeSilent(NodeUnreachable):
+    """The node has neither answered nor closed the connection."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -91,10 +99,14 @@ class NodeAddress:
                 detail += ", without a path: behind a proxy, a node needs a host name or port of its own"
             raise BadOption(detail)
         try:
-            context = trusting(self.ca) if url.scheme == "https" else None
+            context = shared_context(self.ca) if url.scheme == "https" else None
         except ValueError as error:
             raise BadOption(f"--ca: {error}") from None
         return http_connection(url, timeout_s, context)
+
+    def trust(self) -> Hashable:
+        """Return a value that changes when the certificates to trust do."""
+        return trust_version(self.ca) if self.node.lower().startswith("https:") else None
 
     def credentials(self) -> dict[str, str]:
         """Return the `Authorization` header, if any. Raises BadOption."""
@@ -131,27 +143,49 @@ class NodeResponse:
         address: the node that answered.
     """
 
-    def __init__(self, address: NodeAddress, response: http.client.HTTPResponse) -> None:
+    def __init__(
+        self,
+        address: NodeAddress,
+        response: http.client.HTTPResponse,
+        set_timeout: Callable[[float], None] = lambda timeout_s: None,
+    ) -> None:
         self.status = response.status
         self.address = address
+        self.is_broken = False
         self._response = response
+        self._stream: io.BufferedIOBase = response
+        self._set_timeout = set_timeout
         self._body: bytes | None = None
 
     @property
     def headers(self) -> http.client.HTTPMessage:
         return self._response.headers
 
+    @property
+    def trouble(self) -> str:
+        """`full` or `isolated` if the node says so of itself, and otherwise empty."""
+        return trouble_in(self._response)
+
+    def wait_patiently(self, timeout_s: float) -> None:
+        """Let each further read wait `timeout_s`, without a probe of the node."""
+        self._set_timeout(timeout_s)
+
+    def preload(self) -> None:
+        """Receive the whole body now. The other methods then read it from memory."""
+        with self._reading():
+            self._stream = io.BytesIO(self._stream.read())
+
     def read(self) -> bytes:
         """Return the whole body. It is cached, so `read` and `decode` can be repeated."""
         with self._reading():
             if self._body is None:
-                self._body = self._response.read()
+                self._body = self._stream.read()
             return self._body
 
     def read_some(self, size: int) -> bytes:
         """Return up to `size` bytes; none at the end."""
         with self._reading():
-            return self._response.read1(size)
+            return self._stream.read1(size)
 
     def decode(self, type: type[_T]) -> _T:
         """Decode the JSON body."""
@@ -162,7 +196,7 @@ class NodeResponse:
     def items(self, type: type[_T]) -> Iterator[tuple[bytes, _T]]:
         """Yield each NDJSON line with its decoded object, as it arrives."""
         with self._reading():
-            for line in chain.from_iterable(lines(self._response.read1)):
+            for line in chain.from_iterable(lines(self._stream.read1)):
                 yield line, msgspec.json.decode(line, type=type)  # an error if the line is cut off
 
     @contextmanager
@@ -170,6 +204,7 @@ class NodeResponse:
         try:
             yield
         except (OSError, http.client.HTTPException, ValueError, RecursionError) as error:
+            self.is_broken = True
             why = getattr(error, "strerror", None) or error
             raise NodeUnreachable(
                 f"the response of {self.address.node} broke off or is not from a dayfly node ({why})"
@@ -203,16 +238,28 @@ def send(
 
     Raises NodeRefused for an error status, NodeUnreachable without a valid response, and BadOption.
     """
+    response = send_unchecked(address, connection, method, path, body, headers)
+    if response.status >= 400:
+        with response:
+            raise refusal_of(address, response)
+    return response
+
+
+def send_unchecked(
+    address: NodeAddress,
+    connection: http.client.HTTPConnection,
+    method: str,
+    path: str,
+    body: bytes | Iterable[bytes] | None,
+    headers: Mapping[str, str],
+) -> http.client.HTTPResponse:
+    """Do what `send` does, but also return a response with an error status."""
     headers = {**headers, **address.credentials()}
     try:
         # A node can refuse a request before it has read all of it.
         with suppress(BrokenPipeError, ConnectionResetError):
             connection.request(method, path, body, headers)
-        response = connection.getresponse()
-        if response.status >= 400:
-            with response:
-                raise _refusal(response)
-        return response
+        return connection.getresponse()
     except (OSError, http.client.HTTPException) as error:
         raise _no_answer(address, error) from None
 
@@ -236,10 +283,17 @@ def reconnect_as_local(connection: http.client.HTTPConnection) -> bool:
 
 def _no_answer(address: NodeAddress, error: Exception) -> NodeUnreachable:
     why = getattr(error, "strerror", None) or error
-    return NodeUnreachable(f"no node answers at {address.node} ({why}); start one with: dayfly up")
+    kind = NodeSilent if isinstance(error, TimeoutError) else NodeUnreachable
+    return kind(f"no node answers at {address.node} ({why}); start one with: dayfly up")
 
 
-def _refusal(response: http.client.HTTPResponse) -> NodeRefused:
+def trouble_in(response: http.client.HTTPResponse) -> str:
+    health = response.headers.get(HEALTH_HEADER, "ok")
+    return "" if health == "ok" else health
+
+
+def refusal_of(address: NodeAddress, response: http.client.HTTPResponse) -> NodeRefused:
+    """Read a response with an error status. Raises NodeUnreachable if it breaks off."""
     try:
         problem = json.loads(response.read(65536))
         code = problem["code"]
@@ -247,7 +301,9 @@ def _refusal(response: http.client.HTTPResponse) -> NodeRefused:
         subcode = problem.get("subcode", "")
         return NodeRefused(response.status, code, detail, asked_pause_s(response), subcode=subcode)
     except (ValueError, KeyError, TypeError, RecursionError):
-        return NodeRefused(response.status)
+        return NodeRefused(response.status, pause_s=asked_pause_s(response))
+    except (OSError, http.client.HTTPException) as error:
+        raise _no_answer(address, error) from None
 
 
 def lines(read: Callable[[int], bytes]) -> Iterator[list[bytes]]:

@@ -65,7 +65,7 @@ class SeriesRequests:
             if not name.startswith(signer.prefix):
                 raise BadOption(f"with this key, a name must begin with {signer.prefix!r}")
             fields["signature"] = signer.sign(id, text, stored)
-        return self._ask("PUT", with_query(path, query), text, fields)
+        return self._ask("PUT", with_query(path, query), text, fields, repeatable=True)
 
     def newest(self, name: str) -> ReceivedRecord | None:
         try:
@@ -141,11 +141,14 @@ class SeriesRequests:
         text: str | None = None,
         fields: Mapping[str, str] = {},
         caught_up: bool = True,
+        repeatable: bool = False,
     ) -> Generator[NodeResponse]:
         body = None if text is None else text.encode()
         headers = {**attribute_headers(fields), **({} if caught_up else {"prefer": ""})}
         try:
-            with self._send(method, path, body, content_type=TEXT, headers=headers) as response:
+            with self._send(
+                method, path, body, content_type=TEXT, headers=headers, repeatable=repeatable
+            ) as response:
                 yield response
         except NodeRefused as refused:
             if is_from_old_node(refused):

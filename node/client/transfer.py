@@ -1,17 +1,18 @@
 """Progress, retries and failover for uploads and downloads."""
 
-import http.client
 import time
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from typing import Literal, TypeVar
 from urllib.parse import quote
 
 import msgspec
 from msgspec.structs import replace
 
-from node.client.request import PAUSE_S, NodeAddress, NodeResponse, connect, send
+from node.client.policy import Patience, RequestError, Step, decide, pause_s
+from node.client.request import NodeAddress, NodeResponse, NodeSilent
+from node.client.transport import Repeat, Request, Transport
 from node.files.views import FileView
 from node.http_client.errors import CATCHING_UP, NodeRefused, NodeUnreachable
 from node.http_client.media_types import NDJSON
@@ -48,47 +49,6 @@ def file_path(id: str) -> str:
     return f"/v1/files/{quote(id, safe='')}"
 
 
-class ConnectionPool:
-    """Keeps connections open between requests that are safe to repeat. Threads may share it."""
-
-    def __init__(self) -> None:
-        self._idle = defaultdict[NodeAddress, list[http.client.HTTPConnection]](list)
-
-    def close(self) -> None:
-        for idle in list(self._idle.values()):
-            with suppress(IndexError):
-                while True:
-                    idle.pop().close()
-
-    @contextmanager
-    def get(
-        self, address: NodeAddress, timeout_s: float, path: str, headers: Mapping[str, str]
-    ) -> Generator[NodeResponse]:
-        with ExitStack() as undo:
-            response = None
-            try:
-                connection = undo.enter_context(closing(self._idle[address].pop()))
-                connection.sock.settimeout(timeout_s)
-                began_s = time.monotonic()
-                response = send(address, connection, "GET", path, None, headers)
-            except IndexError:
-                pass
-            except NodeUnreachable:  # a node closes idle connections
-                if time.monotonic() - began_s >= timeout_s:
-                    raise
-                self.close()
-            if response is None:
-                connection = undo.enter_context(closing(address.connection(timeout_s)))
-                connect(address, connection)
-                response = send(address, connection, "GET", path, None, headers)
-            with response:
-                yield NodeResponse(address, response)
-                is_reusable = response.length == 0 and not response.will_close
-            if is_reusable:
-                undo.pop_all()
-                self._idle[address].append(connection)
-
-
 class Outages:
     """What the downloads of one folder have waited for in vain, so that they wait only once.
 
@@ -115,15 +75,15 @@ class FileTransfer:
         addresses: Sequence[NodeAddress],
         timeout_s: float,
         on_progress: OnFileProgress | None,
-        pool: ConnectionPool | None = None,
+        transport: Transport | None = None,
         *,
         is_under_way: bool = False,
         outages: Outages | None = None,
     ) -> None:
-        self._pool = pool
+        self._transport = transport or Transport()
         self._is_under_way = is_under_way
         self.outages = outages or Outages(lambda error: None)
-        self.address = addresses[0]
+        self.address = self._transport.health.order(addresses)[0]
         self._addresses = addresses
         self.timeout_s = timeout_s
         self._on_progress = on_progress
@@ -141,14 +101,13 @@ class FileTransfer:
     def ask(
         self, method: str, path: str, body: Iterable[bytes] | None = None, headers: Mapping[str, str] = {}
     ) -> Generator[NodeResponse]:
-        if self._pool is not None and method == "GET":
-            with self._pool.get(self.address, self.timeout_s, path, headers) as pooled:
-                yield pooled
-            return
-        with closing(self.address.connection(self.timeout_s)) as connection:
-            connect(self.address, connection)
-            with send(self.address, connection, method, path, body, headers) as response:
-                yield NodeResponse(self.address, response)
+        # An upload stays with a silent node: it would begin anew on the next, and could end on both.
+        repeat = Repeat.ANY_TIME if method in ("GET", "HEAD") else Repeat.AFTER_FAILURE
+        request = Request(method, path, body, headers, repeat, is_long=True)
+        # After a redirect, the client's own nodes are no alternative.
+        addresses = self._addresses if self.address in self._addresses else [self.address]
+        with self._transport.open(self.address, request, self.timeout_s, addresses) as response:
+            yield response
 
     def availability(self, id: str, *, newest: bool = False) -> FileView:
         """Ask the current node how much of the file, or of its newest version, each node holds."""
@@ -174,19 +133,21 @@ class FileTransfer:
         during work that is under way.
         """
         deadline_s = 0.0
+        self._transport.health.check_best(self._addresses)
         while True:
-            errors: list[NodeRefused | NodeUnreachable] = []
-            for address in self._addresses:
+            errors: list[RequestError] = []
+            for address in self._transport.health.order(self._addresses):
                 while True:
                     self.address, before = address, self._furthest.total()
                     try:
                         return attempt()
                     except (NodeRefused, NodeUnreachable) as error:
-                        if not (_is_transient(error) or _concerns_one_node(error)):
+                        if decide(error, Patience.OUTAGE, has_next=True, is_file=True) is Step.RAISE:
                             raise
                         moved, now_s = self._furthest.total() > before, time.monotonic()
                         deadline_s = now_s + STALL_S if moved else deadline_s
-                        if not moved or now_s - self._reported_s >= self.timeout_s:  # or the node hangs
+                        hangs = isinstance(error, NodeSilent) or now_s - self._reported_s >= self.timeout_s
+                        if hangs or not moved:
                             errors.append(error)
                             break
             refusals = [error for error in errors if isinstance(error, NodeRefused)]
@@ -197,11 +158,13 @@ class FileTransfer:
             ):
                 deadline_s = time.monotonic() + STALL_S
             failure = refusals[0] if refusals else NodeUnreachable("; ".join(map(str, errors)))
-            if time.monotonic() >= deadline_s or not any(map(_is_transient, errors)):
+            passing = [error for error in errors if _is_worth_waiting(error)]
+            left_s = deadline_s - time.monotonic()
+            if left_s <= 0 or not passing:
                 raise failure
             if not busy:
                 self.outages.on_wait(failure)
-            time.sleep(PAUSE_S)
+            time.sleep(min(pause_s(passing), left_s))
 
     def _is_gone(self) -> bool:
         """Return whether the current node has stopped during work that is under way.
@@ -218,13 +181,5 @@ class FileTransfer:
         return False
 
 
-def _is_transient(error: Exception) -> bool:
-    if not isinstance(error, NodeRefused):
-        return True
-    is_busy = error.status in (408, 429, 502, 503, 504) and error.code != "files-off"
-    return is_busy or error.code == "upload-offset"
-
-
-def _concerns_one_node(error: Exception) -> bool:
-    """Another node may also have the file, or higher limits. An upload is safe to repeat there."""
-    return isinstance(error, NodeRefused) and (error.is_local_trouble or error.status in (404, 413, 503, 507))
+def _is_worth_waiting(error: RequestError) -> bool:
+    return decide(error, Patience.OUTAGE, has_next=False, is_file=True) is Step.WAIT

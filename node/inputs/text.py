@@ -84,6 +84,19 @@ def decode(data: bytes, charset: str = "", *, exact: bool = False) -> str:
     return data.decode("cp1252")
 
 
+def guess_warning(data: bytes, charset: str = "") -> str:
+    """Return a warning if `decode` has accepted `data` only by rule 6, which binary data can pass too."""
+    if charset or data.isascii() or sniff(data)[0]:
+        return ""
+    try:
+        data.decode()
+    except UnicodeDecodeError:
+        return (
+            "the text is not UTF-8, and was read as Windows-1252; if it is binary data, encode it as base64"
+        )
+    return ""
+
+
 def sniff(head: bytes, charset: str = "") -> tuple[str, int]:
     """Return the encoding that rules 1 to 3 find for a text that begins so, or "", and the BOM's length."""
     for mark, encoding in _MARKS:

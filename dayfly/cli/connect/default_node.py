@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 from cluster.address import WILDCARD_HOSTS, format_address, is_loopback
 from dayfly.cli.connect.local import answers, listed_nodes
 from dayfly.cli.connect.logins import read_logins
-from node.client.failover import ask_any
 from node.client.request import NODE_DEFAULT, NodeAddress
+from node.client.transport import Repeat, Request, Transport
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.settings.sources import ConfigError, gather, private_file, read_setting
 from node.terminal import tell
@@ -69,7 +69,8 @@ def _cluster_at(url: str) -> str | None:
         return ""
     with suppress(NodeUnreachable):
         try:
-            with ask_any([NodeAddress(url)], PROBE_S, "GET", "/v1/node", None, {}, True) as response:
+            request = Request("GET", "/v1/node", None, {}, Repeat.ANY_TIME)
+            with Transport().ask([NodeAddress(url)], request, PROBE_S) as response:
                 found = response.decode(dict[str, object])
                 return str(found["cluster"]) if "cluster" in found else None
         except NodeRefused as refused:

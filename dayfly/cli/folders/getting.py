@@ -16,7 +16,7 @@ from dayfly.cli.folders.saving import BadPath, folded, has_content, is_link, obs
 from node.client import Client, FileView, NodeRefused, NodeUnreachable
 from node.client.download import read_small, set_time, small_batches
 from node.client.request import RESPONSE_TIMEOUT_S
-from node.client.transfer import STALL_S, ConnectionPool, FileTransfer, OnFileProgress, Outages
+from node.client.transfer import STALL_S, FileTransfer, OnFileProgress, Outages
 from node.terminal import tell
 from validator.folder_index import IndexedFile, IndexedFolder
 
@@ -87,7 +87,6 @@ class _Downloads:
         self._force = force
         self._done = {name: threading.Event() for name in contents.files}
         self._twins = _twins(contents.files)
-        self.pool = ConnectionPool()
         self._small = _SmallFiles(self._transfer(), contents.files, root)
         self._outages = Outages(self._tell_wait)
         self._wait_told = threading.Lock()  # taken once, and never released
@@ -108,7 +107,7 @@ class _Downloads:
             self._done[name].set()
 
     def _transfer(self) -> FileTransfer:
-        return FileTransfer(self._client.addresses, RESPONSE_TIMEOUT_S, None, self.pool)
+        return FileTransfer(self._client.addresses, RESPONSE_TIMEOUT_S, None, self._client.transport)
 
     def _check_twins(self, name: str, path: Path) -> None:
         """Raise BadPath if this disk takes the name for an earlier one."""
@@ -133,7 +132,6 @@ class _Downloads:
                 on_progress=move,
                 mode=file.mode,
                 mtime_ms=file.mtime_ms,
-                pool=self.pool,
                 data=data,
                 outages=self._outages,
             )
@@ -191,7 +189,6 @@ def save_contents(
             _finish_folders(root, contents.folders, modes)
         except BaseException as error:
             saved.stop = error
-    downloads.pool.close()
     saved.problems = {contents.prefix + name: why for name, why in problems.items()}
     return saved
 

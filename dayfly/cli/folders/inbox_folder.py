@@ -35,7 +35,6 @@ from dayfly.cli.table import byte_size
 from node.client import Client, FileView
 from node.client.download import is_private, part_path, set_time
 from node.client.progress import FORGET_AFTER_MS
-from node.client.transfer import ConnectionPool
 from storage import system
 
 _STAGE = re.compile(r"\.dayfly-[0-9a-f]{16}", re.IGNORECASE)
@@ -70,13 +69,11 @@ class InboxFolder:
         self.root = root
         self._state = state
         self._lock = threading.RLock()
-        self.pool = ConnectionPool()
         for name in state.begun_names():
             with suppress(OSError):  # reported when the name is tried again
                 self._settle(name)
 
     def close(self) -> None:
-        self.pool.close()
         with self._lock:
             self._state.close()
 
@@ -168,9 +165,7 @@ class InboxFolder:
         if data is not None or is_too_open or not has_content(stage, version.size, version.sha256):
             if data is None:
                 _check_room(stage, version)
-            save_under(
-                client, file, self.root, begun.stage, force=True, sync=False, pool=self.pool, data=data
-            )
+            save_under(client, file, self.root, begun.stage, force=True, sync=False, data=data)
 
     def place(self, downloads: Sequence[Download]) -> dict[Version, Placed | Exception]:
         """Give finished downloads their paths. Bytes are durable first, then paths, then the state."""

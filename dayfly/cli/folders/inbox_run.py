@@ -337,7 +337,7 @@ class InboxRun:
         results |= {version: untried for version in needed if version not in results}
 
     def _transfer(self) -> FileTransfer:
-        return FileTransfer(self._client.addresses, RESPONSE_TIMEOUT_S, None, self._folder.pool)
+        return FileTransfer(self._client.addresses, RESPONSE_TIMEOUT_S, None, self._client.transport)
 
     def _availability(self, id: str) -> FileView:
         transfer = self._transfer()

@@ -12,7 +12,7 @@ from pathlib import Path
 from node.client import Client, FileView
 from node.client.download import part_path, save_file
 from node.client.request import RESPONSE_TIMEOUT_S
-from node.client.transfer import ConnectionPool, FileTransfer, OnFileProgress, Outages
+from node.client.transfer import FileTransfer, OnFileProgress, Outages
 from node.inputs.names import NAME_BYTES_MAX, UNSAFE, windows_name
 
 # In `st_reparse_tag` on Windows: the entry stands for another one, as a junction does.
@@ -114,7 +114,6 @@ def save_under(
     mode: int | None = None,
     mtime_ms: int | None = None,
     sync: bool = True,
-    pool: ConnectionPool | None = None,
     data: bytes | None = None,
     outages: Outages | None = None,
 ) -> Path:
@@ -144,7 +143,7 @@ def save_under(
             client.addresses,
             RESPONSE_TIMEOUT_S,
             on_progress,
-            pool,
+            client.transport,
             is_under_way=outages is not None,
             outages=outages,
         )

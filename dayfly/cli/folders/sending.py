@@ -179,7 +179,11 @@ class FolderSender:
 
     def _transfer(self, on_progress: OnFileProgress | None = None) -> FileTransfer:
         return FileTransfer(
-            self._client.addresses, RESPONSE_TIMEOUT_S, on_progress, is_under_way=bool(self._plans)
+            self._client.addresses,
+            RESPONSE_TIMEOUT_S,
+            on_progress,
+            self._client.transport,
+            is_under_way=bool(self._plans),
         )
 
     def _metadata(self, name: str) -> FileMetadata:

@@ -126,7 +126,9 @@ class FolderWait:
             self._deadline_s = time.monotonic()
 
     def _transfer(self, on_progress: OnFileProgress | None = None) -> FileTransfer:
-        return FileTransfer(self._client.addresses, RESPONSE_TIMEOUT_S, on_progress, is_under_way=True)
+        return FileTransfer(
+            self._client.addresses, RESPONSE_TIMEOUT_S, on_progress, self._client.transport, is_under_way=True
+        )
 
     def _poll(self, id: str, show: OnFileProgress | None) -> FileView | NodeRefused:
         transfer = self._transfer(show)

@@ -1,12 +1,13 @@
 """Retract the records below a folder."""
 
-import time
 from collections.abc import Callable, Iterator
 from copy import copy
 
 from node.client import Client, NodeRefused
-from node.client.request import PAUSE_S, NodeAddress, NodeResponse
+from node.client.policy import Patience
+from node.client.request import NodeAddress, NodeResponse
 from node.client.series import OLD_NODE
+from node.client.transport import keep_trying
 from validator.series import name_in
 
 
@@ -52,10 +53,4 @@ def retract_below(
 
 def paced(retract: Callable[[Client, str], NodeResponse], client: Client, id: str) -> NodeResponse:
     """Call `retract`, and again after a pause for as long as the node's rate limit refuses it."""
-    while True:
-        try:
-            return retract(client, id)
-        except NodeRefused as refused:
-            if refused.code != "too-many":
-                raise
-            time.sleep(refused.pause_s or PAUSE_S)
+    return keep_trying(lambda: retract(client, id), Patience.RATE_LIMIT)

@@ -18,7 +18,7 @@ from dayfly.cli.folders.contents import find_contents
 from dayfly.cli.folders.getting import save_contents
 from node.client import Client
 from node.client.folders import put_index, read_folder, retract_indexes
-from node.client.transfer import ConnectionPool
+from node.client.transfer import FileTransfer
 from tests.api.access.endpoints import ADMIN, private_node
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import answering, dayfly
@@ -163,8 +163,8 @@ def test_what_is_missing_or_was_left_out_is_named(sender):
 def test_small_files_come_in_one_request(sender, monkeypatch):
     files = {f"{number}": b"%d" % number for number in range(8)}
     sender.send("many/", files)
-    paths, get = [], ConnectionPool.get
-    monkeypatch.setattr(ConnectionPool, "get", lambda *given: paths.append(given[3]) or get(*given))
+    paths, get = [], FileTransfer.ask
+    monkeypatch.setattr(FileTransfer, "ask", lambda *given: paths.append(given[2]) or get(*given))
     for _ in range(2):  # the second time, all are there
         assert sender.get("many/", sender.target / "copy") == (files, set())
         assert len(paths) == 1

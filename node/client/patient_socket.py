@@ -1,0 +1,88 @@
+"""A socket for `http.client` that tells its owner of a silence, and then goes on waiting.
+
+A timeout of the plain socket cannot do that, because `http.client` cannot resume a response after it.
+"""
+
+import io
+import socket
+import time
+from collections.abc import Callable
+from typing import Any
+
+from node.client.health import QUIET_S
+
+
+class PatientSocket:
+    """Has the three methods that `http.client` calls on an open connection.
+
+    Attributes:
+        plain: the socket itself, with or without TLS.
+    """
+
+    def __init__(self, plain: socket.socket) -> None:
+        self.plain = plain
+        self._timeout_s = 0.0
+        self._on_silence: Callable[[], None] | None = None
+        self._holds_next = False
+        self._held = b""
+
+    def set_patience(self, timeout_s: float, on_silence: Callable[[], None] | None = None) -> None:
+        """Let each read or write wait `timeout_s`. `on_silence` runs after each `QUIET_S`, and may raise."""
+        self._timeout_s = timeout_s
+        self._on_silence = on_silence
+
+    def join_next_writes(self) -> None:
+        """Send the next two writes as one. A node then reads the head and a small body in one step."""
+        self._holds_next = True
+
+    def sendall(self, data: bytes) -> None:
+        if self._holds_next:
+            self._holds_next = False
+            self._held = data
+            return
+        rest = memoryview(self._held + data if self._held else data).cast("B")
+        self._held = b""
+        while rest:
+            rest = rest[self.patiently(self.plain.send, rest) :]
+
+    def makefile(self, mode: str) -> io.BufferedReader:
+        return io.BufferedReader(_Reader(self))
+
+    def close(self) -> None:
+        self.plain.close()
+
+    def patiently(self, transfer: Callable[[memoryview], int], buffer: memoryview) -> int:
+        """Call `send` or `recv_into` of the plain socket until it succeeds. Raises TimeoutError."""
+        deadline_s = time.monotonic() + self._timeout_s
+        left_s = self._timeout_s
+        while True:
+            wait_s = min(left_s, QUIET_S)
+            if self.plain.gettimeout() != wait_s:
+                self.plain.settimeout(wait_s)
+            try:
+                return transfer(buffer)
+            except TimeoutError as error:
+                # With an error number, it is the system that has given up on the connection.
+                if error.errno is not None or wait_s == left_s:
+                    raise
+            if self._on_silence is not None:
+                self._on_silence()
+            left_s = max(deadline_s - time.monotonic(), 0.001)  # The answer may have come meanwhile.
+
+
+class _Reader(io.RawIOBase):
+    def __init__(self, sock: PatientSocket) -> None:
+        self._sock = sock
+        # After `Connection: close`, `http.client` closes the socket before it reads the body. A socket
+        # stays open for as long as one of its files is.
+        self._file = sock.plain.makefile("rb", buffering=0)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        return self._sock.patiently(self._sock.plain.recv_into, buffer)
+
+    def close(self) -> None:
+        self._file.close()
+        super().close()
