@@ -53,11 +53,14 @@ from scripts.benches.latency import (
 )
 from scripts.benches.memory import measure_memory
 from scripts.benches.namespace import NotPermitted, enter, inside, restart_inside
+from scripts.benches.ntfy import allow_open_files
 from scripts.benches.options import in_seconds, journaled, keyed, reported, several
 from scripts.benches.posts import POSTS_COMPARED, measure_bare, measure_node, measure_token
 from scripts.benches.receipts import measure_receipts
 from scripts.benches.reconcile import RECONCILE_CASES, measure_reconcile
 from scripts.benches.report import Case, run_cases
+from scripts.benches.resume import measure_resume, measure_situations
+from scripts.benches.streams import FORMS, STREAMS_COMPARED, stream_cases
 from scripts.benches.throughput import BATCH_RECORDS, THROUGHPUT_COMPARED, measure_throughput
 from tests.hosts import namespaces
 
@@ -504,6 +507,33 @@ def fanout(counts: tuple[int, ...], records: int, single_records: int, **report:
             Case(f"posted one by one, {count}", partial(measure_fanout, count, single_records, 1, 1)),
         ]
     run_cases("fanout", cases, **report)
+
+
+@bench.command()
+@click.option("--form", default="sse", show_default=True, type=click.Choice(list(FORMS)))
+@click.option("--streams", "count", default=1000, show_default=True, type=click.IntRange(1, 10_000))
+@click.option("--records", default=9, show_default=True, type=click.IntRange(1))
+@click.option("--release", default="", help="Compare with this wheel of tests/releases/code.")
+@click.option("--others", is_flag=True, help="Also measure ntfy, NATS and a bare loop.")
+@reported
+def streams(form: str, count: int, records: int, release: str, others: bool, **report: Any) -> None:
+    """Measure one record's way to many streams."""
+    if not allow_open_files(count + 1000):
+        raise click.UsageError(f"{count} streams need more open files; raise `ulimit -Hn`")
+    cases = stream_cases(form, count, records, release, others=others)
+    run_cases("streams", cases, compared=STREAMS_COMPARED, **report)
+
+
+@bench.command()
+@click.option("--records", default=100_000, show_default=True, type=click.IntRange(1))
+@click.option("--model", metavar="TRIALS", type=click.IntRange(1), help="Model rarer situations instead.")
+@reported
+def resume(records: int, model: int | None, **report: Any) -> None:
+    """Count what a feed repeats after a failover."""
+    if model:
+        run_cases("resume", [Case("model", partial(measure_situations, model))], **report)
+    else:
+        run_cases("resume", [Case(f"{records:,} records", partial(measure_resume, records))], **report)
 
 
 @bench.command()

@@ -1,0 +1,182 @@
+"""Send one record to many streams: in a node, an earlier release, ntfy, NATS and a bare loop.
+
+Each figure is a median over several records, and every stream must get every record.
+
+- `cpu_ms` is the server's CPU time for one record, and `last_ms` the time until the last stream has it.
+- `stall_ms` is the longest wait of a client that meanwhile posts to another topic, again and again.
+- `one_reader_ms` is the time from a post to its arrival while only one stream is open.
+"""
+
+import socket
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+from statistics import median
+from typing import NamedTuple
+
+from scripts.benches.machine import exact_cpu_s
+from scripts.benches.nodes import bench_cluster, connect, listening
+from scripts.benches.report import Case, Figures, Step
+from tests.api.live import handshake
+from tests.api.ntfy.original import ntfy_server
+from tests.api.rawhttp import frame
+from tests.processes import cluster, free_port
+from tests.releases.wheels import unpack
+
+STREAMS_COMPARED = ("cpu_ms", "stall_ms", "one_reader_ms")
+
+# Below a node's default limit for one client address.
+PER_ADDRESS = 40
+
+# Longer than a node's pause between two deliveries, so that each record travels alone.
+REST_S = 0.15
+
+TEXT = b"#" + b"x" * 60 + b"#end"
+
+# What to send, and what the answer must contain.
+Exchange = tuple[bytes, bytes]
+
+
+class Dialect(NamedTuple):
+    subscribe: list[Exchange]
+    publish: Exchange
+    post_elsewhere: Exchange
+
+
+def _get(target: str, accept: str = "*/*") -> bytes:
+    return f"GET {target} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept: {accept}\r\n\r\n".encode()
+
+
+def _http(*subscribe: Exchange) -> Dialect:
+    post = b"POST /%b HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n\r\n%b"
+    publish, elsewhere = ((post % (topic, len(TEXT), TEXT), TEXT) for topic in (b"all", b"other"))
+    return Dialect(list(subscribe), publish, elsewhere)
+
+
+FORMS = {
+    "sse": _http((_get("/v1/stream?prefix=all/"), b"keep-alive\n")),
+    # With a duration, each stream has another time in its cursors.
+    "ndjson": _http((_get("/v1/stream?prefix=all/&since=1s", "application/x-ndjson"), b"keepalive")),
+    "ws": _http(
+        (handshake("/v1/ws"), b"\r\n\r\n"), (frame(b'{"op":"subscribe","prefix":"all/"}'), b"subscribed")
+    ),
+    "ntfy": _http((_get("/all/json"), b'"open"')),
+}
+_NATS = Dialect(
+    [(b"SUB all 1\r\nPING\r\n", b"PONG")],
+    (b"PUB all %d\r\n%b\r\nPING\r\n" % (len(TEXT), TEXT), b"PONG"),
+    (b"PUB other 1\r\nx\r\nPING\r\n", b"PONG"),
+)
+_BARE = Dialect([(b"SUB", b"OK")], (TEXT, b"OK"), (b"PING", b"OK"))
+
+# Runs a server, and yields its port and its process id.
+Server = Callable[[], AbstractContextManager[tuple[int, int]]]
+
+
+@contextmanager
+def _node(release: str = "") -> Generator[tuple[int, int]]:
+    with tempfile.TemporaryDirectory() as folder, cluster() if release else bench_cluster() as made:
+        if release:
+            made.code = unpack(Path(folder), release)
+        node = made.add(multicast=False).wait_ready()
+        yield node.port, node.pid
+
+
+@contextmanager
+def _ntfy() -> Generator[tuple[int, int]]:
+    with ntfy_server() as server:
+        yield server.port, server.pid
+
+
+@contextmanager
+def _program(*command: object) -> Generator[tuple[int, int]]:
+    port = free_port()
+    with listening(port, *command, port) as pid:
+        yield port, pid
+
+
+def stream_cases(form: str, streams: int, records: int, release: str, *, others: bool) -> list[Case]:
+    servers: dict[str, tuple[Server, Dialect]] = {}
+    if release:
+        servers[release] = partial(_node, release), FORMS[form]
+    servers["dayfly"] = _node, FORMS[form]
+    if others:
+        servers["ntfy"] = _ntfy, FORMS["ntfy"]
+        servers["NATS"] = partial(_program, "nats-server", "-a", "127.0.0.1", "-l", "/dev/null", "-p"), _NATS
+        servers["bare loop"] = partial(_program, sys.executable, "scripts/benches/bare_fanout.py"), _BARE
+    return [Case(name, partial(_measure, *server, streams, records)) for name, server in servers.items()]
+
+
+def _measure(server: Server, dialect: Dialect, streams: int, records: int, step: Step) -> Figures:
+    # The server ends first, so that it need not see each stream close.
+    with ExitStack() as sockets, server() as (port, pid):
+
+        def subscribe(number: int) -> socket.socket:
+            reader = sockets.enter_context(connect(port, f"127.0.0.{2 + number // PER_ADDRESS}"))
+            for exchange in dialect.subscribe:
+                _ask(reader, exchange)
+            return reader
+
+        step("one reader", 0.0)
+        readers, poster = [subscribe(0)], sockets.enter_context(connect(port))
+        alone_s = [_deliver(poster, dialect, readers, 0.005) for _ in range(records * 20)]
+        time.sleep(1.1)  # The new streams must not get these records.
+        step("subscribing", 0.2)
+        readers += map(subscribe, range(1, streams))
+        poster = sockets.enter_context(connect(port))
+        _deliver(poster, dialect, readers, REST_S)
+        step("delivering", 0.5)
+        cpu_s, last_s = [], []
+        for _ in range(records):
+            before_s = exact_cpu_s(pid)
+            last_s.append(_deliver(poster, dialect, readers, REST_S))
+            cpu_s.append(exact_cpu_s(pid) - before_s)
+        stall_s = [_longest_wait(poster, dialect, readers, 2 * median(last_s)) for _ in range(records)]
+    times = {"cpu_ms": cpu_s, "stall_ms": stall_s, "last_ms": last_s, "one_reader_ms": alone_s}
+    return {name: median(values) * 1000 for name, values in times.items()}
+
+
+def _deliver(poster: socket.socket, dialect: Dialect, readers: list[socket.socket], rest_s: float) -> float:
+    """Publish a record, and return the seconds until all readers have it."""
+    request, answer = dialect.publish
+    began_s = time.perf_counter()
+    poster.sendall(request)
+    # A process that sleeps on the next socket would make the server pay for waking it at each write.
+    for reader in reversed(readers):
+        _expect(reader, TEXT)
+    took_s = time.perf_counter() - began_s
+    _expect(poster, answer)
+    time.sleep(rest_s)
+    return took_s
+
+
+def _longest_wait(
+    poster: socket.socket, dialect: Dialect, readers: list[socket.socket], span_s: float
+) -> float:
+    waits_s = [_ask(poster, dialect.publish)]
+    end_s = time.perf_counter() + span_s
+    while time.perf_counter() < end_s:
+        waits_s.append(_ask(poster, dialect.post_elsewhere))
+    for reader in readers:
+        _expect(reader, TEXT)
+    time.sleep(REST_S)
+    return max(waits_s)
+
+
+def _ask(connection: socket.socket, exchange: Exchange) -> float:
+    began_s = time.perf_counter()
+    connection.sendall(exchange[0])
+    _expect(connection, exchange[1])
+    return time.perf_counter() - began_s
+
+
+def _expect(connection: socket.socket, wanted: bytes) -> None:
+    data = b""
+    while wanted not in data:
+        if not (more := connection.recv(65536)):
+            raise AssertionError(f"the server closed the connection after {data[:300]!r}")
+        data += more
