@@ -1,28 +1,31 @@
 """Which records wait for one rule. Every node keeps this, since any may become the sender.
 
 An item waits from its record's arrival until a receipt has it, or until it is expired, retracted, or older
-than a value of its series that was sent. While it waits, it is in one of three places:
+than a value of its series that was sent. While it waits, it is in one of two places:
 
     late       for `LATE_WAIT_S` after a late arrival; then it is queued
     queued     in the heap of its category, from which it can be sent
-    withheld   an alarm, while this node is away; then it counts as late
+
+For people, an alert that only an absent laptop has raised does not wait (`node.checks.origins`). It gets no
+receipt, because a node at home may raise the same record. It then waits again.
 
 An item that stops waiting leaves `_items` at once, and its place only when it is next met there.
 """
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Container, Iterable, Iterator
 from heapq import heapify, heappop, heappush
 from typing import Final, NamedTuple
 
 from cluster.protocol.engine_io import Now
+from node.checks import origins
 from node.checks.checks import Checks
 from node.members import notices
 from node.notify.message import DEFAULT_PRIORITY, priority_in
 from node.notify.notification_log import KEY_BYTES, Delivered
 from node.notify.rate_limit import CATEGORIES, OTHERS, NoticeCategories, category_for
 from node.notify.rule import HIGHEST_PRIORITY, MACHINE_DOWN_PRIORITY, Rule
-from node.notify.troubles import StateChange, change_in
+from node.notify.troubles import StateChange, change_in, is_about_health
 from storage import Store
 from validator import Record
 from validator.series import (
@@ -43,7 +46,7 @@ from validator.stored_time import is_from_the_future
 LATE_MS: Final = 2_000
 LATE_WAIT_S: Final = 3.0
 
-# A record that a service has refused this often is deprioritized: the others go first.
+# A record that a service has refused or left unanswered this often is deprioritized: the others go first.
 REFUSALS_MAX: Final = 3
 
 
@@ -124,7 +127,8 @@ class Backlog:
         self._refusals: dict[bytes, int] = {}
         self._late = deque[_LateItem]()
         self._queues: dict[str, list[Place]] = {category: [] for category in CATEGORIES}
-        self._withheld: list[Item] = []
+        self._unanswered = set[bytes]()  # the keys among `_refusals` whose last request got no answer
+        self._unconfirmed: dict[str, Item] = {}  # by the id of the record that would confirm each
         self._receipts_ms: dict[bytes, int] = {}  # the time stamp of the receipt, by the item's key
         self._newest_sent: dict[Series, _NewestSent] = {}
 
@@ -135,7 +139,7 @@ class Backlog:
         return iter(self._items.values())
 
     def items_in(self, receipt: Delivered) -> list[Item]:
-        return [self._items[key] for key in _keys_in(receipt) if key in self._items]
+        return [self._items[key] for key in _split_keys(receipt.keys) if key in self._items]
 
     # --- what happens -----------------------------------------------------------------------------------
 
@@ -152,17 +156,24 @@ class Backlog:
             is_late = any(late.item.series == item.series for late in self._late)
         self._add(item, now, is_late=is_late)
 
+    def apply_confirmation(self, id: str, now: Now) -> None:
+        """Let an alert wait again if the hidden record with this id confirms it."""
+        if item := self._unconfirmed.pop(id, None):
+            self._add(item, now, is_late=True)
+
     def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
         """Remove the items that were sent, and remember them, since a receipt may precede its records."""
-        for key in _keys_in(receipt):
+        for key in _split_keys(receipt.keys):
             self._receipts_ms[key] = time_stamp
             if item := self._items.get(key):
                 self.discard(item)
                 self._note_sent(item, now)
 
-    def add_correction(self, record: Record, now: Now) -> None:
+    def add_correction(self, record: Record, change: StateChange, now: Now) -> None:
         """Add a message of `open_alerts`. It waits until it is sent or discarded, or a notice replaces it."""
-        name = name_of(record)
+        name = change.name
+        if is_about_health(name):  # It has no notices, so its corrections show that it flaps.
+            self._categories.count(name, record.time_stamp)
         priority = priority_in(record.attributes)
         item = Item(
             record.time_stamp,
@@ -172,7 +183,7 @@ class Backlog:
             Series(name, is_notice=True),
             Rank(record.time_stamp, record.time_stamp),
             priority,
-            change=change_in(record, is_alarm=False),
+            change=change,
             is_correction=True,
         )
         self.corrections[name] = item
@@ -183,29 +194,32 @@ class Backlog:
         if item.is_correction:
             del self.corrections[item.name]
 
-    def apply_refusals(self, key: bytes, count: int) -> None:
-        """Note how many failures an item may have caused, and move it back once it is deprioritized."""
-        if count <= self._refusals.get(key, 0):
-            return
-        item = self._items.get(key)
-        old_place = self.place_of(item) if item else None
-        self._refusals[key] = count
-        if item is None or not self.is_deprioritized(item):
-            return
-        queue = self._queues[item.category]
-        if old_place is not None and old_place in queue:
-            queue[queue.index(old_place)] = self.place_of(item)
+    def apply_refusals(self, keys: bytes, count: int, *, is_unanswered: bool = False) -> None:
+        """Note how many failures these items may have caused, and move them back once deprioritized."""
+        changed = {key for key in _split_keys(keys) if count > self._refusals.get(key, 0)}
+        self._refusals |= dict.fromkeys(changed, count)
+        if is_unanswered:
+            self._unanswered |= changed
+        else:
+            self._unanswered -= changed
+        if changed and count >= REFUSALS_MAX:
+            self._rebuild_queues({self._items[key].category for key in changed if key in self._items})
+
+    def _rebuild_queues(self, categories: Iterable[str]) -> None:
+        for category in categories:
+            queue = self._queues[category]
+            queue[:] = [self.place_of(self._items[place.key]) for place in queue if place.key in self._items]
             heapify(queue)
 
     def prune(self, wall_ms: int) -> None:
         """Forget what has ended. This takes a pass over all that is kept."""
         for item in list(self._items.values()):
             self._keep_or_drop(item, wall_ms)
-        for queue in self._queues.values():
-            queue[:] = [place for place in queue if place.key in self._items]
-            heapify(queue)
+        self._rebuild_queues(CATEGORIES)
         self._refusals = {key: count for key, count in self._refusals.items() if key in self._items}
+        self._unanswered &= self._refusals.keys()
         floor_ms = wall_ms - self._ttl_ms
+        self._unconfirmed = {id: item for id, item in self._unconfirmed.items() if item.time_stamp > floor_ms}
         self._receipts_ms = {key: at for key, at in self._receipts_ms.items() if at > floor_ms}
         self._newest_sent = {
             series: sent for series, sent in self._newest_sent.items() if sent.time_stamp > floor_ms
@@ -214,48 +228,33 @@ class Backlog:
 
     # --- what may go ------------------------------------------------------------------------------------
 
-    def heads(self, now: Now, *, is_away: bool) -> list[Item]:
-        """Return the first item of each category that has one, in the order of sending.
-
-        A node that `is_away` withholds alarms until it is back.
-        """
-        while self._withheld and not is_away:
-            self._late.append(_LateItem(now.s + LATE_WAIT_S, self._withheld.pop()))
+    def heads(self, now: Now, held: Container[bytes] = ()) -> list[Item]:
+        """Return the first item of each category whose key is not `held`, in the order of sending."""
         while self._late and self._late[0].until_s <= now.s:
             self._enqueue(self._late.popleft().item)
-        heads = [
-            self._head(category, now, is_away=is_away) for category in CATEGORIES if self._queues[category]
-        ]
+        heads = [self._head(category, now, held) for category in CATEGORIES if self._queues[category]]
         return sorted((item for item in heads if item is not None), key=self.place_of)
 
-    def heads_without(self, names: set[str], heads: list[Item], now: Now, *, is_away: bool) -> list[Item]:
-        """Return `heads` as they would be without the items of these names."""
-        found: list[Item] = []
-        for head in heads:
-            if head.name not in names:
-                found.append(head)
-                continue
-            waiting = self.all_of(head.category, now, is_away=is_away)
-            others = [item for item in waiting if item.name not in names]
-            if others:
-                found.append(min(others, key=self.place_of))
-        return sorted(found, key=self.place_of)
-
-    def all_of(self, category: str, now: Now, *, is_away: bool) -> Iterator[Item]:
-        """Yield the items of a category that may go, in no order."""
-        for place in self._queues[category]:
-            item = self._items.get(place.key)
-            if item is None or (is_away and item.is_alarm):
-                continue
-            if self._keep_or_drop(item, now.wall_ms):
+    def all_of(self, category: str, now: Now, held: Container[bytes] = ()) -> Iterator[Item]:
+        """Yield the queued items of a category whose keys are not `held`, in no order."""
+        # An item that waits again may still have its earlier place.
+        for key in dict.fromkeys(place.key for place in self._queues[category]):
+            item = self._items.get(key)
+            if item is not None and key not in held and self._keep_or_drop(item, now.wall_ms):
                 yield item
+
+    def notices(self, now: Now) -> list[Item]:
+        """Return the records about checks and machines that wait, also the late ones, in order of rank."""
+        items = [item for item in self if item.change and not item.is_correction]
+        items.sort(key=lambda item: item.rank)
+        return [item for item in items if self._keep_or_drop(item, now.wall_ms)]
+
+    def late_keys(self) -> set[bytes]:
+        return {late.item.key for late in self._late}
 
     def queue_length(self, category: str) -> int:
         """Return the length of a category's queue, which may include items that no longer wait."""
         return len(self._queues[category])
-
-    def withholds_alarms(self) -> bool:
-        return any(item.key in self._items for item in self._withheld)
 
     def place_of(self, item: Item) -> Place:
         demotions = max(self.refusals_of(item) + 1 - REFUSALS_MAX, 0)
@@ -267,14 +266,14 @@ class Backlog:
     def is_deprioritized(self, item: Item) -> bool:
         return self.refusals_of(item) >= REFUSALS_MAX
 
-    def _head(self, category: str, now: Now, *, is_away: bool) -> Item | None:
+    def _head(self, category: str, now: Now, held: Container[bytes]) -> Item | None:
         queue = self._queues[category]
         while queue:
             item = self._items.get(queue[0].key)
             if item is not None and self._keep_or_drop(item, now.wall_ms):
-                if not (is_away and item.is_alarm):
+                if item.key not in held:
                     return item
-                self._withheld.append(item)
+                return min(self.all_of(category, now, held), key=self.place_of, default=None)
             heappop(queue)
         return None
 
@@ -351,21 +350,29 @@ class Backlog:
             self._newest_sent[item.series] = _NewestSent(item.time_stamp, item.rank)
 
     def _keep_or_drop(self, item: Item, wall_ms: int) -> bool:
-        """Return True if the item still waits. Drop it if it is expired, retracted or outdated."""
+        """Return whether the item waits. Drop it if it is outdated, expired, unconfirmed or retracted."""
         if item.is_correction:
             return True
-        if not self._is_outdated(item):
+        # Newer notices are let past one that has got no answer, but a webhook is still to get each.
+        if not self._is_outdated(item) or (self._rule.is_webhook and item.key in self._unanswered):
             if item.record.ends_at(self._ttl_ms) <= wall_ms:
                 self.expired += 1
+            elif self._is_unconfirmed(item, wall_ms):
+                self._unconfirmed[origins.confirmation_id(item.record)] = item
             elif self._store.has(item.record.digest):
                 return True
         del self._items[item.key]
         return False
+
+    def _is_unconfirmed(self, item: Item, wall_ms: int) -> bool:
+        if self._rule.is_webhook or item.change is None:
+            return False
+        return origins.is_unconfirmed(item.record, self._store, wall_ms)
 
     def _is_outdated(self, item: Item) -> bool:
         newest = self._newest_sent.get(item.series) if item.series else None
         return newest is not None and item.rank < newest.rank
 
 
-def _keys_in(receipt: Delivered) -> Iterator[bytes]:
-    return (receipt.keys[start : start + KEY_BYTES] for start in range(0, len(receipt.keys), KEY_BYTES))
+def _split_keys(keys: bytes) -> list[bytes]:
+    return [keys[start : start + KEY_BYTES] for start in range(0, len(keys), KEY_BYTES)]

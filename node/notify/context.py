@@ -35,26 +35,10 @@ class ClusterState(NamedTuple):
     Attributes:
         reached: the ids of the other nodes that run, in hex.
         is_ready: this node has caught up after its start.
-        is_away: see the function `is_away`. It describes this node, while `Failure.away` describes a service.
+        is_away: see `Machines.is_away`. It describes this node, while `Failure.away` describes a service.
     """
 
     contacts: Contacts
     reached: Collection[str]
     is_ready: bool
     is_away: bool
-
-
-def is_away(machines: Machines) -> bool:
-    """Return whether this node is not watched, knows watched members, and reaches none of them.
-
-    It is then like a laptop in a café, to which every job at home looks late.
-    """
-    if machines.own is not None and machines.own.down_after_ms:
-        return False
-    return reaches_no_watched(machines)
-
-
-def reaches_no_watched(machines: Machines) -> bool:
-    """Return whether this node knows other watched members, and reaches none of them."""
-    watched = [machine for machine in machines.others() if machine.value.down_after_ms]
-    return bool(watched) and not any(machine.is_present for machine in watched)

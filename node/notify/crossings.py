@@ -53,13 +53,16 @@ class Crossings:
 
     def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
         kept_until_s = now.s + self._ttl_ms / 1000 if receipt.node == self._node_id else -inf
-        for sent in receipt.states:
+        for sent in (*receipt.states, *receipt.health_states):
             last = self._last[sent.name]
             for id in sent.follows:
                 last.pop(id, None)
                 self._followed_ms[id] = time_stamp
             if sent.id not in self._followed_ms:
                 last.setdefault(sent.id, _LastState(sent.state, time_stamp, kept_until_s))
+
+    def ends_on_trouble(self, name: str) -> bool:
+        return any(sent.state != "up" for sent in self._last.get(name, {}).values())
 
     def take(self, now: Now) -> list[str]:
         """Return the names whose states have crossed, each once.

@@ -9,6 +9,7 @@ from typing import Final
 from cluster.protocol.engine_io import Now
 from cluster.registry.machines import Machine
 from node.members import notices
+from node.members.monitor import is_in_maintenance
 from node.notify.backlog import Backlog, Item
 from node.notify.context import NodeContext
 from node.notify.message import Message
@@ -34,10 +35,8 @@ class CutOff:
         self._context = context
         self._backlog = backlog
 
-    def gathers(self, due: list[Item], now: Now) -> bool:
+    def gathers(self, now: Now) -> bool:
         """Return whether to hold back the notices that machines are down, because more are about to come."""
-        if not any(says_down(item) for item in due):
-            return False
         items = self.items(now)
         if not items or not self._awaited(items, now):
             return False
@@ -45,12 +44,12 @@ class CutOff:
 
     def items(self, now: Now) -> list[Item]:
         """Return the notices to fold, or none if this group does not newly miss most machines."""
-        missing = {name for m in self._missing() for name in notices.series_names(m.id, m.value.name)}
+        missing = {name for m in self._missing(now) for name in notices.series_names(m.id, m.value.name)}
         backlog = self._backlog
         items = [
             item
             for category in (MACHINES, REPEATS)
-            for item in backlog.all_of(category, now, is_away=False)
+            for item in backlog.all_of(category, now)
             if says_down(item) and item.name in missing and not backlog.is_deprioritized(item)
         ]
         newly_missing = len({item.name for item in items}) + self._awaited(items, now)
@@ -64,16 +63,17 @@ class CutOff:
         priority = max(item.priority for item in items)
         return Message(id, f"{len(down)} machines are out of reach", text, priority, sequence=id)
 
-    def _missing(self) -> list[Machine]:
-        return [m for m in self._context.machines.others() if m.value.down_after_ms and not m.is_present]
+    def _missing(self, now: Now) -> list[Machine]:
+        missing = [m for m in self._context.machines.others() if m.value.down_after_ms and not m.is_present]
+        return [m for m in missing if not is_in_maintenance(m, self._context.checks.pauses, now.wall_ms)]
 
     def _awaited(self, items: list[Item], now: Now) -> int:
         """Count the machines that were seen to go in silence, and whose notices are about to join `items`."""
         names = {item.name for item in items}
         count = 0
-        for machine in self._missing():
+        for machine in self._missing(now):
             known = machine.known
-            if known is None or known.stopped:
+            if known is None:
                 continue
             # A notice's entry overtakes its record, so the entry does not show that the record is here.
             due_s = known.left_s + machine.value.down_after_ms / 1000

@@ -35,7 +35,7 @@ def for_record(item: Item, current: CurrentState | None, wall_ms: int) -> str:
 
 def for_correction(current: CurrentState, cut_off: str, wall_ms: int) -> str:
     """Return the note for a correction. `cut_off` is this machine's name if it reaches no watched one."""
-    if current.state == "up":
+    if current.state in ("up", "ill"):
         return ""
     note = f"delayed; {_lasted(current, wall_ms)}"
     # A failure is certain, and the notice about a machine may have the doubt already.

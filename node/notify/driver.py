@@ -10,7 +10,7 @@ from cluster.protocol.engine_io import Now
 from cluster.service import ClusterService
 from eventbus import Event, EventBus, RecordStored, Wakeup
 from node.delivery.failure import Failure
-from node.notify.context import ClusterState, NodeContext, is_away
+from node.notify.context import ClusterState, NodeContext
 from node.notify.forwarder import Forwarder
 from node.notify.jobs import Job
 from node.notify.message import Message, stand_ins
@@ -88,7 +88,7 @@ async def run_forwarder(
             if not forwarder.senders:
                 continue
             now = clock()
-            away = is_away(cluster.registry.machines)
+            away = cluster.registry.machines.is_away
             state = ClusterState(cluster.contacts(now), cluster.reached(), cluster.ready, away)
             jobs, probe = forwarder.tick(state, now)
             for sender, job in jobs:
@@ -117,7 +117,7 @@ async def _send(
             connect_s=connect_s,
         )
     except Exception as error:  # its text may have the URL
-        return Failure(f"internal error ({type(error).__name__})", away=True)
+        return Failure(f"internal error ({type(error).__name__})", away=True, status=500)
 
 
 class _ForwardingLog:

@@ -140,7 +140,9 @@ class Forwarder:
                 self.senders[key].continue_from(sender)
 
     def _may_beat(self, now: Now) -> bool:
-        """Return False if some rule has held up alerts for `FAILING_MS`."""
+        """Return False if no linked node can raise an alarm, or a rule has held up alerts for too long."""
+        if not self.context.health.can_raise_alarm():
+            return False
         for sender in self.senders.values():
             since_ms = sender.blocks_alerts_since()
             if since_ms is not None and now.wall_ms >= since_ms + FAILING_MS:

@@ -11,6 +11,7 @@ from node.notify.message import Message, own_message, summary
 from node.notify.notification_log import RECEIPT_ALARMS_MAX, RECEIPT_KEYS_MAX, Delivered, SentState
 from node.notify.rate_limit import BURST, OTHERS, LeakyBucket
 from node.notify.rule import MACHINE_DOWN_PRIORITY, Rule
+from node.notify.troubles import is_about_health
 
 # The time to resolve and connect. It is short while another node could take over, so that one without a
 # route soon gives way. But it is longer than the client's wait for one address of a name.
@@ -110,8 +111,10 @@ def receipts_for(
             bucket.level,
             job.test,
             is_remembered=True,
-            states=states if start == 0 else (),
+            states=tuple(sent for sent in states if not is_about_health(sent.name)),
+            health_states=tuple(sent for sent in states if is_about_health(sent.name)),
         )
+        states = ()  # Only the first receipt has them.
         yield receipt, max((item.time_stamp for item in items), default=0)
 
 

@@ -18,8 +18,16 @@ DEFAULT_PRIORITY: Final = 3
 _LINE_CHARS_MAX: Final = 100
 _RECOVERY_PRIORITY_MAX: Final = 4
 
+# On the message that a running node has a trouble, such as a full store. That message is no record.
+UNHEALTHY_TAG: Final = "node-unhealthy"
+
 # What a notice says of its check or machine, by its tag.
-_TROUBLES: Final = {MISSING_TAG: "is late", FAILED_TAG: "failed", DOWN_TAG: "is down"}
+_TROUBLES: Final = {
+    MISSING_TAG: "is late",
+    FAILED_TAG: "failed",
+    DOWN_TAG: "is down",
+    UNHEALTHY_TAG: "needs attention",
+}
 
 
 class Message(Struct, frozen=True):
@@ -109,7 +117,7 @@ def stand_ins(message: Message) -> list[Message]:
 
     The first has the title and the first line. The second has no word that a user chose but the name.
     """
-    tags = tuple(tag for tag in message.tags if tag in NOTICE_TAGS)
+    tags = tuple(tag for tag in message.tags if tag in NOTICE_TAGS or tag in _TROUBLES)
     first_line = shorten(message.text.strip().partition("\n")[0], _LINE_CHARS_MAX)
     words = [message.sequence or message.id]
     words += [_TROUBLES[tag] for tag in tags if tag in _TROUBLES]

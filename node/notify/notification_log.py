@@ -43,6 +43,8 @@ class Ticket(Struct, frozen=True, omit_defaults=True, tag="ticket"):
         test: the id of the `TestRequest` that this failure answers.
         refusals: if the service has answered, how many refusals all nodes have had in a row (see `retry`).
         item, item_refusals: the key of the item that may have caused the failure, and how often it has.
+        is_unanswered: the request may have arrived. `item` then has the keys of all its items, joined.
+        tells_health: its node sends the troubles of running nodes, which release 0.4.0 does not.
     """
 
     node: str
@@ -58,6 +60,8 @@ class Ticket(Struct, frozen=True, omit_defaults=True, tag="ticket"):
     refusals: int = 0
     item: bytes = b""
     item_refusals: int = 0
+    is_unanswered: bool = False
+    tells_health: bool = False
 
 
 class SentState(Struct, frozen=True, array_like=True):
@@ -81,6 +85,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
         test: the id of the `TestRequest` that this success answers.
         is_remembered: its node has written the entries of `told`. Earlier releases do not.
         states: what the message has said, for `crossings`.
+        health_states: the same for the troubles of running nodes, which release 0.4.0 would take for checks.
         missed: why some recipient of the URL has not got the message; empty if all have.
     """
 
@@ -94,6 +99,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
     is_remembered: bool = field(default=False, name="told")
     states: tuple[SentState, ...] = field(default=(), name="words")
     missed: str = ""
+    health_states: tuple[SentState, ...] = ()
 
 
 class TestRequest(Struct, frozen=True, tag="ask"):

@@ -11,6 +11,7 @@ Invariants:
    run without faults sends only records, and the end of trouble that is no longer watched.
 2. A correction is checked again just before its request.
 3. Only filters, a pause, a rule's age and a lack of room hold back trouble. Nothing holds back its end.
+4. People get a recovery only if they may have heard of the trouble.
 """
 
 from collections.abc import Iterable, Sequence
@@ -24,19 +25,21 @@ from node.checks.messages import token_of
 from node.delivery.failure import Failure
 from node.notify import delay_notes
 from node.notify.backlog import LATE_MS, Backlog, Item
-from node.notify.context import NodeContext, reaches_no_watched
+from node.notify.context import NodeContext
 from node.notify.crossings import Crossings
 from node.notify.message import Message, message_of, with_note
 from node.notify.notification_log import KEY_BYTES, Delivered, SentState
 from node.notify.rule import Rule
 from node.notify.told import ToldEntries
-from node.notify.troubles import CurrentState, State, StateChange, Troubles, takes
+from node.notify.troubles import CurrentState, State, StateChange, Troubles, is_about_health, takes
 from validator import Record, write_label
-from validator.series import member
+from validator.series import RECOVERED_TAG, member, tags_in
 from validator.stored_time import is_from_the_future
 
 # Entries overtake records, so a notice may be on its way for a while after the state has changed.
 GRACE_S: Final = 10.0
+# A node must be healthy for this long before its trouble counts as over, because a bad disk comes and goes.
+HEALTHY_S: Final = 45.0
 
 # Besides the statuses below 500, this one says that the service took nothing. A gateway's error does not.
 _UNAVAILABLE: Final = 503
@@ -56,7 +59,7 @@ class OpenAlerts:
         self.crossings = Crossings(context.node_id, context.ttl_ms)
         self._scans = 0  # `Troubles.scans` at the last comparison
         self._differs_since_s: dict[str, float] = {}
-        self._disproved = set[str]()  # the machines whose last "down" was left out
+        self._has_earlier_sender = False
         # What nodes of release 0.3.0 have sent, with its time, and the keys of their possible corrections.
         self._inferred: list[tuple[StateChange, int]] = []
         self._earlier_corrections: dict[str, bytes] = {}
@@ -70,16 +73,18 @@ class OpenAlerts:
         self._scans = self._troubles.scans
         self._note_earlier_releases(now)
         self._told.mistrust(self.crossings.take(now))
-        differing: dict[str, CurrentState] = {}
-        if not is_away and not self._context.admission.clock_error(now.wall_ms):
-            differing = self._differences(now)
+        differing = {} if is_away else self._differences(now)
+        if self._context.admission.clock_error(now.wall_ms):  # Such a node can judge only its own health.
+            differing = {name: current for name, current in differing.items() if is_about_health(name)}
         self._differs_since_s = {name: self._differs_since_s.get(name, now.s) for name in differing}
         for name, item in list(self._backlog.corrections.items()):
             if name not in differing or item.change != (name, differing[name].state):
                 self._backlog.discard(item)
         for name, current in differing.items():
-            if name not in self._backlog.corrections and now.s >= self._differs_since_s[name] + GRACE_S:
-                self._backlog.add_correction(self._correction(name, current, now), now)
+            grace_s = HEALTHY_S if current.state == "up" and is_about_health(name) else GRACE_S
+            if name not in self._backlog.corrections and now.s >= self._differs_since_s[name] + grace_s:
+                change = StateChange(name, current.state)
+                self._backlog.add_correction(self._correction(name, current, now), change, now)
 
     def prune(self, now: Now) -> None:
         self.crossings.prune(now)
@@ -112,7 +117,7 @@ class OpenAlerts:
 
     def _is_older_than_rule(self, name: str, current: CurrentState, now: Now) -> bool:
         created = self._rule.created
-        if current.posted_ms >= created or is_from_the_future(created, now.wall_ms):
+        if current.state == "ill" or current.posted_ms >= created or is_from_the_future(created, now.wall_ms):
             return False
         status = self._context.checks.status(name, now.wall_ms)
         if status is not None and status.fault:
@@ -131,17 +136,16 @@ class OpenAlerts:
 
     # --- sending ----------------------------------------------------------------------------------------
 
-    def drop_needless_corrections(self, due: Sequence[Item], now: Now) -> bool:
-        """Remove the corrections that are no longer right, and return whether there were any.
+    def drop_needless_corrections(self, due: Sequence[Item], now: Now) -> None:
+        """Remove the corrections that are no longer right.
 
         A summary can have all of them. A webhook gets one of `due`, and is spared a pass for each request.
         """
         if self._rule.is_webhook and not any(self._is_needless(item, now) for item in due):
-            return False
+            return
         needless = [item for item in self._backlog.corrections.values() if self._is_needless(item, now)]
         for item in needless:
             self._backlog.discard(item)
-        return bool(needless)
 
     def _is_needless(self, item: Item, now: Now) -> bool:
         if not item.is_correction:
@@ -149,25 +153,50 @@ class OpenAlerts:
         current = self._troubles.current_state(item.name, now.wall_ms)
         return item.change != (item.name, current.state) or not self._needs_message(item.name, current, now)
 
-    def disproved(self, now: Now) -> list[Item]:
-        """Return the notices not to send: that a machine is down which has run all along, and their ends.
+    def review(self, now: Now, *, is_away: bool) -> tuple[list[Item], list[Item]]:
+        """Return the notices that people are never to get, and the recoveries that cannot go yet.
 
-        Such a notice has waited on one side of a cut, and the links have returned before it could go.
+        They never get that a machine is down which has run all along, nor a recovery from trouble of which
+        they cannot have heard. If that trouble waits, its recovery must not overtake it.
         """
         if self._rule.is_webhook:
-            return []
-        notices = [(item, item.change) for item in self._backlog if item.change and not item.is_correction]
-        found: list[Item] = []
-        for item, (name, state) in notices:
-            is_old = now.wall_ms - item.time_stamp > LATE_MS
-            if state == "down" and is_old and self._troubles.has_run_since(name, item.time_stamp):
-                self._disproved.add(name)
-                found.append(item)
-        for item, (name, state) in notices:
-            if state == "up" and name in self._disproved and self._told.heard(name) == "up":
-                found.append(item)
-        self._disproved -= {item.name for item in found if item.change == (item.name, "up")}
-        return found
+            return [], []
+        untrue: list[Item] = []
+        early: list[Item] = []
+        troubles: dict[str, Item] = {}  # the last one so far of each name
+        late = self._backlog.late_keys()
+        place_of = self._backlog.place_of
+        for item in self._backlog.notices(now):
+            trouble = troubles.get(item.name)
+            if self._is_disproved(item, now):
+                untrue.append(item)
+            elif item.change != (item.name, "up"):
+                troubles[item.name] = item
+            elif trouble is not None and trouble.key in late:
+                early.append(item)
+            elif item.key in late or not self._is_unheard_recovery(item, now):
+                continue
+            elif is_away:  # The nodes at home may have told of the trouble.
+                early.append(item)
+            elif trouble is None:
+                untrue.append(item)
+            elif trouble.category != item.category or place_of(item) < place_of(trouble):
+                early.append(item)
+        return untrue, early
+
+    def _is_disproved(self, item: Item, now: Now) -> bool:
+        """Return whether this "down" has waited on one side of a cut until the links have returned."""
+        if item.change != (item.name, "down") or now.wall_ms - item.time_stamp <= LATE_MS:
+            return False
+        return self._troubles.has_run_since(item.name, item.time_stamp)
+
+    def _is_unheard_recovery(self, item: Item, now: Now) -> bool:
+        if RECOVERED_TAG not in tags_in(item.record.attributes) or item.record.raw.endswith("a new disk"):
+            return False
+        if self._has_earlier_sender or self._told.may_have_heard_trouble(item.name):
+            return False
+        # The receipts may know more than a registry that was damaged.
+        return not self.crossings.ends_on_trouble(item.name) and self._is_tracked(item.name, now)
 
     def message_of(self, item: Item, now: Now) -> Message:
         """Return the message for an item. If it is late, it says so, and how long the trouble has lasted."""
@@ -179,13 +208,12 @@ class OpenAlerts:
             return with_note(message, delay_notes.for_record(item, current, now.wall_ms))
         # A webhook finds the name in the id.
         message = replace(message, id=f"{item.name}~{token_of(message.id)}", record=None)
-        cut_off = self._context.name if reaches_no_watched(self._context.machines) else ""
+        cut_off = self._context.name if self._context.machines.reaches_no_watched else ""
         return with_note(message, delay_notes.for_correction(current, cut_off, now.wall_ms))
 
     def begin(self, items: Iterable[Item], now: Now) -> None:
         """Note that a request for these items is about to be made."""
         states = self._states_in(items, now)
-        self._disproved -= states.keys()
         self._told.begin(states)
 
     def succeed(self, items: Iterable[Item], now: Now) -> tuple[SentState, ...]:
@@ -213,6 +241,7 @@ class OpenAlerts:
         """Note what some node has sent. The backlog must get the receipt after this."""
         self.crossings.apply_receipt(receipt, time_stamp, now)
         if not receipt.is_remembered:
+            self._has_earlier_sender = True
             self._infer_from(receipt, time_stamp)
 
     # --- earlier releases -------------------------------------------------------------------------------
@@ -242,7 +271,9 @@ class OpenAlerts:
                 {
                     name: current.state
                     for name, current in self._troubles.found.items()
-                    if name not in waiting and self._needs_message(name, current, now)
+                    if name not in waiting
+                    and current.state != "ill"
+                    and self._needs_message(name, current, now)
                 }
             )
 

@@ -7,7 +7,7 @@ from enum import Enum
 
 
 class Reason(Enum):
-    """A reason not to send, in the order in which they are checked.
+    """A reason not to send.
 
     Attributes:
         code: `/v1/notify` and the debug log show it, so programs may rely on it.
@@ -20,7 +20,7 @@ class Reason(Enum):
     CANNOT_SEND = "cannot-send", "this node cannot use the URL, and leaves it to the others"
     IDLE = "idle", "nothing is due"
     AWAY = "away", "this node reaches no watched machine, so it sends no alarms or heartbeats"
-    OTHER_FAILING = "other-failing", "heartbeats stop while alerts for another destination cannot be sent"
+    OTHER_FAILING = "other-failing", "heartbeats stop while alarms cannot be raised, or sent to a destination"
     LATE_RECORD = "late-record", "a record arrived late, and another node may have sent it already"
     RATE_LIMITED = "rate-limited", "many messages were sent lately, so the next one follows after a gap"
     DAILY_LIMIT = (

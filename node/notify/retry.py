@@ -6,6 +6,9 @@ From then on it waits after the refusal of any node, as if that were its own. Th
 tickets, and any success ends it. Each node times the pause from the ticket's arrival, so clocks may differ.
 
 A node that gets no answer backs off alone. A service's `Retry-After` binds all nodes.
+
+A service that answers too late may show each repeat. So once a message has gone unanswered `REFUSALS_MAX`
+times, all nodes repeat it only rarely. Other messages go first, and any success ends that pause.
 """
 
 from math import inf
@@ -21,6 +24,7 @@ from node.notify.notification_log import Delivered, Ticket
 
 # The first pause and the longest in seconds, and the factor from one to the next.
 BACKOFF: Final = (1.0, 60.0, 2.0)
+UNANSWERED_BACKOFF: Final = (60.0, 1_800.0, 2.0)
 RETRY_AFTER_S_MAX: Final = 6 * 3_600.0
 
 _ERROR_CHARS_MAX: Final = 300
@@ -99,6 +103,7 @@ class RetryState:
         return replace(
             ticket,
             error=failure.reason[:_ERROR_CHARS_MAX],
+            is_unanswered=failure.away and not failure.status and not failure.unconnected,
             failed_at=failed_at,
             failing_since=failing_since or failed_at,
             retry_at=now.wall_ms + pause_ms if pause_ms > 0 else 0,
@@ -127,7 +132,17 @@ class RetryState:
         An item that the service refuses again and again holds up no other one. `has_other_item` says that
         the next item is not of that kind.
         """
+        if not has_other_item and now.wall_ms < self._next_repeat_ms():
+            return True
         pause = self._shared_pause if self.is_refused(own) else self._own_pause
         if pause.blames_item and has_other_item:
             return False
         return now.s < pause.until_s
+
+    def _next_repeat_ms(self) -> float:
+        """Return when a message may go again that has often gone unanswered, or 0."""
+        last = self.last_failure
+        if last is None or not last.is_unanswered or last.failed_at <= self.last_success_ms:
+            return 0
+        repeats = last.item_refusals + 1 - REFUSALS_MAX
+        return last.failed_at + backoff_s(repeats, *UNANSWERED_BACKOFF) * 1000 if repeats > 0 else 0

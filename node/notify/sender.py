@@ -4,6 +4,7 @@ To learn why a message is not being sent, read `RuleSender._decide`.
 """
 
 from collections.abc import Iterable
+from heapq import nsmallest
 from math import inf
 from typing import Final, Literal, NamedTuple
 
@@ -13,14 +14,21 @@ from cluster.protocol.engine_io import Now
 from node.admission import is_reserved
 from node.delivery.failure import Failure
 from node.notify import jobs
-from node.notify.backlog import Backlog, Item
+from node.notify.backlog import LATE_WAIT_S, Backlog, Item
 from node.notify.context import ClusterState, NodeContext
 from node.notify.cut_off import CutOff, says_down
 from node.notify.daily_limit import DailyCount, DailyLimit
 from node.notify.delivery_tests import DeliveryTests
 from node.notify.election import Election
 from node.notify.jobs import Job
-from node.notify.notification_log import Delivered, Entry, NotificationLog, TestRequest, Ticket
+from node.notify.notification_log import (
+    RECEIPT_KEYS_MAX,
+    Delivered,
+    Entry,
+    NotificationLog,
+    TestRequest,
+    Ticket,
+)
 from node.notify.open_alerts import OpenAlerts
 from node.notify.rate_limit import LeakyBucket, RateLimit
 from node.notify.reasons import Reason
@@ -28,7 +36,7 @@ from node.notify.relinking import Relinking
 from node.notify.retry import RetryState
 from node.notify.rule import Rule
 from node.notify.settling import Settling
-from node.notify.troubles import Troubles
+from node.notify.troubles import Troubles, is_about_health
 from node.plans import firing
 from storage import candidates_of
 from validator import FUTURE_MS_MAX, Record
@@ -96,15 +104,17 @@ class RuleSender:
         self._seq = 0  # of the last record that was read
         self._floor_ms: int | None = None  # no record that is stamped earlier is read
         self._pruned_s = -inf
+        self._home_s = -inf  # since when this node has not been away; infinity while it is
 
     # --- deciding ---------------------------------------------------------------------------------------
 
     def tick(self, cluster: ClusterState, now: Now, *, may_beat: bool) -> Job | None:
         """Return the request to make now, or None and set `reason`.
 
-        `may_beat` is False while heartbeats are to stop, because another rule has long failed.
+        `may_beat` is False while heartbeats are to stop, because alarms cannot be raised or sent.
         """
         self._log.flush(now)
+        self._home_s = inf if cluster.is_away else min(self._home_s, now.s)
         is_caught_up = cluster.is_ready and firing.is_awake(cluster.contacts, now) and not self.is_behind
         if is_caught_up and now.s >= self._pruned_s + PRUNE_S:
             self._pruned_s = now.s
@@ -139,40 +149,68 @@ class RuleSender:
             return jobs.for_test(self._context, self.rule, self._tests.pending.popleft())
 
         # Is anything due?
-        heads = self.backlog.heads(now, is_away=cluster.is_away)
-        due = [item for item in heads if self.rule.is_webhook or self._allowed(item.category, now)]
+        heads = self.backlog.heads(now)
+        due = self._within_limits(heads, now)
         if reason := self._why_nothing_is_due(heads, due, cluster, now, may_beat=may_beat):
             self._election.reset_stall()
             self._settling.reset_comparison_wait()
             return reason
 
         # Who sends it?
-        if not self._election.has_turn(now):
+        has_turn = self._election.has_turn(now)
+        if not has_turn and not self._stands_in_for_health():
             self._settling.reset_comparison_wait()
             return Reason.NOT_SENDER
 
         # When?
         if not self._settling.is_line_settled(now):
             return Reason.SETTLING
-        has_other_item = bool(due) and not self.backlog.is_deprioritized(due[0])
-        if self._retry.is_backing_off(self._election.own_ticket, now, has_other_item=has_other_item):
+        if self._is_backing_off(due, now):
             return Reason.BACKING_OFF
         if self._settling.waits_for_comparison(cluster.contacts, now):
             return Reason.COMPARING
-        in_doubt = self._relinking.names_in_doubt(self.backlog, now)
-        if in_doubt:
-            due = self.backlog.heads_without(in_doubt, due, now, is_away=cluster.is_away)
-            if not due:
-                return jobs.for_probe() if self._relinking.is_unconnected(now) else Reason.RELINKING
 
         # What?
-        if self._drop_untrue(due, now):
+        waiting = len(self.backlog)
+        untrue, early = self._open_alerts.review(now, is_away=now.s < self._home_s + LATE_WAIT_S)
+        for receipt, newest_ms in jobs.receipts_without_request(untrue, self._context.node_id):
+            self._log.append(receipt, now, outlives_ms=newest_ms)
+        held = self._held(early, now, has_turn=has_turn)
+        free = self._within_limits(self.backlog.heads(now, held), now)
+        self._open_alerts.drop_needless_corrections(free, now)
+        if len(self.backlog) < waiting:
             return self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
-        if not self.rule.is_webhook and self._cut_off.gathers(due, now):
-            due = [item for item in due if not says_down(item)]
-            if not due:
-                return Reason.GATHERING
-        return self._job_for(due, in_doubt, cluster, now)
+        if self._is_backing_off(free, now):
+            return Reason.BACKING_OFF
+        if free or self.rule.every_ms:
+            return self._job_for(free, held, now)
+        if Reason.RELINKING in held.values() and self._relinking.is_unconnected(now):
+            return jobs.for_probe()
+        return held[due[0].key]
+
+    def _held(self, early: list[Item], now: Now, *, has_turn: bool) -> dict[bytes, Reason]:
+        """Return why each item must wait while the others go, by its key. The last reason counts."""
+        backlog = self.backlog
+        is_away = now.s < self._home_s + LATE_WAIT_S
+        held = {item.key: Reason.AWAY if is_away else Reason.LATE_RECORD for item in early}
+        if not self.rule.is_webhook and self._cut_off.gathers(now):
+            held |= {item.key: Reason.GATHERING for item in backlog if says_down(item)}
+        if in_doubt := self._relinking.names_in_doubt(backlog, now):
+            held |= {item.key: Reason.RELINKING for item in backlog if item.name in in_doubt}
+        if is_away:
+            held |= {item.key: Reason.AWAY for item in backlog if item.is_alarm}
+        if not has_turn:
+            held |= {item.key: Reason.NOT_SENDER for item in backlog if not is_about_health(item.name)}
+        return held
+
+    def _stands_in_for_health(self) -> bool:
+        """Return whether a node's trouble waits, and all nodes before this one are too old to send it."""
+        able = [ticket.node for ticket in self._election.line if ticket.tells_health]
+        return able[:1] == [self._context.node_id] and any(map(is_about_health, self.backlog.corrections))
+
+    def _is_backing_off(self, due: list[Item], now: Now) -> bool:
+        has_other_item = bool(due) and not self.backlog.is_deprioritized(due[0])
+        return self._retry.is_backing_off(self._election.own_ticket, now, has_other_item=has_other_item)
 
     def _why_nothing_is_due(
         self, heads: list[Item], due: list[Item], cluster: ClusterState, now: Now, *, may_beat: bool
@@ -188,7 +226,7 @@ class RuleSender:
         elif not self.backlog:
             return Reason.IDLE
         elif not heads:
-            return Reason.AWAY if self.backlog.withholds_alarms() else Reason.LATE_RECORD
+            return Reason.LATE_RECORD
         elif not due:
             if all(self._rate_limit.bucket(item.category).allowed(now.wall_ms) == 0 for item in heads):
                 return Reason.RATE_LIMITED
@@ -197,12 +235,8 @@ class RuleSender:
             return Reason.RETRY_AFTER
         return None
 
-    def _drop_untrue(self, due: list[Item], now: Now) -> bool:
-        """Remove from the backlog what the state has overtaken. Return whether there was any."""
-        disproved = self._open_alerts.disproved(now)
-        for receipt, newest_ms in jobs.receipts_without_request(disproved, self._context.node_id):
-            self._log.append(receipt, now, outlives_ms=newest_ms)
-        return self._open_alerts.drop_needless_corrections(due, now) or bool(disproved)
+    def _within_limits(self, heads: list[Item], now: Now) -> list[Item]:
+        return [item for item in heads if self.rule.is_webhook or self._allowed(item.category, now)]
 
     def _allowed(self, category: str, now: Now) -> int:
         """Return how many requests of this category may go now."""
@@ -215,7 +249,7 @@ class RuleSender:
     def _next_heartbeat_ms(self) -> int:
         return self._retry.last_success_ms + self.rule.every_ms
 
-    def _job_for(self, due: list[Item], in_doubt: set[str], cluster: ClusterState, now: Now) -> Job:
+    def _job_for(self, due: list[Item], held: dict[bytes, Reason], now: Now) -> Job:
         may_give_way = len(self._election.line) > 1 and not self._retry.own_failures
         connect_s = jobs.CONNECT_S if may_give_way else jobs.PATIENT_CONNECT_S
         if self.rule.every_ms:
@@ -227,13 +261,14 @@ class RuleSender:
         if len({item.name for item in folded}) > 1:
             return Job(self._cut_off.message(folded), connect_s, folded, due[0].category)
         category = due[0].category
-        waiting = self.backlog.all_of(category, now, is_away=cluster.is_away)
-        items = [item for item in waiting if item.name not in in_doubt]
+        items = list(self.backlog.all_of(category, now, held))
         allowed = self._allowed(category, now)
         return jobs.for_person(self.backlog, due[0], items, message_of, allowed, connect_s, now)
 
     def wait_s(self, now: Now) -> float:
         """Return how long no `tick` is needed unless a record arrives. 0 asks the caller to poll."""
+        if self.reason is Reason.AWAY:  # That can last for days, on a battery.
+            return inf
         needs_ticket = self._election.own_ticket is None and not self.cannot_send
         if self.backlog or self._tests.pending or needs_ticket:
             return 0.0
@@ -275,13 +310,14 @@ class RuleSender:
             ticket = replace(ticket, refusals=retry.refusals_after(election.own_ticket))
         else:
             ticket = election.among_refused(ticket, retry.is_refused)
-        if job.items and not failure.away:
-            item = min(job.items, key=self.backlog.place_of)
-            count = self.backlog.refusals_of(item)
+        if job.items and (ticket.is_unanswered or not failure.away):
+            blamed_max = RECEIPT_KEYS_MAX if ticket.is_unanswered else 1
+            blamed = nsmallest(blamed_max, job.items, key=self.backlog.place_of)
+            count = self.backlog.refusals_of(blamed[0])
             # The first tries of all nodes count as one, for the item too.
             if not failure.status or ticket.refusals > retry.refusals:
                 count += 1
-            ticket = replace(ticket, item=item.key, item_refusals=count)
+            ticket = replace(ticket, item=b"".join(item.key for item in blamed), item_refusals=count)
         retry.back_off(ticket, now)
         self._log.append(ticket, now)
 
@@ -323,6 +359,7 @@ class RuleSender:
             self._seq = seq
             if is_reserved(record):
                 self._log.read(record, now)
+                self.backlog.apply_confirmation(record.id, now)
             elif self._follows_rule(record, self._floor_ms, now):
                 self.backlog.apply_record(record, now)
         self.is_behind = len(arrived) == READ_RECORDS
@@ -377,7 +414,9 @@ class RuleSender:
             case Ticket():
                 self._election.apply_ticket(entry)
                 self._retry.apply_ticket(entry, now)
-                self.backlog.apply_refusals(entry.item, entry.item_refusals)
+                self.backlog.apply_refusals(
+                    entry.item, entry.item_refusals, is_unanswered=entry.is_unanswered
+                )
                 self._tests.apply_result(entry.test, entry.node, entry.error)
             case Delivered():
                 self._open_alerts.apply_receipt(entry, time_stamp, now)

@@ -4,6 +4,9 @@
     late, failed, down    the service has accepted a message that says so
     maybe                 a request is open, or its answer was lost, or two messages have crossed
 
+The troubles of running nodes have the state `ill`, and the keys `told/RULEKEY.health-v1/NAME`. Release 0.4.0
+does not read those. It would find no such trouble, and send its end.
+
 `maybe` differs from every state, so the state is sent once more. An entry holds no text.
 
 In a split, both sides write, and the later clock wins. So only a request that may have arrived gets the
@@ -20,12 +23,13 @@ from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import read_value
 from node.notify.context import NodeContext
 from node.notify.rule import RULE
-from node.notify.troubles import State
+from node.notify.troubles import State, is_about_health
 
 TOLD: Final = "told"
 
 Heard = State | Literal["maybe"]
 
+_HEALTH: Final = ".health-v1"
 _LEAST: Final = 0
 _VALUE_BYTES_MAX: Final = len('{"state":"failed"}')
 # The room is checked again after so many entries.
@@ -33,7 +37,10 @@ _BATCH: Final = 32
 
 
 class Told(Struct, frozen=True):
-    """The value of an entry. The entry with the empty name says only that the rule has entries."""
+    """The value of an entry.
+
+    The entry with the empty name says that the rule has entries, and with `maybe` that one has found no room.
+    """
 
     state: Heard
 
@@ -43,6 +50,7 @@ class ToldEntries:
 
     def __init__(self, key: str, context: NodeContext) -> None:
         self._prefix = f"{key}/"
+        self._health_prefix = f"{key}{_HEALTH}/"
         self._table = context.table
         self._write = context.write
         self._before: dict[str, Heard] = {}  # what the open request has replaced with `maybe`
@@ -51,17 +59,23 @@ class ToldEntries:
         told = read_value(self._entry(name), Told)
         return "up" if told is None else told.state
 
+    def may_have_heard_trouble(self, name: str) -> bool:
+        """Return False if the entries are complete, and have none for this name."""
+        return self.heard(name) != "up" or not self.has_begun or self.heard("") != "up"
+
     def version(self, name: str) -> int:
         entry = self._entry(name)
         return 0 if entry is None else entry.version
 
     def names(self) -> list[str]:
         """Return the names whose last message was trouble, or may have been."""
-        keys = (key for key in self._table.of_kind(TOLD) if key.startswith(self._prefix))
-        return [key.removeprefix(self._prefix) for key in keys if key != self._prefix]
+        keys = (
+            key for key in self._table.of_kind(TOLD) if key.startswith((self._prefix, self._health_prefix))
+        )
+        return [key.partition("/")[2] for key in keys if key != self._prefix]
 
     def has_room(self, name: str) -> bool:
-        return self.heard(name) != "up" or self._table.fits(f"{TOLD}/{self._prefix}{name}", _VALUE_BYTES_MAX)
+        return self.heard(name) != "up" or self._table.fits(self._key(name), _VALUE_BYTES_MAX)
 
     # --- around a request -------------------------------------------------------------------------------
 
@@ -108,18 +122,23 @@ class ToldEntries:
 
     # --- the table --------------------------------------------------------------------------------------
 
+    def _key(self, name: str) -> str:
+        return f"{TOLD}/{self._health_prefix if is_about_health(name) else self._prefix}{name}"
+
     def _entry(self, name: str) -> RegistryEntry | None:
-        return self._table.get(f"{TOLD}/{self._prefix}{name}")
+        return self._table.get(self._key(name))
 
     def _set(self, states: Mapping[str, Heard], time_ms: int) -> None:
         """Write these entries, as far as there is room."""
         entries: list[RegistryEntry] = []
         for name, state in states.items():
-            key = f"{TOLD}/{self._prefix}{name}"
+            key = self._key(name)
             if state == "up":
                 entries.append(self._table.tombstone(key, time_ms))
             elif self.has_room(name):
                 entries.append(self._table.edit(key, Told(state), time_ms))
+            elif self.heard("") == "up":
+                self._write([self._table.edit(self._key(""), Told("maybe"), time_ms)])
             if len(entries) == _BATCH:
                 self._write(entries)
                 entries = []
@@ -132,7 +151,7 @@ def forget_removed_rules(context: NodeContext) -> None:
     table = context.table
     tombstones: list[RegistryEntry] = []
     for key in table.of_kind(TOLD):
-        rule = table.get(f"{RULE}/{key.partition('/')[0]}")
+        rule = table.get(f"{RULE}/{key.partition('/')[0].removesuffix(_HEALTH)}")
         if rule is not None and not rule.value:
             tombstones.append(table.tombstone(f"{TOLD}/{key}", _LEAST))
     if tombstones:

@@ -2,8 +2,12 @@
 
 Trouble is read from the registry, which linked nodes share. So they agree, and no sender undoes the message
 of another. A node's own links can only put off a judgement.
+
+Each trouble of a running node (`node.members.health`) has a name of its own, such as `nodes/pi/health:disk`.
+It has no notices, so only corrections tell of it. Filters and pauses go by the name of its machine.
 """
 
+import re
 from collections.abc import Iterator
 from itertools import islice
 from math import inf
@@ -14,9 +18,9 @@ from cluster.registry.machines import MEMBER, NOTICE, MemberValue
 from cluster.registry.table import read_value
 from node.checks.messages import back_text, tagged
 from node.checks.state import Status
-from node.members import notices
+from node.members import health, notices
 from node.notify.context import NodeContext
-from node.notify.message import priority_in
+from node.notify.message import UNHEALTHY_TAG, priority_in
 from node.notify.rule import Rule
 from validator import Record
 from validator.series import (
@@ -31,7 +35,7 @@ from validator.series import (
 )
 
 # What a message says. "up" stands for every end of trouble, also for that of a check which is gone.
-State = Literal["up", "late", "failed", "down"]
+State = Literal["up", "late", "failed", "down", "ill"]
 
 # A scan reads so many checks in one tick. The pause after it grows with their number, to bound its cost.
 SCAN_CHECKS: Final = 500
@@ -46,6 +50,13 @@ _STATES_BY_TAG: Final[dict[str, State]] = {
     DOWN_TAG: "down",
     RECOVERED_TAG: "up",
     ENDED_TAG: "up",
+}
+
+_HEALTH_NAME: Final = re.compile(rf"({notices.PREFIX}[^/]+)/health:(.+)")
+_HEALTHY_AGAIN: Final = {
+    health.STORE: "has room for posts again",
+    health.DISK: "can write to its disk again",
+    health.CLOCK: "no longer refuses posts because of its clock",
 }
 
 
@@ -77,8 +88,14 @@ class CurrentState(NamedTuple):
     is_gone: bool = False
 
 
+def is_about_health(name: str) -> bool:
+    return _HEALTH_NAME.fullmatch(name) is not None
+
+
 def takes(rule: Rule, name: str, current: CurrentState) -> bool:
     """Return whether a message about this state passes the rule's filters."""
+    if match := _HEALTH_NAME.fullmatch(name):
+        name = match[1]
     return rule.takes(name, priority_in(current.attributes), is_notice=True)
 
 
@@ -124,7 +141,7 @@ class Troubles:
         if len(statuses) == SCAN_CHECKS:
             self._last_name = statuses[-1].name
             return False
-        self.found = self._finding | dict(self._down(now.wall_ms))
+        self.found = self._finding | dict(self._down(now.wall_ms)) | dict(self._ill(now.wall_ms))
         self.scans += 1
         self._finding = {}
         self._last_name = ""
@@ -133,6 +150,8 @@ class Troubles:
 
     def current_state(self, name: str, wall_ms: int) -> CurrentState:
         """Return the present state of a check or a machine. An unknown name is up, and `is_gone`."""
+        if match := _HEALTH_NAME.fullmatch(name):
+            return dict(self._ill(wall_ms)).get(name) or self._healthy(match[1], match[2])
         if name.startswith(notices.PREFIX):
             down = dict(self._down(wall_ms)).get(name)
             if down is not None:
@@ -182,6 +201,28 @@ class Troubles:
                 is_pending=id in reached,  # It will say that it is back.
             )
             yield name, current
+
+    def _ill(self, wall_ms: int) -> Iterator[tuple[str, CurrentState]]:
+        attributes = notices.DOWN_ATTRIBUTES | {"tags": UNHEALTHY_TAG}
+        for node in self._context.health.troubled():
+            machine = notices.series_name(node.name)
+            is_paused = bool(self._context.checks.pauses.until(machine, wall_ms))
+            for trouble in node.troubles:
+                text = f"{node.name} {trouble.text}"
+                current = CurrentState("ill", text, attributes, trouble.since, is_paused=is_paused)
+                yield f"{machine}/health:{trouble.kind}", current
+
+    def _healthy(self, machine: str, kind: str) -> CurrentState:
+        """Return the state of a trouble that no reached node reports. An absent member may still have it."""
+        members = self._members_called(machine)
+        reached = self._reached() | {self._context.machines.own_id}
+        is_known = all(self._context.health.is_known(id) for id in members)
+        is_pending = bool(members) and (reached.isdisjoint(members) or not is_known)
+        words = f"no longer reports trouble with its {kind}"
+        if members:  # Any other node may just have gone.
+            words = _HEALTHY_AGAIN.get(kind, words)
+        text = f"{machine.removeprefix(notices.PREFIX)} {words}"
+        return CurrentState("up", text, {"tags": RECOVERED_TAG}, is_pending=is_pending)
 
     def _notices(self) -> Iterator[tuple[str, notices.Absence]]:
         for id, entry in self._context.table.of_kind(NOTICE).items():

@@ -27,7 +27,9 @@ def record(id, seconds=0, **attributes):
 
 def backlog_of(*records, retracted=(), url="ntfy+https://ntfy.example/topic", **filters):
     """Each record arrives on time."""
-    store = SimpleNamespace(has=lambda digest: all(each.digest != digest for each in retracted))
+    store = SimpleNamespace(
+        get=lambda id, wall_ms: None, has=lambda digest: all(each.digest != digest for each in retracted)
+    )
     checks = SimpleNamespace(definition=lambda name: None)
     backlog = Backlog(Rule("phone", url, 0, **filters), store, checks, TTL_MS)
     for each in records:
@@ -39,8 +41,8 @@ def mark_sent(backlog, sent):
     backlog.apply_receipt(Delivered("node", START_MS, sent.digest[:KEY_BYTES]), START_MS, at(0))
 
 
-def next_records(backlog, seconds=2, is_away=False):
-    return [item.record for item in backlog.heads(at(seconds), is_away=is_away)]
+def next_records(backlog, seconds=2, held=()):
+    return [item.record for item in backlog.heads(at(seconds), held)]
 
 
 @pytest.mark.parametrize(
@@ -63,7 +65,7 @@ def next_records(backlog, seconds=2, is_away=False):
     ],
 )
 def test_what_a_rule_takes(posted, filters, category):
-    heads = backlog_of(posted, **filters).heads(at(0), is_away=False)
+    heads = backlog_of(posted, **filters).heads(at(0))
     assert [item.category for item in heads] == ([category] if category else [])
 
 
@@ -114,22 +116,21 @@ def test_a_record_that_is_often_refused_lets_a_newer_one_go_first():
     newer = record("alerts/2", 1)
     backlog = backlog_of(refused, newer)
     for _ in range(REFUSALS_MAX):
-        (head,) = backlog.heads(at(2), is_away=False)
+        (head,) = backlog.heads(at(2))
         assert head.record == refused
         backlog.apply_refusals(head.key, backlog.refusals_of(head) + 1)
     assert next_records(backlog) == [newer]
 
 
-def test_a_node_that_is_away_withholds_alarms_until_it_is_back():
+def test_a_held_item_lets_the_next_one_go_and_keeps_its_place():
     alarm = record("jobs/1", series="a", tags=MISSING_TAG)
     failure = record("jobs/2", 1, series="b", tags=FAILED_TAG)
     backlog = backlog_of(alarm, failure)
-    assert next_records(backlog, 2, is_away=True) == [failure]
-    assert next_records(backlog, 3) == [failure]
-    assert next_records(backlog, 3 + LATE_WAIT_S) == [alarm]
+    assert next_records(backlog, held={alarm.digest[:KEY_BYTES]}) == [failure]
+    assert next_records(backlog) == [alarm]
 
 
 def test_a_name_that_flaps_moves_to_the_repeats():
     notices = [record(f"jobs/{n}", n, series="a", tags=FAILED_TAG) for n in range(STREAK_MAX + 1)]
-    heads = backlog_of(*notices).heads(at(STREAK_MAX), is_away=False)
+    heads = backlog_of(*notices).heads(at(STREAK_MAX))
     assert [(item.record, item.category) for item in heads] == [(notices[0], NOTICES), (notices[-1], REPEATS)]

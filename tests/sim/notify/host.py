@@ -8,7 +8,7 @@ from cluster.registry.machines import Enrolment
 from eventbus import RecordStored
 from node.members.health import Health
 from node.members.health_checks import StoreCheck, clock_finding, disk_finding
-from node.notify.context import ClusterState, NodeContext, is_away
+from node.notify.context import ClusterState, NodeContext
 from node.notify.forwarder import Forwarder
 from tests.sim.lasting.host import CheckHost
 
@@ -90,7 +90,7 @@ class NotifyHost(CheckHost):
         if at_s != self._tick_s:
             return
         self._tick_s, now, engine = None, self.now(), self.engine
-        state = ClusterState(engine.contacts(now), engine.reached(), engine.ready, is_away(engine.machines))
+        state = ClusterState(engine.contacts(now), engine.reached(), engine.ready, engine.machines.is_away)
         jobs, probe = self.forwarder.tick(state, now)
         for sender, job in jobs:
             self._receiver.request(self, sender.rule.name, job, partial(self._done, sender, job))

@@ -4,7 +4,7 @@ from node.delivery.failure import Failure
 from node.notify.rate_limit import BURST
 from node.notify.reasons import Reason
 from tests.sim.lasting.cluster import every
-from tests.sim.notify.cluster import NotifyCluster
+from tests.sim.notify.cluster import WEBHOOK, NotifyCluster
 
 
 def reasons_within(cluster, host, seconds, rule="phone"):
@@ -85,7 +85,7 @@ def test_a_node_that_starts_catches_up_and_holds_back_what_arrives_late():
 
 
 def test_a_laptop_that_is_away_holds_back_alarms_and_heartbeats():
-    cluster = NotifyCluster(laptops=[2])
+    cluster = NotifyCluster(url=WEBHOOK, laptops=[2])
     cluster.add_rule("outside", every_ms=10_000)
     home, _, laptop = cluster.first
     cluster.define(home, "jobs/a", every(15))
