@@ -146,9 +146,21 @@ class ClientConnection:
         if idle:
             self._reading.deadline = trio.current_time() + self._limits.keep_alive_timeout_s
             self._state.idle.add(self._reading)
+            self._slot.keep(self._end_if_idle)
         else:
             self._reading.deadline = math.inf
             self._state.idle.discard(self._reading)
+            self._state.kept.pop(self._slot, None)
+
+    def _end_if_idle(self) -> bool:
+        """End the connection to make room for another. Return False if a request has begun to arrive."""
+        if not self._idle or self._http.finished or not self._http.between_requests:
+            return False
+        if self._transport.socket.is_readable():
+            return False
+        self._http.finished = True  # A request that arrives now is not run, so its client can repeat it.
+        self._reading.cancel()
+        return True
 
     async def _read(self) -> None:
         """Read requests until the client stops sending, then set a deadline for the remaining responses."""

@@ -69,7 +69,7 @@ class FastPost:
 
     is_forwarded = is_topic = False
     method = "POST"
-    query = b""
+    query = prefer = b""
 
     def __init__(self, path: str, start: int) -> None:
         self.path = path
@@ -115,6 +115,7 @@ def parse_post(state: ServerState, data: bytes) -> FastPost | None:
             return None
         post.is_forwarded = not FORWARDED.isdisjoint(values)
     post.end += size
+    post.prefer = values.get(b"prefer", b"")
     post.content_type, post.closes = values.get(b"content-type", b""), connection == b"close"
     return post
 
@@ -169,7 +170,7 @@ async def answer_small(
     head = _first_lines(reply.status, state.config, int(now_s))
     for name, value in reply.headers.items():
         head += f"{name}: {value}\r\n".encode("latin-1")
-    for pair in state.access.cors_headers(post.headers):
+    for pair in state.access.cors_headers(post.headers) + state.health_headers(post.prefer):
         head += b"%b: %b\r\n" % pair
     if post.closes:
         head += b"connection: close\r\n"

@@ -118,6 +118,7 @@ class GuardedH11(H11Protocol):
         self._pieces = self._pieces_bytes = 0
         self._is_upload = False
         self._cors: list[tuple[bytes, bytes]] = []
+        self._prefer = b""
 
     @property
     def between_requests(self) -> bool:
@@ -208,6 +209,7 @@ class GuardedH11(H11Protocol):
         state, method, path = self._state, request.method.decode("ascii").upper(), _path(request)
         is_socket, now_s = is_websocket(request, headers), trio.current_time()
         self._cors = state.access.cors_headers(headers)
+        self._prefer = b",".join(value for name, value in headers if name == b"prefer")
         query = request.target.partition(b"?")[2]
         self._address = self._slot.sender.client(headers)
         CAME_PLAIN.set(self._slot.sender.came_unencrypted(headers))
@@ -321,7 +323,10 @@ class GuardedH11(H11Protocol):
 
     def _response(self, status: int, headers: Headers) -> h11.Response:
         close = [(b"connection", b"close")] if self._must_close() else []
-        return _checked(status, (*headers, *self._cors, *close), self.config, int(trio.current_time()))
+        health = self._state.health_headers(self._prefer)
+        return _checked(
+            status, (*headers, *self._cors, *health, *close), self.config, int(trio.current_time())
+        )
 
     def _must_close(self) -> bool:
         if isinstance(self.connection, H11WSConnection) or self.context.terminated.is_set():

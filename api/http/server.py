@@ -58,6 +58,7 @@ async def serve(
     statistics: ServerStatistics | None = None,
     fast_routes: Mapping[bytes, Handler] | None = None,
     fast_topics: FastTopics | None = None,
+    trouble: Callable[[], str] = str,
     task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve until `shutdown` returns, then give open requests `graceful_timeout_s` to end.
@@ -69,6 +70,7 @@ async def serve(
         also_plain: with `tls`, also serve plain HTTP on the same port.
         fast_routes: the handlers of the fast path, by path.
         fast_topics: its handler for ntfy topics.
+        trouble: returns the word for `Dayfly-Health`, or "" if the node is well.
         task_status: receives the server's URL once it listens.
 
     Raises:
@@ -77,7 +79,13 @@ async def serve(
     """
     state, wrapped = (
         ServerState(
-            fit_to_files(limits), statistics, access, fast_routes, fast_topics, also_plain=also_plain
+            fit_to_files(limits),
+            statistics,
+            access,
+            fast_routes,
+            fast_topics,
+            also_plain=also_plain,
+            trouble=trouble,
         ),
         ASGIWrapper(app),
     )

@@ -1,7 +1,7 @@
 """The state that all connections of one HTTP server share: limits, and what is in use."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from typing import Final
@@ -20,6 +20,7 @@ from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler, Reply
 from api.http.waiting import TOTAL, WaitingRoom
 from api.statistics import ServerStatistics
+from cluster.address import counted_address
 from node.waiting import AWAITED_RECORDS_MAX
 
 # After a restart, subscribers connect faster than their requests are read. So a connection past a limit of
@@ -44,6 +45,8 @@ class ServerState:
         fast_lines: maps `POST PATH HTTP/1.1` to PATH, for each of them.
         also_plain: whether a port with a certificate also takes clients without TLS.
         idle: the connections between two requests, which a shutdown closes.
+        kept: the connections that have answered a request and wait for the next, longest idle first. Each has
+            a function that ends it, or returns False if its next request has begun to arrive.
         config, context: what hypercorn's classes need.
     """
 
@@ -56,7 +59,9 @@ class ServerState:
         fast_topics: FastTopics | None = None,
         *,
         also_plain: bool = False,
+        trouble: Callable[[], str] = str,
     ) -> None:
+        self._trouble = trouble
         self.also_plain = also_plain
         self.limits = limits
         self.statistics = statistics or ServerStatistics()
@@ -65,6 +70,7 @@ class ServerState:
         self.fast_topics = fast_topics
         self.fast_lines = {b"POST %b HTTP/1.1" % path: path.decode() for path in self.fast_routes}
         self.idle: set[trio.CancelScope] = set()
+        self.kept: dict[ClientSlot, Callable[[], bool]] = {}
         self.connections_by_address = AddressCounter()
         self.subscribers_by_address = AddressCounter()
         self.subscribed = 0  # since the start
@@ -105,6 +111,28 @@ class ServerState:
         is_full = counts.connections_open - counts.connections_subscribed >= limits.requests_max
         return TOTAL if is_full else None
 
+    def make_room(self, address: str | None) -> str | None:
+        """At a limit, close the connection that has been idle longest. Then return what `full` does."""
+        limits = self.limits
+        if address and self.connections_by_address.count(address) >= limits.connections_per_address_max:
+            self._close_longest_idle(counted_address(address))
+        elif self.statistics.connections_open >= limits.connections_max or self.full(None) is not None:
+            self._close_longest_idle(None)
+        return self.full(address)
+
+    def _close_longest_idle(self, counted: str | None) -> None:
+        """Close a kept connection of the address `counted`, or with None of any address."""
+        for slot, end in self.kept.items():
+            if (counted is None or slot.counted == counted) and end():
+                slot.close()
+                return
+
+    def health_headers(self, prefer: bytes) -> list[tuple[bytes, bytes]]:
+        """Return `Dayfly-Health` if a request's `Prefer` header asks for it."""
+        if b"health" not in prefer:
+            return []
+        return [(b"dayfly-health", self._trouble().encode() or b"ok")]
+
     async def wait_for_place(self, address: str | None) -> None:
         """Wait a little while `full`. The caller must check again."""
         self.waiting_count += 1
@@ -113,7 +141,7 @@ class ServerState:
             while seen != self.subscribed and self.full(address) is not None and trio.current_time() < end_s:
                 seen = self.subscribed
                 with trio.move_on_after(PLACE_WAIT_S):
-                    await self.waiting.wait(address or TOTAL, lambda: self.full(address))
+                    await self.waiting.wait(address or TOTAL, lambda: self.make_room(address))
         finally:
             self.waiting_count -= 1
 
@@ -194,20 +222,34 @@ class ClientSlot:
     Attributes:
         holder: the address that the connection's request counts against.
         subscriber: the address that it counts against as a subscriber.
+        counted: the `counted_address` of the connection itself; None for a trusted proxy.
+        expects_request: the current request only prepares the next, so the connection is not idle after it.
     """
 
-    __slots__ = ("_own", "_state", "holder", "sender", "subscriber")
+    __slots__ = (
+        "_own",
+        "_state",
+        "counted",
+        "expects_request",
+        "holder",
+        "is_closed",
+        "sender",
+        "subscriber",
+    )
 
     def __init__(self, state: ServerState, address: str, *, may_be_proxy: bool = True) -> None:
         self._state = state
         self.sender = Sender(address, state.access.trusted_proxies)
         self.holder = self._own = None if may_be_proxy and self.sender.is_trusted else address
         self.subscriber: str | None = None
+        self.counted = None if self._own is None else counted_address(self._own)
+        self.expects_request = False
+        self.is_closed = False
 
     async def open(self) -> bool:
         """Count the new connection until `close`. Return False if there is no place for it."""
         state = self._state
-        if state.full(self._own) is not None:
+        if state.make_room(self._own) is not None:
             # Each of those who wait has a file open, and they must leave some to the others.
             crowd = state.statistics.connections_subscribed + state.waiting_count
             files = state.statistics.connections_open + state.waiting_count
@@ -215,7 +257,19 @@ class ClientSlot:
                 await state.wait_for_place(self._own)
         return state.add_connection(self.holder)
 
+    def keep(self, end: Callable[[], bool]) -> None:
+        """Offer the place of this idle connection to new ones. For `end`, see `ServerState.kept`."""
+        if self.subscriber is None and not self.expects_request:
+            self._state.kept[self] = end
+            self._state.waiting.released(self._own or TOTAL)
+        self.expects_request = False
+
     def close(self) -> None:
+        """Give up the connection's place. A second call does nothing."""
+        if self.is_closed:
+            return
+        self.is_closed = True
+        self._state.kept.pop(self, None)
         self._unsubscribe()
         self._state.remove_connection(self.holder)
 

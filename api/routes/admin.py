@@ -10,6 +10,7 @@ from api.access.grant import Need, needs
 from api.access.policy import ADMIN_PATHS_PREFIX, Exemption, exempt
 from api.errors import Problem
 from api.http.reply import json_response
+from api.http.state import CURRENT_SLOT
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
 from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
 
@@ -77,6 +78,8 @@ def make_blueprint(process: Process | None) -> Blueprint:
 
         Local commands check this before they send the token, because another program may have the port.
         """
+        if slot := CURRENT_SLOT.get(None):  # The proof holds only for this connection.
+            slot.expects_request = True
         host, port = request.scope["server"] or ("", 0)
         return json_response(
             ProofView(own().prove(request.args.get("challenge", ""), host, port or 0)), _HEADERS

@@ -36,6 +36,7 @@ from api.publish import (
 from api.routes.misplaced import (
     RECORD_PARAMETERS,
     ignore,
+    ignored_in_request,
     own_fields,
     parse_placed,
     warned,
@@ -43,6 +44,7 @@ from api.routes.misplaced import (
     with_misplaced,
 )
 from node.admission import PostedRecord
+from node.inputs.text import charset_of, guess_warning
 from node.json_lines import escape_breaks
 from node.node import Node
 
@@ -101,7 +103,9 @@ async def answer_post(
     if kind == JSON:
         notes = [*ignored]
         return await post_one(node, _parse_record(node, body, notes, _ADVICE, content_type), wait, notes)
-    return await post_one(node, PostedRecord(raw=parse_text(body, content_type)), wait)
+    posted = PostedRecord(raw=parse_text(body, content_type))
+    guess = guess_warning(body, charset_of(content_type))
+    return await post_one(node, posted, wait, [guess] if guess else ())
 
 
 def _parse_record(node: Node, data: bytes, notes: list[str], advice: str, content_type: str) -> PostedRecord:
@@ -117,7 +121,10 @@ def posted_text(body: bytes, id: str | None = None) -> PostedRecord:
     is_signed = "signature" in own or any(
         key.lower() == "signature" and text for key, text in request.args.items()
     )
-    raw = parse_text(body, request.headers.get("content-type", ""), exact=is_signed)
+    content_type = request.headers.get("content-type", "")
+    raw = parse_text(body, content_type, exact=is_signed)
+    if guess := guess_warning(body, charset_of(content_type)):
+        ignored_in_request().append(guess)
 
     def record_of(fields: Mapping[str, str]) -> PostedRecord:
         attributes = dict(fields)

@@ -7,7 +7,18 @@ API = Path(__file__).resolve().parents[2] / "api"
 
 # Lowest first. Each may import only those before it.
 LAYERS = (
-    *("statistics", "errors", "access", "openapi", "http", "publish", "away", "feeds", "dashboard"),
+    *(
+        "statistics",
+        "errors",
+        "access",
+        "openapi",
+        "http",
+        "publish",
+        "away",
+        "trouble",
+        "feeds",
+        "dashboard",
+    ),
     *("routes", "login", "series", "notify", "status", "files", "websockets", "media", "redis", "ntfy"),
     *("legacy", "app", "__init__"),
 )

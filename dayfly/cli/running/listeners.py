@@ -24,6 +24,7 @@ from api import (
     server_context,
 )
 from api.http.state import ServerState
+from api.trouble import trouble_of
 from cluster.address import format_address
 from cluster.system import error_text
 from dayfly.cli.running.control import Control
@@ -77,6 +78,7 @@ async def start_listeners(
         statistics=statistics,
         fast_routes=fast_routes(node),
         fast_topics=fast_topics(app),
+        trouble=partial(trouble_of, node),
     )
 
     async def run_http(task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED) -> None:

@@ -1,0 +1,19 @@
+"""What a node tells its clients about itself, so that they can prefer another node."""
+
+from node.capacity import is_store_full
+from node.node import Node
+
+
+def trouble_of(node: Node) -> str:
+    """Return why the node may not hear of new records: `isolated` or `full`. Return "" if it is well.
+
+    A node that was never meant to have peers is not isolated. This runs for each request of a Python client.
+    """
+    cluster = node.cluster
+    # Peers that have fallen silent keep their links for some more seconds.
+    if not cluster.has_healthy_peer and (cluster.links or cluster.isolated):
+        return "isolated"
+    held = node.store_statistics()
+    if is_store_full(held.records, held.records_max, held.bytes, held.bytes_max):
+        return "full"
+    return ""

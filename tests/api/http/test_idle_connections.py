@@ -1,0 +1,40 @@
+"""At a limit, a new connection takes the place of the one that has been idle longest."""
+
+import pytest
+
+from api.http.limits import HttpLimits
+from tests.api.apps import PlainApp
+from tests.api.rawhttp import GET, running
+
+
+@pytest.mark.parametrize("limit", ["connections_max", "connections_per_address_max", "requests_max"])
+async def test_the_longest_idle_connection_is_closed(limit):
+    async with running(PlainApp(), HttpLimits(**{limit: 3})) as server:
+        begun, recent, longest = [await server.client() for _ in range(3)]
+        for client in (begun, recent, longest, recent):
+            await client.ask(GET)
+        await begun.say(GET[:5])
+        assert (await (await server.client()).ask(GET)).status == 200
+        assert await longest.rest() == b""
+        assert (await recent.ask(GET)).status == (await begun.ask(GET[5:])).status == 200
+        counts = server.statistics
+        assert (counts.connections_open, counts.connections_refused, counts.connections_cut) == (3, 0, 0)
+
+
+async def test_an_address_at_its_limit_closes_only_its_own():
+    async with running(PlainApp(), HttpLimits(connections_per_address_max=1)) as server:
+        other, own = await server.client("127.0.0.2"), await server.client()
+        await other.ask(GET)
+        await own.ask(GET)
+        assert await server.answers()
+        assert (await own.rest(), (await other.ask(GET)).status) == (b"", 200)
+
+
+async def test_a_waiting_connection_gets_the_place_of_one_that_becomes_idle(monkeypatch):
+    monkeypatch.setattr("api.http.state.PLACE_WAIT_S", 3600)
+    async with running(PlainApp(), HttpLimits(requests_max=1)) as server:
+        busy = await server.client()
+        await busy.ask(GET + GET[:5])
+        waiting = await server.client()
+        await waiting.say(GET)
+        assert (await busy.ask(GET[5:])).status == (await waiting.answer()).status == 200
