@@ -18,6 +18,7 @@ from api.http.exchange import SendNow
 from api.http.params import Query
 from api.openapi.declare import NDJSON, SSE_EVENT, TEXT, Parameter, ResponseDoc, operation
 from api.routes.catching_up import require_comparable
+from api.trouble import trouble_of
 
 SSE = "text/event-stream"
 
@@ -113,7 +114,7 @@ def _keep_alive(
         return KeepAlive(lambda: encoding.keep_alive(feed.cursor), feeds.limits.keep_alive_s)
 
     def encode() -> bytes:
-        return encoding.encode([KeepAliveEvent(feed.cursor, interval_s)])
+        return encoding.encode([KeepAliveEvent(feed.cursor, interval_s, trouble_of(feeds.node))])
 
     # An isolated node still has the posts of its own clients, so silence would not come to report it.
     return KeepAlive(encode, interval_s, is_regular=True)

@@ -19,6 +19,9 @@ from tests.descriptors import open_files
 
 LARGE = GET.replace(b" / ", b" /large ")
 
+# A second request has begun, so the connection is not idle after the first.
+GET_AND_MORE = GET + GET[:5]
+
 
 async def test_connections_beyond_the_total_are_closed_at_once_until_there_is_room() -> None:
     """The last allowed connection works, and the next one is closed without an answer.
@@ -29,7 +32,7 @@ async def test_connections_beyond_the_total_are_closed_at_once_until_there_is_ro
     async with running(app, HttpLimits(connections_max=3)) as server:
         clients = [await server.client() for _ in range(3)]
         for client in clients:
-            assert (await client.ask(GET)).status == 200
+            assert (await client.ask(GET_AND_MORE)).status == 200
         for _ in range(5):
             refused = await server.client()
             assert await refused.rest() == b""
@@ -61,7 +64,7 @@ async def test_one_address_cannot_take_every_place() -> None:
     """The number of connections for one address is limited, so other addresses can still connect."""
     async with running(PlainApp(), HttpLimits(connections_per_address_max=2)) as server:
         for _ in range(2):
-            assert (await (await server.client()).ask(GET)).status == 200
+            assert (await (await server.client()).ask(GET_AND_MORE)).status == 200
         assert await (await server.client()).rest() == b""
         other = await server.client(source="127.0.0.2")
         assert (await other.ask(GET)).status == 200

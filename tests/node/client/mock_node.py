@@ -1,0 +1,57 @@
+"""A server that passes every probe, and gives one answer to all other requests."""
+
+import threading
+from contextlib import contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+
+class _Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self):
+        mock = self.server
+        self.rfile.read(int(self.headers.get("content-length", 0)))
+        if self.path == "/readyz":
+            mock.probes += 1
+            self.send_response(200)
+        else:
+            mock.requests.append((self.path, self.client_address[1]))
+            mock.may_answer.wait()
+            self.send_response(mock.status)
+        for name, value in {**mock.headers, "content-length": "2"}.items():
+            self.send_header(name, value)
+        with suppress(OSError):
+            self.end_headers()
+            self.wfile.write(b"{}")
+
+    do_POST = do_PUT = do_DELETE = do_GET
+
+    def log_message(self, *_):
+        pass
+
+
+class MockNode(ThreadingHTTPServer):
+    """`requests` has the path and the client's port of each. They wait while `may_answer` is clear."""
+
+    request_queue_size = 128
+
+    def __init__(self, status, headers):
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.status = status
+        self.headers = headers
+        self.requests = []
+        self.probes = 0
+        self.may_answer = threading.Event()
+        self.may_answer.set()
+
+
+@contextmanager
+def mock_node(status=200, headers=None):
+    with MockNode(status, headers or {}) as mock:
+        threading.Thread(target=mock.serve_forever, args=[0.02], daemon=True).start()
+        try:
+            yield mock
+        finally:
+            mock.may_answer.set()
+            mock.shutdown()

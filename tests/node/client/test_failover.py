@@ -1,0 +1,132 @@
+"""A client leaves a node that is frozen, full or isolated, and goes back when it is well."""
+
+import io
+import signal
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+
+from node.client import Client, NodeUnreachable
+from node.client.health import PROBE_S, QUIET_S
+from tests.api.nodes import lone_node
+from tests.node.client.mock_node import mock_node
+from tests.processes import cluster, wait_until
+
+# With this `timeout_s`, only a probe can end the wait for a silent node.
+ENDLESS_S = 3600
+
+
+@pytest.fixture(scope="module")
+def node():
+    with lone_node() as started:
+        yield started.wait_ready()
+
+
+@contextmanager
+def frozen(node):
+    node.signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        node.signal(signal.SIGCONT)
+
+
+def serving(client):
+    with client.ask("GET", "/v1/node") as response:
+        return response.address.node
+
+
+def health(node):
+    return node.ask("GET", "/readyz", prefer="health").headers["dayfly-health"]
+
+
+def test_a_frozen_node_is_left_once_and_its_late_request_changes_nothing():
+    with cluster() as c:
+        first, *_ = nodes = c.start(3)
+        client = Client(*(each.url for each in nodes), timeout_s=ENDLESS_S)
+        client.set("flag", "0", wait="all", wait_s=30)
+        with frozen(first):
+            for value in "123":
+                client.set("flag", value)
+            assert client.transport.health.order(client.addresses)[-1].node == first.url
+        wait_until(lambda: serving(client) == first.url, "the client is back")
+
+        def histories():
+            return {"".join(record.raw for record in Client(each.url).history("flag")) for each in nodes}
+
+        wait_until(lambda: histories() == {"3210"}, "all nodes have each value once, in order")
+
+
+def test_a_request_that_must_not_run_late_is_not_sent_to_a_frozen_node(node):
+    with lone_node() as first:
+        Client(first.url).set("kept", "1")
+        with frozen(first):
+            Client(first.url, node.url, timeout_s=ENDLESS_S).retract_series("kept")
+            Client(first.url, node.url, timeout_s=ENDLESS_S).send(io.BytesIO(b"x"), id="past-frozen")
+        assert [record.raw for record in Client(first.url).list()] == ["1"]
+
+
+def test_once_sent_such_a_request_waits_for_the_thaw(node):
+    with lone_node() as first, ThreadPoolExecutor() as threads, pytest.MonkeyPatch.context() as patch:
+        patch.setattr("node.client.health.NodeHealth.check_best", lambda *_: None)
+        client = Client(first.url, node.url)
+        with frozen(first):
+            client.transport.health.answered(client.addresses[0], "")  # as just before the freeze
+            planning = threads.submit(client.schedule, "x", delay="1h", name="plan")
+            with pytest.raises(TimeoutError):
+                planning.result(QUIET_S + PROBE_S + 0.5)
+        planning.result()
+        assert [len([*Client(each.url).series(prefix="plan")]) for each in (first, node)] == [1, 0]
+
+
+def test_a_node_that_drops_new_connections_is_left(node):
+    # Linux drops a SYN while the queue of a listener is full.
+    with (
+        socket.create_server(("127.0.0.1", 0), backlog=0) as hole,
+        socket.create_connection(hole.getsockname()),
+    ):
+        assert serving(Client(str(hole.getsockname()[1]), node.url, timeout_s=ENDLESS_S)) == node.url
+
+
+def test_a_slow_node_that_passes_probes_keeps_its_request(node):
+    with ThreadPoolExecutor() as threads, mock_node() as slow:
+        slow.may_answer.clear()
+        asking = threads.submit(serving, Client(slow.url, node.url))
+        wait_until(lambda: slow.probes >= 2, "two probes have passed")
+        slow.may_answer.set()
+        assert (asking.result(), len(slow.requests)) == (slow.url, 1)
+
+
+def test_a_client_with_one_address_waits_without_a_probe():
+    with mock_node() as silent:
+        silent.may_answer.clear()
+        with pytest.raises(NodeUnreachable, match="timed out"):
+            serving(Client(silent.url, timeout_s=QUIET_S + 0.3))
+        assert (silent.probes, len(silent.requests)) == (0, 1)
+
+
+def test_a_client_reads_what_a_full_node_could_not_take(node):
+    with lone_node("--records-max", "1000") as full:
+        assert health(full) == "ok"
+        full.ask("POST", "/v1/records", '{"raw": "x"}\n' * 1000, content_type="application/x-ndjson")
+        wait_until(lambda: health(full) == "full", "the node says that it is full")
+        client = Client(full.url, node.url)
+        client.post("x", id="k/1")
+        assert client.get("k/1").raw == Client(full.url, node.url).get("k/1").raw == "x"
+
+
+def test_an_isolated_node_is_left_unless_it_is_the_last(node):
+    with cluster() as c:
+        last, dead = c.start(2)
+        dead.kill()
+        wait_until(lambda: health(last) == "isolated", "the node misses its peer")
+        assert last.ask("GET", "/readyz").status == 200
+        assert not Client(last.url, node.url).post("x", id="moved").warning
+        assert Client(node.url).get("moved").raw == "x"
+        Client(last.url, node.url).expect("job", "1h")
+        assert [len([*Client(each.url).checks()]) for each in (last, node)] == [0, 1]
+        survivor = Client(last.url, dead.url)
+        assert "has lost its peers" in survivor.post("y", id="stays").warning
+        assert survivor.get("stays").raw == "y"

@@ -1,0 +1,65 @@
+"""The one rule for a failed request, and that requests, transfers and bridges follow it."""
+
+import io
+
+import pytest
+
+from node.client import Client, NodeRefused, NodeUnreachable
+from node.client.policy import Patience, Step, decide
+from node.client.request import CertificateChanged
+from tests.api.nodes import lone_node
+from tests.node.client.mock_node import mock_node
+
+
+@pytest.fixture(scope="module")
+def node():
+    with lone_node() as started:
+        yield started.wait_ready()
+
+
+@pytest.mark.parametrize(
+    ("error", "goes_on", "least"),
+    [
+        (NodeRefused(400, "bad-id"), False, None),
+        (NodeRefused(401, "auth-required"), False, None),
+        (NodeRefused(421, "bad-host"), True, None),
+        (CertificateChanged(), True, None),
+        (NodeRefused(503, "catching-up"), True, Patience.STARTUP),
+        (NodeRefused(429), True, Patience.RATE_LIMIT),
+        (NodeRefused(521), True, Patience.OUTAGE),
+        (NodeUnreachable(), True, Patience.OUTAGE),
+        (NodeRefused(507, "store-full"), True, Patience.ENDLESS),
+        (NodeRefused(503, "old-peer"), False, Patience.ENDLESS),
+    ],
+)
+def test_who_goes_on_and_who_waits(error, goes_on, least):
+    assert (decide(error, Patience.STARTUP, has_next=True) is Step.NEXT) == goes_on
+    waiting = [patience for patience in Patience if decide(error, patience, has_next=False) is Step.WAIT]
+    assert waiting == [patience for patience in Patience if least and patience >= least]
+
+
+@pytest.mark.parametrize("error", [NodeUnreachable(), NodeRefused(500, "internal"), NodeRefused(502)])
+def test_what_may_have_run_is_not_repeated_without_an_id(error):
+    assert decide(error, Patience.ENDLESS, has_next=True, may_repeat=False) is Step.RAISE
+
+
+@pytest.mark.parametrize("status", [408, 429, 500, 521])
+def test_all_calls_pass_a_proxy_in_trouble(node, status):
+    with mock_node(status) as proxy:
+        calls = [
+            lambda client: client.post("x", id=f"post/{status}"),
+            lambda client: client.get(f"post/{status}"),
+            lambda client: client.send(io.BytesIO(b"x"), id=f"file/{status}"),
+            lambda client: client.fetch(f"file/{status}", io.BytesIO()),
+        ]
+        for call in calls:
+            proxy.requests.clear()
+            assert call(Client(proxy.url, node.url)).id.endswith(f"/{status}")
+            assert proxy.requests
+
+
+def test_a_transfer_obeys_retry_after(monkeypatch):
+    monkeypatch.setattr("node.client.transfer.STALL_S", 1.6)
+    with mock_node(429, {"retry-after": "10"}) as proxy, pytest.raises(NodeRefused):
+        Client(proxy.url).fetch("a", io.BytesIO())
+    assert len(proxy.requests) <= 2  # The second is the last try, at the time limit.
