@@ -65,6 +65,8 @@ from scripts.benches.throughput import BATCH_RECORDS, THROUGHPUT_COMPARED, measu
 from tests.hosts import namespaces
 
 EXIT_NOT_PERMITTED = 3
+FAULTS = ("killed", "frozen", "black-holed", "cut")
+FAILOVER_SYSTEMS = ("dayfly", "nats", "nats-pings", "jetstream")
 NTFY_ROWS = ("publish", "subscribers", "poll", "subscriber-growth", "record-growth")
 
 
@@ -631,6 +633,38 @@ def ntfy(
     for row in rows:
         cases, compared = ntfy_row(row, requests, subscribers, records)
         run_cases(f"ntfy, {row}", cases, compared=compared, **report)
+
+
+@bench.command()
+@click.option("--posts", default=5_000, show_default=True, type=click.IntRange(100))
+@reported
+def client(posts: int, **report: Any) -> None:
+    """Measure the CPU time of a post through the Python client."""
+    from scripts.benches.client import measure_client  # needs the packages for tests
+
+    run_cases("client", [Case("dayfly", partial(measure_client, posts))], **report)
+
+
+@bench.command()
+@click.option("--fault", "faults", multiple=True, type=click.Choice(FAULTS), default=FAULTS)
+@click.option(
+    "--system", "systems", multiple=True, type=click.Choice(FAILOVER_SYSTEMS), default=FAILOVER_SYSTEMS
+)
+@click.option("--seconds", default=25, show_default=True, type=click.IntRange(1), help="Length of the fault.")
+@reported
+def failover(faults: tuple[str, ...], systems: tuple[str, ...], seconds: int, **report: Any) -> None:
+    """Measure a client whose server fails, beside nats-py. This needs root and nats-server.
+
+    The times are the longest gaps during the fault. One that equals --seconds means that nothing went on.
+    Each case takes up to a minute. --fault and --system can be given several times.
+    """
+    from scripts.benches.failover import measure_failover  # needs the packages for tests
+
+    if systems != ("dayfly",) and shutil.which("nats-server") is None:
+        raise click.UsageError("nats-server is not installed; run .ci/install")
+    for fault in faults:
+        cases = [Case(system, partial(measure_failover, system, fault, seconds)) for system in systems]
+        run_on_hosts(f"failover, {fault}", cases, **report)
 
 
 if __name__ == "__main__":
