@@ -27,10 +27,12 @@ from node.new_id import new_id
 from node.node import Node
 from node.reach import Reach
 from node.waiting import TooManyWaiters, Waiter
-from storage.journal.writer import DISK_ANSWER_S_MAX
 from validator import ID_BYTES_MAX, Record
 from validator.manifest import FILE_TYPE
 from validator.series import name_in
+
+# A change of the registry waits as long for a frozen disk as a post does.
+REGISTRY_SAVE_S_MAX = 10.0
 
 # A slice blocks the event loop for about 2 ms. With 100 records, each would take 10 % more CPU (measured).
 SLICE_LINES = 200
@@ -140,8 +142,8 @@ async def retract(node: Node, id: str, signature: str | None, wait: Wait | None 
 
 async def wait_for_registry(node: Node) -> None:
     """Wait until a change of the registry may be acknowledged. Raises Problem."""
-    error = f"the disk has not answered for {DISK_ANSWER_S_MAX:.0f} s"
-    with trio.move_on_after(DISK_ANSWER_S_MAX):
+    error = f"the disk has not answered for {REGISTRY_SAVE_S_MAX:.0f} s"
+    with trio.move_on_after(REGISTRY_SAVE_S_MAX):
         error = await node.cluster.registry.wait_until_saved()
     if error:
         raise Problem("not-durable", f"{error}; the change holds, but a restart of this node may undo it")
