@@ -44,6 +44,14 @@ def make_id(time_ms: int, entropy: int) -> str:
     return digits
 
 
+def has_entropy(id: str, entropy: int) -> bool:
+    """Return whether `id` ends with a result of `make_id` for this entropy."""
+    number = 0
+    for digit in id[-12:]:
+        number = number * 62 + BASE62.find(digit)
+    return id.endswith(make_id(number >> ENTROPY_BITS, entropy))
+
+
 def new_member(name: str, time_ms: int) -> tuple[str, str]:
     """Return a new id and the attribute `series` for a value of `name`."""
     return member(name, make_id(time_ms, secrets.randbits(ENTROPY_BITS)))

@@ -31,6 +31,8 @@ PLAN_PREFIX: Final = ".later/plan-v1/"
 START_PREFIX: Final = ".later/start-v1/"
 # The ids of forwarding's log (node/notify/notification_log.py).
 NOTIFY_PREFIX: Final = ".later/notify-v1/"
+# The ids of the texts of paused failures (node/checks/held_failures.py).
+HELD_PREFIX: Final = ".later/held-v1/"
 
 # On a failure, and on the plan that follows it. The next report reads it there, because the failure can
 # expire before a daily job runs again.
@@ -110,6 +112,11 @@ def is_notice(record: Record) -> bool:
     """Whether the record tells of the state of a check or a machine."""
     label = record.label
     return "tags: " in label and not NOTICE_TAGS.isdisjoint(_value_after("\ntags: ", label).split(","))
+
+
+def may_be_alarm(record: Record) -> bool:
+    """Whether the record looks like one that nodes admit to the room for alarms. A client's post may too."""
+    return is_notice(record) or record.id.startswith((NOTIFY_PREFIX, HELD_PREFIX))
 
 
 def rank_of(record: Record) -> Rank:

@@ -22,6 +22,7 @@ from api.publish import (
     take_warning,
     wait_for_registry,
 )
+from cluster.registry.table import REPORT
 from node.admission import PostedRecord, Submission
 from node.checks.entries import NO_OPTIONS, UNKNOWN_RUN, Check, GivenRun, Options
 from node.checks.schedule import Schedule
@@ -137,5 +138,17 @@ async def _plan(
         if made.failure_refused is not None:
             problem = Problem(made.failure_refused.code, made.failure_refused.reason)
             raise partly_done(problem, "the check is failed, but the failure was not posted")
+        if made.plan.expects and not node.has(digest):
+            return Planned(made.plan, await _reach_of_entry(node, made.plan.name, wait or brief), warning)
         await waiter.wait()
         return Planned(made.plan, waiter.reaches(timed=wait is not None)[digest], warning)
+
+
+async def _reach_of_entry(node: Node, name: str, wait: Wait) -> Reach:
+    """Return how many nodes hold a report that is only in the registry, because the store is full."""
+    start_s = trio.current_time()
+    confirmation = await node.cluster.registry.confirm([f"{REPORT}/{name}"], timeout_s=wait.timeout_s)
+    isolated = node.cluster.isolated
+    nodes = max(node.cluster.status().size, 2 if isolated else 1)
+    took_ms = round((trio.current_time() - start_s) * 1000)
+    return Reach(max(len(confirmation.confirmed), 1), nodes, took_ms, isolated=isolated)

@@ -4,11 +4,13 @@ Each change is appended to a log on the disk. To *fold* is to write the whole ta
 happens at the start and the stop, every `FLUSH_S`, soon after a text is removed, and when the log is long.
 
 A report that this node derives from its journal waits for the next fold. One that is written with a
-definition, or comes from a peer, joins the next append, because the journal may not have its plan.
+definition, or comes from a peer, joins the next append, because the journal may not have its plan. One
+whose plan has found no room in the store is appended at once.
 """
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 from typing import Protocol
 
 import trio
@@ -80,7 +82,9 @@ class Registry(TableService[RegistryEntry]):
     def write(self, entries: Sequence[RegistryEntry]) -> None:
         self._feed(io.ChangeTable(REGISTRY_FEATURE, entries))
 
-    async def confirm(self, keys: Sequence[str], also: Sequence[KeyVersion] = ()) -> Confirmation:
+    async def confirm(
+        self, keys: Sequence[str], also: Sequence[KeyVersion] = (), timeout_s: float = inf
+    ) -> Confirmation:
         """Ask all nodes whether they hold what this node holds under these keys, and `also`."""
         wanted = [KeyVersion(key, held.version) for key in keys if (held := self.table.get(key)) is not None]
         wanted += also
@@ -88,7 +92,7 @@ class Registry(TableService[RegistryEntry]):
             RegistryPoll(*self._new_poll(), wanted[start : start + REGISTRY_ENTRIES_MAX])
             for start in range(0, max(len(wanted), 1), REGISTRY_ENTRIES_MAX)
         ]
-        return await self._confirm(polls, len(wanted))
+        return await self._confirm(polls, len(wanted), timeout_s)
 
     def _old_nodes(self, views: Sequence[PeerView]) -> set[str]:
         # A profile with as many features as it can hold may have lost this one.

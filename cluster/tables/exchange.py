@@ -1,9 +1,10 @@
 """Keep a table equal on all nodes.
 
-Changes are flooded, unless all are lazy. On a new link each side sends the buckets that differ from the
-other's `Hello`, and each sync round compares a hash. The outbox sends entries before records, so a node has
-merged all that its peer knew before it gets a record from it. The exception is an entry that many nodes
-write at once (`relay_sparingly`): in a full mesh, a flood costs a message for each pair of nodes.
+Changes are flooded. A peer's lazy entries go on only to the nodes that it is not linked with. On a new link
+each side sends the buckets that differ from the other's `Hello`, and each sync round compares a hash. The
+outbox sends entries before records, so a node has merged all that its peer knew before it gets a record from
+it. The exception is an entry that many nodes write at once (`relay_sparingly`): in a full mesh, a flood costs
+a message for each pair of nodes.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -134,12 +135,18 @@ class Exchange(Generic[E]):
                 changed.append(entry)
                 if held is not None:
                     replaced.append(held)
+            elif sender is None and entry == held and self.table.is_lazy(entry):
+                changed.append(entry)  # This node has derived it, but neither sent nor saved it.
         if not changed:
             return []
         wire = [self.table.to_wire(entry) for entry in changed]
         name = self.table.feature
         if all(map(self.table.is_lazy, changed)):
-            return [io.TableChanged(name, changed, replaced)]
+            if sender is not None:
+                told = {sender, *self._neighbours(sender)}
+                relays = [io.SendEntries(peer, name, wire) for peer in self._peers if peer not in told]
+                return [io.TableChanged(name, changed, replaced), *relays, *self.polls.answer_due()]
+            self.table.version += 1  # A lazy merge does not count as a change that must be saved.
         pushes = [io.SendEntries(peer, name, wire) for peer in self._targets(changed, sender)]
         return [
             io.TableChanged(name, changed, replaced),

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from math import inf
 from typing import Generic, Protocol
 
 import structlog
@@ -106,13 +107,15 @@ class TableService(ABC, Generic[E]):
         """Return the origin and the number for a poll."""
         return self._engine.node_id, next(self._numbers)
 
-    async def _confirm(self, polls: Sequence[TokenPoll | RegistryPoll], count: int) -> Confirmation:
+    async def _confirm(
+        self, polls: Sequence[TokenPoll | RegistryPoll], count: int, timeout_s: float = inf
+    ) -> Confirmation:
         numbers = [poll.number for poll in polls]
         for poll in polls:
             self._feed(io.PollTable(self._table.feature, poll))
         if not self._running:
             await self._save()
-        with trio.move_on_after(CONFIRM_S):
+        with trio.move_on_after(min(CONFIRM_S, timeout_s)):
             while self._engine.may_miss_nodes or not is_complete(self._answers(numbers), *self._nodes()):
                 await self._pause()
         cut_off = (

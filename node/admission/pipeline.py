@@ -18,7 +18,16 @@ from node.admission.posts import RESERVED_PREFIXES, OwnRecord, PostedRecord, Pos
 from node.admission.series_order import SeriesOrder
 from node.inputs.duration import duration_s
 from node.new_id import new_id
-from storage import IdTaken, Inserted, JournalBehind, JournalStore, Store, StoreFull, durability_of
+from storage import (
+    IdTaken,
+    Inserted,
+    JournalBehind,
+    JournalStore,
+    MemoryStore,
+    Store,
+    StoreFull,
+    durability_of,
+)
 from validator import (
     ACCEPT,
     FUTURE_MS_MAX,
@@ -39,6 +48,7 @@ from validator.series_note import note_id, note_text
 # their lead over the clock, because peers refuse records from the future (docs/decisions/0001).
 RUN_AHEAD_MS_MAX = 1_000
 
+_Answer = Inserted | IdTaken | StoreFull
 
 TOTALS = (
     "accepted",
@@ -65,6 +75,8 @@ class Admission:
         clock_error: returns why posts must be refused at this wall time, or "".
         on_retracted: is given each record that a tombstone replaces; the event has only its digest.
         filter_incoming: is given the valid new records from a peer and the time, and returns those to store.
+        alarm_part: returns which part of the room for alarms a node's record may use, if any.
+        on_no_room: is given each valid record with attributes that a full store refuses, and the time.
     """
 
     def __init__(
@@ -86,6 +98,8 @@ class Admission:
         self.clock_error: Callable[[int], str] = lambda wall_ms: ""
         self.on_retracted: Callable[[Record], None] = lambda record: None
         self.filter_incoming: Callable[[list[Record], int], list[Record]] = lambda records, wall_ms: records
+        self.alarm_part: Callable[[Record], str | None] = lambda record: None
+        self.on_no_room: Callable[[Record, int], None] = lambda record, wall_ms: None
         self.series_order = SeriesOrder()
         self.file_conflicts = FileConflicts(self, store)
         self.totals = dict.fromkeys(TOTALS, 0)
@@ -105,7 +119,8 @@ class Admission:
         submissions: list[Submission] = []
         stored = PostResult.STORED  # looking up a member of an enum is slow
         try:
-            answers = iter(self._store.add_many(records, wall_ms, first_stays=True))
+            results = self._store.add_many(records, wall_ms, first_stays=True)
+            answers = iter(results)
             for record in validated:
                 if not isinstance(record, Record):  # `isinstance` is fastest if the answer is yes
                     submissions.append(record)
@@ -119,6 +134,8 @@ class Admission:
             self.totals["accepted"] += len(news)
             if news:  # refused records use up no time stamps, and a series that is ahead moves no others
                 self._last_ms = min(news[-1].record.time_stamp, stamps[-1])
+        if len(news) < len(records):
+            self._tell_of_no_room(records, results, wall_ms)
         return submissions
 
     def precheck(self, posted: PostedRecord, wall_ms: int) -> Submission | None:
@@ -208,12 +225,24 @@ class Admission:
         """Sign and store a record that other nodes make too. Like theirs, it is taken if the disk fails."""
         if isinstance(record := self.make_own(id, raw, label, time_stamp, wall_ms), Submission):
             return record
-        (answer,) = self._store.add_many((record,), wall_ms, first_stays=True)
+        (answer,) = self._add_from_node((record,), wall_ms, first_stays=True)
         if not isinstance(answer, Inserted):
+            self._tell_of_no_room((record,), (answer,), wall_ms)
             return self._not_stored(answer, record)
         self.totals["accepted"] += 1
         self._bus.publish(RecordStored(answer.seq, record, ""))
         return Submission(PostResult.STORED, record)
+
+    def _add_from_node(self, records: Sequence[Record], wall_ms: int, *, first_stays: bool) -> list[_Answer]:
+        """Add records of this node or of a peer. Unlike a client's, they may use the room for alarms."""
+        if isinstance(self._store, MemoryStore):
+            return self._store.add_with_alarms(records, wall_ms, self.alarm_part, first_stays)
+        return self._store.add_many(records, wall_ms, first_stays)
+
+    def _tell_of_no_room(self, records: Sequence[Record], answers: Sequence[_Answer], wall_ms: int) -> None:
+        for record, answer in zip(records, answers, strict=True):
+            if record.label and isinstance(answer, StoreFull) and not isinstance(answer, JournalBehind):
+                self.on_no_room(record, wall_ms)
 
     def store_tombstone(self, text: Record, wall_ms: int) -> bool:
         """Store a tombstone for a text that this node need not hold. Return whether it is the first."""
@@ -351,7 +380,7 @@ class Admission:
             admitted.ignored += sorted({r.digest for r in valid} - {r.digest for r in offered})
         try:
             with self._from_peer():
-                answers = self._store.add_many(offered, wall_ms)
+                answers = self._add_from_node(offered, wall_ms, first_stays=False)
             for record, answer in zip(offered, answers, strict=True):
                 if not isinstance(answer, Inserted):
                     self._not_relayed(record, answer, admitted)
@@ -374,6 +403,8 @@ class Admission:
             self._bus.publish(*news, *notes)
             self.totals["relayed"] += len(admitted.stored)
             self.totals["rejected"] += admitted.rejected
+        if admitted.full:
+            self._tell_of_no_room(offered, answers, wall_ms)
         if large := set(large_among(offered)):
             admitted.large = [digest for digest in admitted.stored if digest in large]
         return admitted

@@ -421,6 +421,12 @@ class Checks:
             self.outputs.follow(plan.name, wall_ms)
         return True
 
+    def publish_report(self, name: str) -> None:
+        """Flood and save the entry of the newest report, because the store has no room for its plan."""
+        entry = self._table.of_kind(REPORT).get(name)
+        if entry is not None:
+            self._write([entry])
+
     def write_last_alerts(self, alerts: Mapping[str, LastAlert]) -> None:
         """Tell all nodes that these alerts, by the name of their check, were stored."""
         edit = self._table.edit

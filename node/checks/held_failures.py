@@ -5,7 +5,6 @@ a text must expire. Nothing is held for a check whose failure was posted before 
 """
 
 from collections.abc import Callable, Sequence
-from typing import Final
 
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import RegistryTable, read_value
@@ -18,8 +17,7 @@ from node.checks.state import Status
 from node.plans.plan import Plan
 from storage import Store
 from validator.label import join_label
-
-TEXT_PREFIX: Final = ".later/held-v1/"
+from validator.series import HELD_PREFIX
 
 
 class HeldFailures:
@@ -89,4 +87,4 @@ class HeldFailures:
 
 
 def _text_id(name: str, planned: int) -> str:
-    return TEXT_PREFIX + messages.token_of(planned, name)
+    return HELD_PREFIX + messages.token_of(planned, name)

@@ -7,8 +7,10 @@ from typing import Final
 
 from cluster.protocol.engine_io import Now
 from node.capacity import is_store_full
+from node.members.alarm_parts import LATE, MACHINES
 from node.members.health import CANNOT_WRITE, CLOCK, DISK, STORE, Finding
-from storage import Store
+from node.plans.plan import TEXT_BYTES_MAX
+from storage import MemoryStore, Store
 from validator import Record
 from validator.series import NOTIFY_PREFIX
 
@@ -46,7 +48,8 @@ class StoreCheck:
 
     def __call__(self) -> Finding | None:
         held = self._store.statistics()
-        if is_store_full(held.records, held.records_max, held.bytes, held.bytes_max):
+        is_full = is_store_full(held.records, held.records_max, held.bytes, held.bytes_max)
+        if is_full:
             now = self._clock()
             self._full_s = now.s
             self._text = self._text or _describe(self._store, now.wall_ms)
@@ -56,7 +59,13 @@ class StoreCheck:
                 self._text = ""
         if not self._text:
             return None
-        return Finding(STORE, self._text, False, "full")
+        return Finding(STORE, self._text, is_full and not self._has_room_for_alarms(), "full")
+
+    def _has_room_for_alarms(self) -> bool:
+        """Return whether a dead machine and a late check can ring although the store is full."""
+        if not isinstance(self._store, MemoryStore):
+            return False
+        return all(self._store.alarm_room.fits(part, TEXT_BYTES_MAX) for part in (MACHINES, LATE))
 
 
 def _describe(store: Store, wall_ms: int) -> str:

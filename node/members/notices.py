@@ -1,5 +1,6 @@
 """The records under `nodes/NAME`. Each follows from an `Absence`, so that all nodes make the same one."""
 
+from collections.abc import Iterable
 from hashlib import sha256
 from typing import Annotated, Final
 
@@ -7,7 +8,7 @@ from msgspec import Meta, Struct
 
 from cluster.registry.machines import Name, TimeMs
 from node.inputs.duration import rough_duration_text
-from node.new_id import make_id
+from node.new_id import has_entropy, make_id
 from node.plans.plan import Draft
 from validator import FUTURE_MS_MAX, write_label
 from validator.series import DOWN_TAG, RECOVERED_TAG, member
@@ -78,9 +79,19 @@ def new_disk_notice(old_id: str, name: str, replaced_ms: int, time_stamp: int) -
     return _draft(f"{old_id} replaced", name, replaced_ms, text, {"tags": RECOVERED_TAG}, time_stamp)
 
 
+def is_notice_id(id: str, member_ids: Iterable[str], old_ids: Iterable[str]) -> bool:
+    """Return whether a notice about one of these members, or of these replaced disks, can have this id."""
+    subjects = (*member_ids, *(f"{old_id} replaced" for old_id in old_ids))
+    return any(has_entropy(id, _entropy(subject)) for subject in subjects)
+
+
+def _entropy(member_id: str) -> int:
+    return int.from_bytes(sha256(member_id.encode()).digest())
+
+
 def _draft(
     member_id: str, name: str, id_ms: int, text: str, attributes: dict[str, str], time_stamp: int
 ) -> Draft:
-    token = make_id(id_ms, int.from_bytes(sha256(member_id.encode()).digest()))
+    token = make_id(id_ms, _entropy(member_id))
     id, series = member(series_name(name), token)
     return Draft(id, text, write_label(attributes | {"series": series}), time_stamp)

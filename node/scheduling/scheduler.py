@@ -85,6 +85,7 @@ class Scheduler:
         self._last: Now | None = None  # the time of the last call of `wait_s` or `tick`
         self.tracker.load(expired)
         bus.listen(self.tracker.on_events)
+        admission.on_no_room = self.tracker.on_no_room
         admission.series_order.sources.append(self.tracker.newest_ms)
 
     def wait_s(self, now: Now) -> float:
@@ -146,9 +147,18 @@ class Scheduler:
             self.tracker.on_clock_jump(last.wall_ms + round((now.s - last.s) * 1000))
 
     def store(self, plan: Plan, wall_ms: int) -> Submission:
-        """Store the plan's first record, or the copy that is due at this time."""
-        number = self.lifetimes.copy_at(plan, wall_ms)
-        return self._admission.store_own(*draft_of(plan, number, self.lifetimes), wall_ms)
+        """Store the plan's first record, or the copy that is due at this time.
+
+        The report of a defined check succeeds in a full store too (`PlanTracker.on_no_room`). The store then
+        lacks the record in the result.
+        """
+        draft = draft_of(plan, self.lifetimes.copy_at(plan, wall_ms), self.lifetimes)
+        stored = self._admission.store_own(*draft, wall_ms)
+        is_full = stored.verdict is not None and stored.verdict.code == "store-full"
+        if not (is_full and self.tracker.counts_without_record(plan)):
+            return stored
+        record = self._admission.make_own(*draft, wall_ms)
+        return Submission(PostResult.STORED, record) if isinstance(record, Record) else record
 
     # --- firing -----------------------------------------------------------------------------------------
 

@@ -128,6 +128,30 @@ class PlanTracker:
             if not self._note_plan(record, wall_ms):
                 self._note_other(record, wall_ms, is_own=not event.source)
 
+    def on_no_room(self, record: Record, wall_ms: int) -> None:
+        """Let the report in a refused record count all the same, if its check is defined.
+
+        The record will neither be saved nor passed on from here, so the check's entry is instead.
+        """
+        plan = read_plan(record) or self._report_in_value(record, wall_ms)
+        if plan is None or not self.counts_without_record(plan):
+            return
+        self.adopt(plan, wall_ms, stored_ms=max(record.time_stamp, plan.planned))
+        if plan.planned >= self._newest_report_ms(plan.name):
+            self._checks.publish_report(plan.name)
+
+    def counts_without_record(self, plan: Plan) -> bool:
+        """Return whether this is a report that the registry keeps."""
+        return plan.expects and self._checks.definition(plan.name) is not None
+
+    def _report_in_value(self, record: Record, wall_ms: int) -> Plan | None:
+        if is_planned(record) or not order.replaces_plans(record):
+            return None
+        status = self._checks.status(name_of(record), wall_ms)
+        if status is None or (record.time_stamp < status.report.planned and not status.fault):
+            return None
+        return self._checks.report_by_value(record, status, wall_ms)
+
     def _note_entries(self, changed: Changed) -> None:
         wall_ms = self._wall_ms()
         self._alarms.reset(changed.names, wall_ms)

@@ -69,7 +69,8 @@ class JournalStore(MemoryStore):
         try:
             super().__init__(ttl_ms, limits)
             restorer = Restorer(directory, self, ttl_ms, wall_ms, progress)
-            file = restorer.open()  # about ten seconds for a million records
+            with self.restoring():
+                file = restorer.open()  # about ten seconds for a million records
         except BaseException:  # also after Ctrl-C
             directory.release()
             raise
@@ -172,10 +173,6 @@ class JournalStore(MemoryStore):
         super()._ensure_capacity(record, loser, wall_ms)
         if loser is not None:
             self._replaced.append(loser)
-
-    def _may_use_reserve(self, record: Record) -> bool:
-        # Before the restart, tombstones may have used the reserve. So the texts beside them need it now.
-        return self._writer is None or super()._may_use_reserve(record)
 
     def _insert(self, run: Mapping[int, Record], run_bytes: int) -> None:
         super()._insert(run, run_bytes)

@@ -2,7 +2,8 @@
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from heapq import merge
 from itertools import groupby
 from typing import get_args
@@ -10,17 +11,18 @@ from typing import get_args
 from storage.base import IdTaken, Inserted, Kind, StoreFull, StoreLimits, StoreStatistics
 from storage.durability import Durability
 from storage.index import Index, IndexWindow
+from storage.memory.alarm_room import RESTORED, AlarmRoom
 from storage.memory.arrivals import ArrivalLog
 from storage.memory.by_digest import SHARDS, DigestTable
 from storage.memory.by_topic import SeqList, TopicIndex
 from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE
-from validator.series import NOTIFY_PREFIX, follows_from_plan, is_member
+from validator.series import NOTIFY_PREFIX, follows_from_plan, is_member, may_be_alarm
 
 # Tombstones may exceed the limits by 1/16. Otherwise a full node would forget retractions. So may
 # what follows from an accepted plan, or it would stay silent when an alarm is due, and so may the notes of
-# forwarding, or alerts would be repeated.
+# forwarding, or alerts would be repeated. The records in the `AlarmRoom` take nothing from this reserve.
 RESERVE_PARTS = 16
 
 
@@ -43,6 +45,11 @@ class MemoryStore:
         self._tombstones = 0
         self._extended = 0
         self._seq = 0
+        self.alarm_room = AlarmRoom(self._limits)
+        self._part_of: Callable[[Record], str | None] | None = None  # set during `add_with_alarms`
+        # While the store is `restoring`: the records that may have been taken beyond its limits.
+        self._is_restoring = False
+        self._exempt_records = self._exempt_bytes = 0
 
     @property
     def trouble(self) -> str:
@@ -97,6 +104,33 @@ class MemoryStore:
             results.append(Inserted(seq, loser))
         self._insert(run, run_bytes)
         return results
+
+    def add_with_alarms(
+        self,
+        records: Sequence[Record],
+        wall_ms: int,
+        part_of: Callable[[Record], str | None],
+        first_stays: bool = False,
+    ) -> list[Inserted | IdTaken | StoreFull]:
+        """Add records like `add_many`. One that does not fit may use `part_of(record)` of `alarm_room`."""
+        self._part_of = part_of
+        try:
+            return self.add_many(records, wall_ms, first_stays)
+        finally:
+            self._part_of = None
+
+    @contextmanager
+    def restoring(self) -> Generator[None]:
+        """Take the records that are added in this block as saved ones, in any order.
+
+        With unchanged limits they all fit. With lower limits, ordinary records fill neither the reserve nor
+        the room for alarms.
+        """
+        self._is_restoring = True
+        try:
+            yield
+        finally:
+            self._is_restoring = False
 
     def get(self, id: str, wall_ms: int) -> Record | None:
         record = self._holder(id)
@@ -228,6 +262,7 @@ class MemoryStore:
             return IdTaken(loser)
         self._ensure_capacity(record, loser, wall_ms)
         if loser is not None:
+            self.alarm_room.hand_over(loser, record)
             self._remove(loser)
         return loser
 
@@ -238,16 +273,16 @@ class MemoryStore:
     def _ensure_capacity(self, record: Record, loser: Record | None, wall_ms: int) -> None:
         """Evict expired records until `record` fits, or raise `StoreFull`."""
         size_bytes = record.size_bytes
-        records_max, bytes_max = self._limits.records_max, self._limits.bytes_max
-        if size_bytes > bytes_max:
-            raise StoreFull("bytes", bytes_max)
+        if size_bytes > self._limits.bytes_max:
+            raise StoreFull("bytes", self._limits.bytes_max)
+        # Saved alarms go there first, because the reserve may be needed for tombstones that are read later.
+        if self._is_restoring and may_be_alarm(record) and self.alarm_room.take(record, RESTORED):
+            return
         new_records, new_bytes = 1, size_bytes
         if loser is not None:
             new_records, new_bytes = 0, size_bytes - loser.size_bytes
-        if self._may_use_reserve(record):
-            records_max += records_max // RESERVE_PARTS
-            bytes_max += bytes_max // RESERVE_PARTS
         while True:
+            records_max, bytes_max = self._limits_for(record)
             if new_records > 0 and len(self._index) + new_records > records_max:
                 full = StoreFull("records", records_max)
             elif new_bytes > 0 and self._bytes + new_bytes > bytes_max:
@@ -256,11 +291,22 @@ class MemoryStore:
                 return
             over = self._drop_over(wall_ms, 1)
             if not over:
+                if self._part_of is not None and self.alarm_room.take(record, self._part_of(record)):
+                    return
                 raise full
             self._dropped += over
 
-    def _may_use_reserve(self, record: Record) -> bool:
-        return record.is_tombstone or follows_from_plan(record) or record.id.startswith(NOTIFY_PREFIX)
+    def _limits_for(self, record: Record) -> tuple[int, int]:
+        """Return how many records and bytes the store may hold with this record."""
+        records_max, bytes_max = self._limits.records_max, self._limits.bytes_max
+        more_records = records_max // RESERVE_PARTS + self.alarm_room.records
+        more_bytes = bytes_max // RESERVE_PARTS + self.alarm_room.bytes
+        if _may_use_reserve(record):
+            return records_max + more_records, bytes_max + more_bytes
+        if self._is_restoring:
+            records_max += min(more_records, self._exempt_records)
+            bytes_max += min(more_bytes, self._exempt_bytes)
+        return records_max, bytes_max
 
     def _insert(self, run: Mapping[int, Record], run_bytes: int) -> None:
         if not run:
@@ -285,9 +331,17 @@ class MemoryStore:
         self._log.extend(run)
         self._bytes += run_bytes
         self._seq += len(run)
+        if self._is_restoring:
+            for record in run.values():
+                is_plain = type(record) is not ExtendedRecord and record.id[:1] != "."  # the quick way out
+                if not is_plain and (_may_use_reserve(record) or may_be_alarm(record)):
+                    self._exempt_records += 1
+                    self._exempt_bytes += record.size_bytes
 
     def _remove(self, record: Record) -> None:
         self._by_digest.remove(record)
+        if self.alarm_room.records:
+            self.alarm_room.discard(record)
         seq = self._ids(record.id).pop(record.id)
         self._log.remove(seq)
         if "/" in record.id:
@@ -304,6 +358,10 @@ class MemoryStore:
     def _ids(self, id: str) -> dict[str, int]:
         # By the high bits, because each dict itself uses the low bits.
         return self._seq_by_id[(hash(id) >> 24) % SHARDS]
+
+
+def _may_use_reserve(record: Record) -> bool:
+    return record.is_tombstone or follows_from_plan(record) or record.id.startswith(NOTIFY_PREFIX)
 
 
 def _kinds(record: Record) -> tuple[Kind, ...]:

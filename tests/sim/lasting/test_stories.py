@@ -128,7 +128,8 @@ def fill(host, count, ttl_s):
 
 
 @pytest.mark.parametrize(("records_max", "at_once"), [(32, ["alarm"]), (4, [])])
-def test_an_alarm_uses_the_reserve_of_a_full_store_or_waits_for_room(records_max, at_once):
+def test_an_alarm_uses_the_reserve_of_a_full_store_or_waits_for_room(records_max, at_once, monkeypatch):
+    monkeypatch.setattr("storage.memory.alarm_room.PART_RECORDS_MIN", 0)
     cluster, host = small_node(records_max)
     cluster.define(host, NAME, every(10))
     assert PostResult.FULL in fill(host, records_max, 30)

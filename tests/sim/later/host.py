@@ -26,7 +26,8 @@ class PlanHost(DrivenHost):
         self.promises, self.released = promises, released
         self.seen, self.shown, self.tombstones = {}, {}, {}
         living = [record for record in journal if record.ends_at(self.ttl_ms) > self.wall_ms()]
-        self.store.add_many(living, self.wall_ms())
+        with self.store.restoring():
+            self.store.add_many(living, self.wall_ms())
         for record in living if released else journal:
             self._see(record)
         if not released:
