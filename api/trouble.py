@@ -1,6 +1,5 @@
 """What a node tells its clients about itself, so that they can prefer another node."""
 
-from node.capacity import is_store_full
 from node.node import Node
 
 
@@ -13,7 +12,6 @@ def trouble_of(node: Node) -> str:
     # Peers that have fallen silent keep their links for some more seconds.
     if not cluster.has_healthy_peer and (cluster.links or cluster.isolated):
         return "isolated"
-    held = node.store_statistics()
-    if is_store_full(held.records, held.records_max, held.bytes, held.bytes_max):
+    if node.is_full() or cluster.lacks_records:
         return "full"
     return ""

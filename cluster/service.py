@@ -201,6 +201,15 @@ class ClusterService:
         return self.engine.isolated
 
     @property
+    def lacks_records(self) -> bool:
+        """Whether the store has had no room for records of peers or of the journal, and has not caught up."""
+        return self.engine.full_stores.lacks_records
+
+    def note_left_out(self) -> None:
+        """Note that saved records did not fit. Call this before `run`, while there is no peer to tell."""
+        self.engine.full_stores.dropped(self._clock())
+
+    @property
     def lost(self) -> list[str]:
         """The names of the nodes and members that are missing without a goodbye."""
         return lost_names(self.engine)

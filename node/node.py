@@ -10,6 +10,7 @@ import secrets
 import socket
 import time
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from random import Random
 
 import structlog
@@ -39,6 +40,7 @@ from node.files.targets.queues import Targets
 from node.files.uploads import UPLOAD_KIND, Uploads
 from node.loop_lag import LoopLag
 from node.media.videos import Videos
+from node.members.alarm_parts import alarm_part
 from node.members.driver import enrolment_of, run_monitor
 from node.members.health import Health
 from node.members.health_checks import StoreCheck, clock_finding, disk_finding
@@ -136,8 +138,9 @@ class Node(StoreReplica):
         if data_dir is not None:
             self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
             self.cluster.registry.use_log(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
-        self._spare_file = self._open_spare_file()
         registry = self.cluster.registry
+        admission.alarm_part = partial(alarm_part, registry.table)
+        self._spare_file = self._open_spare_file()
         index = PlanIndex()
         self.checks: Checks = Checks(registry.table, registry.write, index, store, admission, config.ttl_ms)
         self.plans = self._make_planner(index)
@@ -237,6 +240,8 @@ class Node(StoreReplica):
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until `close`. Raises OSError if the peer port cannot be bound."""
         saved_clock = SavedClock(self._data_dir, self.cluster, self.clock_watch.check)
+        if self._durability is not None and self._durability.report.left_out:
+            self.cluster.note_left_out()
         trio.lowlevel.add_instrument(self.lag)
         try:
             async with trio.open_nursery() as nursery:

@@ -6,6 +6,7 @@ from cluster.protocol.items import Items
 from cluster.protocol.messages import WireRecord
 from cluster.protocol.replica import Admitted
 from node.admission import Admission
+from node.capacity import is_bulk, is_store_full
 from storage import Store, candidates_of
 from validator import Record, key_bound
 
@@ -45,3 +46,18 @@ class StoreReplica:
 
     def window(self, lower_ms: int, upper_ms: int) -> Items:
         return self._store.window(key_bound(lower_ms), key_bound(max(lower_ms, upper_ms)))
+
+    # --- `cluster.protocol.items.LimitedHoldings` -------------------------------------------------------
+
+    def is_full(self) -> bool:
+        held = self._store.statistics()
+        return is_store_full(held.records, held.records_max, held.bytes, held.bytes_max)
+
+    def without_bulk(self, digests: Sequence[bytes]) -> list[bytes]:
+        bulk = {record.digest for record in self.lookup(digests) if is_bulk(record)}
+        return [digest for digest in digests if digest not in bulk]
+
+    def urgent_after(self, seq: int, count_max: int) -> tuple[list[bytes], int]:
+        arrived = self._store.arrivals(seq, self.wall_ms(), count_max)
+        last_seq = arrived[-1][0] if arrived else seq
+        return [record.digest for _, record in arrived if not is_bulk(record)], last_seq

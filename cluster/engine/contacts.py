@@ -38,6 +38,7 @@ class Contact(Struct, frozen=True, gc=False):
     Attributes:
         clock_ms: its wall clock in its latest ping or pong; 0 before the first.
         answered: since this node's start or last pause.
+        in_sync: it had the same records at the last ping, or a full store makes it useless to wait for that.
         compared_s: when the latest complete comparison of all records on this link began; -inf if none.
         comparing: such a comparison is queued or runs, or what it found is still on its way, or the peer's
             registry is.
@@ -150,7 +151,7 @@ class ContactLog:
                 peer.clock_ms,
                 peer.offset_ms,
                 node in self._answered,
-                peer.in_sync is not False,
+                peer.in_sync is not False or reconciliation.cannot_agree(node),
                 reconciliation.compared_s.get(node, -inf),
                 reconciliation.is_comparing(node) or node in self._registries_awaited,
             )

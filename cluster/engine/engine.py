@@ -12,6 +12,7 @@ from typing import assert_never
 
 from cluster.broadcast.confirmations import Confirmations
 from cluster.broadcast.dissemination import Dissemination
+from cluster.broadcast.full_stores import FullStores
 from cluster.broadcast.pull import Pull
 from cluster.discovery.beacon import BeaconSchedule
 from cluster.engine.contacts import PAUSE_S, ContactLog, Contacts
@@ -100,6 +101,7 @@ class Engine:
         self._reconciliation = Reconciliation(
             self._peers, holdings, self._pull, rng, config.ttl_ms, config.sync_interval_s
         )
+        self.full_stores = FullStores(self.membership.peers, holdings, self._reconciliation, config.ttl_ms)
         self._pings = Pings(self.membership, self._reconciliation, holdings, self._link_state)
         self._beacons = BeaconSchedule(rng)
         self.confirmations = Confirmations(node_id, self._peers, holdings, self.topology)
@@ -131,6 +133,7 @@ class Engine:
             self._pull.deadline_s,
             self._dissemination.deadline_s,
             self._reconciliation.deadline_s,
+            self.full_stores.deadline_s,
             self._beacons.next_s,
             self.confirmations.deadline_s,
             self._readiness.deadline_s,
@@ -246,7 +249,8 @@ class Engine:
             effects += self._follow_registry(now)
         elif self.registry_table.version != self._registry_followed or now.s >= self.machines.recheck_s:
             effects += self._follow_registry(now)
-        return effects + self._dissemination.tick(now) + self._readiness.tick(now)
+        effects = effects + self._dissemination.tick(now) + self._readiness.tick(now)
+        return self.full_stores.without_bulk(effects) if self.full_stores.peers else effects
 
     def _follow_graph(self, now: Now) -> list[Effect]:
         self._followed = self.topology.version
@@ -373,7 +377,7 @@ class Engine:
         effects = self.tokens.link_up(event, now, awaited=not self.tokens_ready)  # before any record
         effects += self.registry.link_up(event, now, awaited=True)
         effects += self.hyparview.link_up(event, now) + self.confirmations.link_up(peer, now)
-        effects += self._link_state.link_up(event)
+        effects += self._link_state.link_up(event) + self.full_stores.link_up(peer)
         self.liveness.follow_size(now.s)
         # A writer may send at once, and a node is ready when it has the registry. So these go first.
         effects = self._suspicions.link_up(event, now, is_filled=now.s >= self.liveness.filled_s) + effects
@@ -393,6 +397,7 @@ class Engine:
         # The links of a node that stops end with its own goodbye, which is no news about the peer.
         is_goodbye = event.stopped and not self._suspicions.is_leaving
         self._link_state.link_down(event.peer, stopped=is_goodbye)
+        self.full_stores.link_down(event.peer)
         self.tokens.link_down(event.peer)
         self.registry.link_down(event.peer)
         self._beacons.hurry(now.s)
@@ -419,6 +424,8 @@ class Engine:
         effects = self._dissemination.received(event, now)
         effects += self.confirmations.holdings_changed((*admitted.stored, *admitted.lost))
         effects += self._reconciliation.received(event, now) + self._reconciliation.resume()
+        if admitted.full:
+            effects += self.full_stores.dropped(now)
         if admitted.rejected:
             reason = self.membership.rejected(event.peer, admitted.rejected, now)
             if reason is not None:
@@ -440,6 +447,11 @@ class Engine:
                 return []
             case m.Gone():
                 return self._reconciliation.gone(peer, split_digests(message.digests), now)
+            case m.Full():
+                self.full_stores.received(peer, message, now)
+                return []
+            case m.Offer():
+                return self.full_stores.offered(peer, message)
             case m.Confirm():
                 return self.confirmations.confirm(peer, message, now)
             case m.Held():
@@ -518,7 +530,7 @@ class Engine:
             effects += self._suspicions.tick(now)
         self.roster.expire(now.s)
         effects += self._reconciliation.tick(now) + self.confirmations.tick(now) + self.tokens.tick(now)
-        effects += self.registry.tick(now)
+        effects += self.registry.tick(now) + self.full_stores.tick(now)
         if now.s >= self._beacons.next_s and self._beacons.due(now.s, complete=self.hyparview.complete):
             effects.append(io.SendBeacon())
         self._links_changed()

@@ -29,12 +29,23 @@ RECORD_OVERHEAD_BYTES: Final = 24
 CRITICAL: Final = 1
 
 # Sent without `CRITICAL`. A node that skips `Confirm` and `Held` is not counted.
-_SKIPPABLE: Final = (m.Confirm, m.Held, m.Alive, m.Gone, m.Links, m.MemberStates, *get_args(TableMessage))
+_SKIPPABLE: Final = (
+    m.Confirm,
+    m.Held,
+    m.Alive,
+    m.Gone,
+    m.Links,
+    m.MemberStates,
+    m.Full,
+    m.Offer,
+    *get_args(TableMessage),
+)
 
 # Fields that concatenate digests or node ids, with the size of one item.
 _JOINED: Final[dict[type[Message], tuple[str, int]]] = {
     m.IHave: ("digests", DIGEST_BYTES),
     m.Want: ("digests", DIGEST_BYTES),
+    m.Offer: ("digests", DIGEST_BYTES),
     m.Gone: ("digests", DIGEST_BYTES),
     m.Confirm: ("digests", DIGEST_BYTES),
     TokenPoll: ("keys", DIGEST_BYTES),

@@ -4,7 +4,8 @@ A record's *key* is its time stamp followed by its digest, so keys sort by time.
 TTL, the time in the key is earlier by the same amount.
 """
 
-from typing import Protocol
+from collections.abc import Sequence
+from typing import Protocol, runtime_checkable
 
 
 class Items(Protocol):
@@ -35,4 +36,22 @@ class Holdings(Protocol):
 
     def window(self, lower_ms: int, upper_ms: int) -> Items:
         """Return the keys with `lower_ms` <= time < `upper_ms`. Valid only until the store changes."""
+        ...
+
+
+@runtime_checkable
+class LimitedHoldings(Protocol):
+    """The optional methods of `Holdings` that can be full. *Bulk* is what a full store would refuse."""
+
+    def is_full(self) -> bool: ...
+
+    def without_bulk(self, digests: Sequence[bytes]) -> list[bytes]:
+        """Return the digests, except those of held records that are bulk."""
+        ...
+
+    def urgent_after(self, seq: int, count_max: int) -> tuple[list[bytes], int]:
+        """Read up to `count_max` records that arrived after the sequence number `seq`.
+
+        Return the digests of those that are not bulk, and the number of the last one, or else `seq`.
+        """
         ...

@@ -236,6 +236,18 @@ class Gone(msgspec.Struct, frozen=True, array_like=True):
     digests: bytes
 
 
+class Full(msgspec.Struct, frozen=True, array_like=True):
+    """Say that the sender's store is full and takes only tombstones and alarms, or that it has room again."""
+
+    is_full: bool
+
+
+class Offer(msgspec.Struct, frozen=True, array_like=True):
+    """Announce records that a full store may still take. The receiver requests those that it lacks."""
+
+    digests: Annotated[bytes, Meta(max_length=IHAVE_DIGESTS_MAX * DIGEST_BYTES)]
+
+
 class Prune(msgspec.Struct, frozen=True, array_like=True):
     """Plumtree PRUNE: only announce the records of this origin from now on."""
 
@@ -464,4 +476,6 @@ Message = (
     | TokenMessage
     | RegistryMessage
     | MemberStates
+    | Full
+    | Offer
 )

@@ -5,7 +5,7 @@ what the peer lacks. A node that lacks most records first copies them in pages. 
 time, or the same record could be pulled from two peers.
 
 A session starts when a link comes up (`joining`), when a ping's fingerprint differs, and in a periodic round
-over the peers that still differ.
+over the peers that still differ. A full node starts none for a difference, and its peers start few with it.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -49,6 +49,16 @@ RETRY_S_MIN, RETRY_S_MAX = 2.0, 20.0
 # the next. Full peers always differ, and would otherwise leave no time to repair a lost record.
 ROUND_SHARE = 0.1
 
+# The time between complete sessions with a peer that has said that it is full. It may have the only copy of a
+# record, but after the first session it gains hardly any, and pushes those.
+FULL_REST_S = 600.0
+
+
+@dataclass(slots=True)
+class _FullPeer:
+    since_s: float
+    rests_until_s: float = -inf
+
 
 @dataclass(slots=True)
 class _History:
@@ -81,6 +91,8 @@ class Reconciliation:
         self._joins: dict[bytes, int] = {}  # peers to compare with soon: number of records
         self._history: dict[bytes, _History] = {}  # only peers whose records differed
         self.catch_up = CatchUp()
+        self.is_full = False  # whether this node has told its peers so
+        self.full_peers: dict[bytes, _FullPeer] = {}
         # By peer: when the latest session began that covered all records and ran to its end.
         self.compared_s: dict[bytes, float] = {}
         self._pulling = False  # whether such a session found some of the records that are being pulled
@@ -115,6 +127,13 @@ class Reconciliation:
         session = self._session
         running = session is not None and session.joining and session.peer == peer
         return running or peer in self._joins or (self._pulling and self._pull.found > 0)
+
+    def cannot_agree(self, peer: bytes) -> bool:
+        """Whether this node or the peer is full, so that no session would make their records equal."""
+        return self.is_full or peer in self.full_peers
+
+    def _rests(self, peer: bytes, now: Now) -> bool:
+        return self.is_full or (peer in self.full_peers and now.s < self.full_peers[peer].rests_until_s)
 
     def window_ages_ms(self, ahead_ms: int) -> tuple[int, int]:
         """Return the oldest and the youngest age to compare. Our clock is `ahead_ms` ahead of the peer's."""
@@ -156,7 +175,14 @@ class Reconciliation:
         history = self._history.setdefault(peer, _History())
         if not ours or self._session or now.s < history.next_s or self._pull.paused(now.s):
             return []
-        return self._start(peer, now, joining=False)
+        return [] if self._rests(peer, now) else self._start(peer, now, joining=False)
+
+    def set_full(self, peer: bytes, now: Now, *, is_full: bool) -> None:
+        """Note what a peer says of its store."""
+        if is_full:
+            self.full_peers.setdefault(peer, _FullPeer(now.s))
+        else:
+            self.full_peers.pop(peer, None)
 
     def equals(self, peer: bytes) -> None:
         self._history.pop(peer, None)
@@ -164,6 +190,7 @@ class Reconciliation:
     def link_down(self, peer: bytes, now: Now) -> list[Effect]:
         self._joins.pop(peer, None)
         self.compared_s.pop(peer, None)
+        self.full_peers.pop(peer, None)
         self._history.pop(peer, None)
         self.catch_up.link_down(peer, now.s)
         if self._session and self._session.peer == peer:
@@ -215,6 +242,10 @@ class Reconciliation:
         if step.message is None:
             if session.joining:
                 self.compared_s[peer] = session.begun_s
+            full = self.full_peers.get(peer)
+            # An earlier session has left out the last records that the peer took.
+            if full is not None and session.begun_s > full.since_s + STABLE_AGE_MS / 1000:
+                full.rests_until_s = now.s + FULL_REST_S
             return effects + self._finish(now)
         session.held = step.message
         return effects + self.resume()
@@ -290,7 +321,7 @@ class Reconciliation:
         if self._joins:
             return self._start(max(self._joins, key=lambda p: self._joins[p]), now, joining=True)
         while self._round and now.s < self._round_ends_s and not self._pull.paused(now.s):
-            if (peer := self._round.pop(0)) in self._history:
+            if (peer := self._round.pop(0)) in self._history and not self._rests(peer, now):
                 self._round_ends_s = min(self._round_ends_s, now.s + self._sync_interval_s * ROUND_SHARE)
                 return self._start(peer, now, joining=False)
         return []

@@ -10,9 +10,11 @@ lost only if the dead node held its only copy. When that node returns, it goes t
 
 A sender whose request fails takes a new ticket too, so the next node tries, as soon as `retry` lets it. In a
 split, each side has a sender of its own.
+
+**If a store is full,** the sender may lack a record for good. A node that holds it then sends out of turn.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final
 
@@ -20,10 +22,12 @@ from msgspec.structs import replace
 
 from cluster.protocol.engine_io import Now
 from node.capacity import is_store_full
+from node.members.health import STORE
+from node.notify.backlog import Item
 from node.notify.context import ClusterState, NodeContext
 from node.notify.notification_log import Delivered, Ticket
 
-# A full node sends out of turn if no receipt has come for so long, times the number of nodes before it.
+# A node sends out of turn if its oldest item gets no receipt for so long, times its place in line.
 TURN_S: Final = 30.0
 
 # A node keeps a ticket that says "full" at least this long, so that a store at its limit causes few tickets.
@@ -45,7 +49,9 @@ class Election:
         self.empty_since_ms: int | None = None
         self._context = context
         self._awake_s = -inf  # when this node last started or woke
-        self._stalled_s = inf  # since when this node, while full, has waited for another one to send
+        self._stalled_s = inf  # since when this node has waited for another one to send
+        self._awaited_key = b""  # of the item that it waits for; empty if any receipt will do
+        self._is_sender_linked = True
 
     @property
     def own_ticket(self) -> Ticket | None:
@@ -57,7 +63,7 @@ class Election:
             self.tickets[ticket.node] = ticket
 
     def apply_receipt(self, receipt: Delivered) -> None:
-        if receipt.node != self._context.node_id:
+        if receipt.node != self._context.node_id and self._awaited_key in receipt.keys:
             self.reset_stall()
 
     def prune(self, wall_ms: int) -> None:
@@ -71,6 +77,8 @@ class Election:
         """Form the line from the tickets of the nodes that run."""
         present = [ticket for ticket in self.tickets.values() if self._is_present(ticket, cluster)]
         self.line = sorted(present, key=lambda ticket: (ticket.is_full, ticket.taken, ticket.node))
+        linked = (peer.node_id.hex() for peer in cluster.contacts.peers)
+        self._is_sender_linked = not self.line or self.line[0].node in linked
         if self.line or not is_caught_up:
             self.empty_since_ms = None
         elif self.empty_since_ms is None:
@@ -80,18 +88,29 @@ class Election:
         """Return whether the first in line is no longer reached. Ask before `update_line` removes it."""
         return bool(self.line) and not self._is_present(self.line[0], cluster)
 
-    def has_turn(self, now: Now) -> bool:
+    def has_turn(self, now: Now, due: Sequence[Item] = ()) -> bool:
         """Return whether this node may send what is due. It must be in line.
 
-        A full node cannot trust the line: it may lack tickets, and it stays behind nodes that fail. So it
-        also sends when the nodes before it have stalled, and this call starts the timer for that.
+        A full node cannot trust the line: it may lack tickets, and it stays behind nodes that fail. And a
+        node behind a full one may hold records that never reach the sender. So both also send when the nodes
+        before them have stalled, and this call starts the timer for that.
         """
         place = [ticket.node for ticket in self.line].index(self._context.node_id)
-        if place == 0 or not self._is_full():
+        if place == 0 or not (self._is_full() or self._may_be_behind_full_node()):
             self.reset_stall()
             return place == 0
+        # Each node makes its own corrections, so no receipt of another node need have their keys.
+        records = [(item.time_stamp, item.key) for item in due if not item.is_correction]
+        self._awaited_key = min(records)[1] if records else b""
         self._stalled_s = min(self._stalled_s, now.s)
         return now.s >= self._stalled_s + place * TURN_S
+
+    def _may_be_behind_full_node(self) -> bool:
+        if self._is_sender_linked:
+            return False
+        if any(ticket.is_full for ticket in self.line):  # Release 0.4.0 says it only there.
+            return True
+        return any(each.kind == STORE for node in self._context.health.troubled() for each in node.troubles)
 
     def reset_stall(self) -> None:
         """Stop the timer of `has_turn`, because nothing is due or another node has sent."""
@@ -121,7 +140,9 @@ class Election:
         """Return a ticket behind all others, also behind those of nodes whose clocks are ahead."""
         at = max([now.wall_ms, *(ticket.issued + 1 for ticket in self.tickets.values())])
         context = self._context
-        return Ticket(context.node_id, context.name, taken=at, issued=at, is_full=self._is_full())
+        return Ticket(
+            context.node_id, context.name, taken=at, issued=at, is_full=self._is_full(), tells_health=True
+        )
 
     def among_refused(self, ticket: Ticket, is_refused: Callable[[Ticket], bool]) -> Ticket:
         """Return the new ticket of a node that got no answer, moved ahead of all refused nodes but one.

@@ -116,12 +116,11 @@ def test_full_peers_do_not_keep_a_node_comparing() -> None:
     world.run(10)
     spacious.submit("fits", "raw")
     spacious.submit("does not fit", "raw")
-    world.run(30)
 
     partners: list[bytes | None] = []
-    for _ in range(200):
+    for _ in range(260):
         world.run(0.5)
         partners.append(spacious.engine.session_peer)
 
     assert set(partners) == {None, *(host.node_id for host in full)}
-    assert partners.count(None) > 160
+    assert partners.count(None) > 208

@@ -65,10 +65,11 @@ def small_and_full(records: int) -> tuple[Mesh, MeshLink, MeshNode, MeshNode]:
     return mesh, large, small
 
 
-def test_a_full_node_is_offered_few_records_at_a_time() -> None:
+def test_a_full_node_that_does_not_say_so_is_offered_few_records_at_a_time(monkeypatch) -> None:
     """A full node cannot keep the records. If it were offered all 20,000 every 20 s, both nodes and the
     network would be busy for nothing.
     """
+    monkeypatch.setattr("cluster.broadcast.full_stores.FullStores.dropped", lambda self, now: [])
     mesh, large, _ = small_and_full(20_000)
     counts = announced(mesh, large)
     mesh.run(3 * INTERVAL_S)
