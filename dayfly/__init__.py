@@ -7,7 +7,7 @@
     for record in client.watch(prefix="alerts/"):
         print(record.id, record.raw)
 
-`TrioClient` has the same methods as async functions. Use only the names in `__all__`. The modules in this
+`AsyncClient` has the same methods as async functions. Use only the names in `__all__`. The modules in this
 package are not public: they can change with every version.
 """
 
@@ -15,19 +15,24 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from node.client import *  # noqa: F403 - its `__all__` is the one list of public names
+    from node.client.async_client import AsyncClient as AsyncClient
+    from node.client.async_watch import AsyncValueWatch as AsyncValueWatch
+    from node.client.async_watch import AsyncWatch as AsyncWatch
     from node.client.trio_client import TrioClient as TrioClient
+    from node.client.trio_client import TrioWatch as TrioWatch
 else:
+    _ASYNC = ("AsyncClient", "AsyncValueWatch", "AsyncWatch", "TrioClient", "TrioWatch")
 
     def __getattr__(name: str) -> object:
         # Lazy, because the command imports this package too, and `dayfly health` must start quickly.
         from node import client
 
         if name == "__all__":
-            return sorted([*client.__all__, "TrioClient"])
-        if name == "TrioClient":
-            from node.client.trio_client import TrioClient
+            return sorted([*client.__all__, *_ASYNC])
+        if name in _ASYNC:
+            from node.client import trio_client
 
-            return TrioClient
+            return getattr(trio_client, name)
         if name in client.__all__:
             return getattr(client, name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

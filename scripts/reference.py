@@ -21,7 +21,6 @@ sys.path.insert(0, str(ROOT))
 
 import dayfly  # noqa: E402
 from api import FeedLimits, HttpLimits  # noqa: E402
-from node.client.trio_client import TrioWatch  # noqa: E402
 from node.settings.config import AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX  # noqa: E402
 
 WIDTH = 110
@@ -47,12 +46,12 @@ def figure(owner: str, name: str, unit: str | None) -> str:
 def python_api() -> Iterator[str]:
     yield "# Python reference"
     yield (
-        "These are the names in `dayfly`, and the `TrioWatch` that `TrioClient.watch` returns.\n"
+        "These are the names in `dayfly`.\n"
         "[Python client](../client.md) has examples. `help(dayfly.Client.post)` explains each argument and\n"
         "exception of a method, and `help(dayfly.Receipt)` each field of a class."
     )
-    public = {name: getattr(dayfly, name) for name in dayfly.__all__} | {"TrioWatch": TrioWatch}
-    for name in sorted(public, key=lambda name: (not name.endswith("Client"), name)):
+    public = {name: getattr(dayfly, name) for name in dayfly.__all__}
+    for name in sorted(public, key=lambda name: (name != "Client", not name.endswith("Client"), name)):
         yield f"## {name}"
         if public[name].__name__ == name:
             yield from describe(public[name])
@@ -74,10 +73,19 @@ def describe(cls: type) -> Iterator[str]:
         if base.__name__ in dayfly.__all__ or issubclass(base, Exception):
             yield f"It is a subclass of `{base.__name__}`."
     methods = [item for item in node.body if isinstance(item, Function)]
+    for base in cls.__bases__:
+        if base.__name__.startswith("Base"):  # It has no section, so its methods are listed here.
+            own = {method.name for method in methods}
+            inherited = ast.walk(ast.parse(inspect.getsource(base)))
+            methods += [
+                item
+                for item in inherited
+                if isinstance(item, Function) and item.name not in own and summary(item)
+            ]
     methods = [method for method in methods if method.name == "__init__" or not method.name.startswith("_")]
-    if cls is dayfly.TrioClient:
-        names = [f"`{method.name}`" for method in methods if method.name != "__init__"]
-        yield fill(f"It has these methods of `Client`: {', '.join(names)}.", WIDTH)
+    if cls is dayfly.AsyncClient:
+        names = [f"`{method.name}`" for method in methods if method.name not in ("__init__", "aclose")]
+        yield fill(f"It has `aclose`, and these methods of `Client`: {', '.join(names)}.", WIDTH)
     else:
         yield "\n".join(list_item(node.name, method) for method in methods)
 

@@ -88,6 +88,7 @@ WALL_CLOCK_READERS = {
     "node/node.py",
     "node/client/client.py",
     "node/client/upload.py",
+    "node/client/watch_start.py",
     "dayfly/cli/clock.py",
 }
 

@@ -7,13 +7,14 @@
     for record in client.watch(prefix="alerts/"):
         print(record.id, record.raw)
 
-If your program uses trio, use `TrioClient`. It has the same methods as async functions.
+Under asyncio or trio, use `AsyncClient`. It has the same methods as async functions.
 """
 
 from node.client.client import Client
 from node.client.progress import WatchState
 from node.client.request import BadOption
 from node.client.transfer import FileProgress
+from node.client.value_watch import ValueWatch
 from node.client.watch import Watch
 from node.files.views import CopyView, FileView, TargetView
 from node.http_client.errors import NodeRefused, NodeUnreachable
@@ -37,7 +38,7 @@ from node.schema.status import CheckDetail, CheckStatus, DestinationStatus, Mach
 Record = ReceivedRecord
 Page = RecordPage
 
-# The package `dayfly` exports these, and `TrioClient`.
+# The package `dayfly` exports these, and the async classes.
 __all__ = [
     "BadOption",
     "Check",
@@ -66,6 +67,7 @@ __all__ = [
     "Series",
     "Status",
     "TargetView",
+    "ValueWatch",
     "VideoView",
     "Watch",
     "WatchState",

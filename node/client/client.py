@@ -1,6 +1,7 @@
 """The blocking client. See `node.client` for an example."""
 
 import time
+from collections import deque
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from copy import copy
@@ -24,14 +25,17 @@ from node.client.encoding import (
     without_none,
 )
 from node.client.ids import LearnedPrefix
+from node.client.listing import NodeChanged, record_groups
 from node.client.progress import WatchState
 from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S, NodeAddress, NodeResponse, node_url
 from node.client.series import OLD_NODE, SeriesRequests, due_query
 from node.client.transfer import FileTransfer, OnFileProgress
 from node.client.transport import Repeat, Request, Transport
+from node.client.value_watch import ValueWatch
 from node.client.watch import Watch
+from node.client.watch_start import POSTED_MAX
 from node.files.views import FileView
-from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.errors import NodeRefused
 from node.http_client.media_types import JSON, NDJSON, OCTETS
 from node.inputs.text import guess_warning, sniff
 from node.media.views import VideoView, video_path
@@ -75,6 +79,7 @@ class Client:
         self._timeout_s = RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s
         self._prefix = LearnedPrefix()
         self._in_order = False  # If True, the first address is asked first even if it is not well.
+        self._posted = deque[Receipt](maxlen=POSTED_MAX)  # A later watch does not take these for new.
         self.transport = Transport()
 
     def __enter__(self) -> Self:
@@ -94,6 +99,10 @@ class Client:
     @property
     def _checks(self) -> CheckRequests:
         return CheckRequests(self.ask, _now_ms)
+
+    def _remember(self, receipt: Receipt) -> Receipt:
+        self._posted.append(receipt)
+        return receipt
 
     def post(
         self,
@@ -130,7 +139,7 @@ class Client:
         def post(id: str) -> Receipt:
             asked = self.ask_post(raw, waiting, id=id, signature=signature, attributes=attributes, ttl=ttl)
             with asked as response:
-                return _receipt(response, raw)
+                return self._remember(_receipt(response, raw))
 
         if prefix:
             return post(prefix + (new_id(_now_ms()) if id is None else id))
@@ -175,13 +184,16 @@ class Client:
             NodeRefused: the node refused the request.
             NodeUnreachable: no node answered.
         """
-        for page in self.pages(since=since, prefix=prefix, search=search, last=last):
-            yield from page.records
+        for group in record_groups(self, since, prefix, search, last):
+            yield from group
 
     def pages(
         self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
     ) -> Iterator[RecordPage]:
-        """Yield the same records as `list`, in groups: one for each HTTP response."""
+        """Yield the same records as `list`, in groups: one for each HTTP response.
+
+        Unlike `list`, it raises NodeUnreachable if a later page comes from another node.
+        """
         query = {"since": since, "prefix": prefix, "search": search}
         if last is None:
             yield from self._pages(query, "since", LISTING_LIMIT)
@@ -204,7 +216,7 @@ class Client:
             client.addresses = sorted(self.addresses, key=response.address.__ne__)
             client._in_order = True
             if page.reset and begun:  # another node has answered, which received the records in another order
-                raise NodeUnreachable("the node stopped answering in the middle of the listing; list again")
+                raise NodeChanged("the node stopped answering in the middle of the listing; list again")
             yield page
             query, more, begun = {**query, direction: page.next}, page.more, True
 
@@ -238,7 +250,7 @@ class Client:
         A call that raised may still take effect, even after later calls.
         """
         with self._series.ask_set(name, raw, attributes, ttl, key_file, wait_query(wait, wait_s)) as response:
-            return _receipt(response, raw)
+            return self._remember(_receipt(response, raw))
 
     def newest(self, name: str) -> ReceivedRecord | None:
         """Return the current value of `name`, or None. A record whose id is `name` counts as a value."""
@@ -498,12 +510,32 @@ class Client:
     def watch(self, *, since: str = "now", prefix: str = "", resume: WatchState | None = None) -> Watch:
         """Return an endless iterator of new records, which fails over between the nodes.
 
+        The watch begins at this call, but connects, and may raise, only when it is first read.
+
         Args:
             since: where to begin: `now` for new records only, or for example `all` or `10m`, as for `list`.
             prefix: only records whose ids begin with this.
             resume: what `state()` of an earlier watch returned, to continue there. `since` is then ignored.
         """
-        return Watch(self.addresses, since, prefix, resume)
+        return Watch(
+            self.addresses,
+            since,
+            prefix,
+            resume,
+            transport=self.transport,
+            timeout_s=self._timeout_s,
+            posted=self._posted.copy(),
+        )
+
+    def watch_values(self, prefix: str = "") -> ValueWatch:
+        """Return an endless iterator of `(name, record)`: each current value, and then each change.
+
+        The record is None when the name has no value any more, by retraction or expiry.
+
+        Args:
+            prefix: only names that begin with this. As for `newest`, a plain record's id is its name.
+        """
+        return ValueWatch(self.addresses, prefix, self.transport, self._timeout_s)
 
     def ask_post(
         self,

@@ -2,7 +2,7 @@
 
 A cursor is valid only on the node that issued it, until that node restarts. It also carries the time at which
 the watch began, and any other node replays from that time. So no record is missed, but some arrive twice, and
-`Seen` drops those.
+`Seen` drops those. A checkpoint, which is opaque here, lets the other node leave out most of that replay.
 
 `StreamPosition` tracks what has arrived. `Progress` tracks what the program has finished, possibly out of
 order; its cursors advance only past a finished prefix, and only it is saved.
@@ -11,12 +11,14 @@ order; its cursors advance only past a finished prefix, and only it is saved.
 import base64
 import struct
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
+from itertools import islice
 from random import Random
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.pacing import backoff_s
 from node.schema.records import ReceivedRecord
@@ -50,12 +52,34 @@ class WatchState(msgspec.Struct, frozen=True):
         old_until_ms: the newest time stamp among the records from before the start of the watch, or 0. It
             takes the place of their hashes if `seen` is full and `earlier` is empty.
         earlier: hashes of the processed records before those in `seen`, in blocks, until they expire.
+        checkpoint: lets another node, or a restarted one, leave out what the program has processed.
+        since, called_ms: until a node has given a cursor, the argument of `watch`, and the time of that call
+            on the program's clock.
     """
 
     cursors: dict[str, str]
     seen: str = ""
     old_until_ms: int = 0
     earlier: tuple[str, ...] = ()
+    checkpoint: str = ""
+    since: str = ""
+    called_ms: int = 0
+
+
+class StreamEvent(msgspec.Struct):
+    """The fields that a watch reads from each line of a node's stream."""
+
+    event: str
+    cursor: str
+    id: str = ""
+    checkpoint: str = ""
+    partial: bool = False
+    interval_s: float = 0
+    trouble: str = ""
+
+
+decode_event = msgspec.json.Decoder(StreamEvent).decode
+decode_record = msgspec.json.Decoder(ReceivedRecord).decode
 
 
 @dataclass(eq=False, slots=True)
@@ -68,6 +92,7 @@ class Delivery:
         cursor: the position after this line.
         done: the program has processed it.
         skipped: records from before the start of the watch; only in the first delivery.
+        checkpoint: the checkpoint that this line carries, if any.
     """
 
     record: ReceivedRecord | None
@@ -75,6 +100,7 @@ class Delivery:
     cursor: str
     done: bool = False
     skipped: Sequence[ReceivedRecord] = ()
+    checkpoint: str = ""
 
 
 class Seen:
@@ -83,15 +109,33 @@ class Seen:
     def __init__(self, count_max: int = SEEN_MAX) -> None:
         self._count_max = count_max
         self._until_ms: dict[int, int] = {}
+        self._awaited: dict[int, int] = {}  # the entries that the latest replay has not reached
         self._newest_ms = 0
         self._purge_in = 1  # number of new records until the next purge
 
     def __len__(self) -> int:
-        return len(self._until_ms)
+        return len(self._until_ms) + len(self._awaited)
+
+    def begin_replay(self) -> None:
+        """Keep each entry from being evicted until the replay has reached its record.
+
+        A replay begins with the oldest records. If those are forgotten, each would otherwise evict an entry
+        that is needed next, and the whole replay would count as new. Meanwhile the set can double in size.
+        """
+        entries = self._until_ms
+        for key, until_ms in self._awaited.items():
+            if until_ms + FORGET_AFTER_MS >= self._newest_ms:
+                entries[key] = until_ms
+        for key in list(islice(entries, max(len(entries) - self._count_max, 0))):
+            del entries[key]
+        self._awaited = entries
+        self._until_ms = {}
 
     def add(self, record: ReceivedRecord) -> bool:
         """Return whether the record is new."""
         key = _key(record)
+        if key in self._awaited:
+            self._until_ms[key] = self._awaited.pop(key)
         until_ms = self._until_ms.get(key)
         if until_ms is not None and record.time_stamp < until_ms:
             # The record was posted to two nodes at once and has two expiry times. We do not know which one
@@ -149,17 +193,64 @@ def _key(record: ReceivedRecord) -> int:
     return int.from_bytes(blake2b(text, digest_size=8).digest())
 
 
-class StreamPosition:
-    """Chooses the node to stream from, and the cursor. Raises ValueError if `resume` is damaged."""
+class NodeChoice:
+    """Chooses the node to stream from. In each round of failures, every node is tried once.
+
+    Attributes:
+        node: index of the current node.
+    """
+
+    def __init__(self, count: int, rng: Random) -> None:
+        self.node = 0
+        self._count = count
+        self._rng = rng
+        self._tried = set[int]()
+        self._failures = 0
+        self._lines = 0
+        self._answered = False
+
+    @property
+    def given_up(self) -> bool:
+        """All nodes have failed, and none has ever answered."""
+        return not self._answered and self._failures >= self._count
+
+    def prefer(self, order: Iterable[int]) -> None:
+        """Move to the first node in `order` that has not failed in this round."""
+        self.node = next(node for node in order if node not in self._tried)
+
+    def connected(self) -> None:
+        self._lines = 0
+        self._answered = True
+
+    def count_line(self) -> None:
+        self._lines += 1
+        if self._lines == 2:  # The first line proves nothing: a node that is about to stop sends it, too.
+            self._failures = 0
+            self._tried.clear()
+
+    def failed(self) -> float:
+        """Move to the next node, and return the backoff in seconds."""
+        self._tried.add(self.node)
+        if len(self._tried) == self._count:
+            self._tried.clear()
+        self.prefer(range(self._count))
+        self._failures += 1
+        rounds = self._failures // self._count
+        # No pause until every node has failed once.
+        if not rounds:
+            return 0.0
+        return backoff_s(rounds, *RECONNECT_S) * self._rng.uniform(0.5, 1.0)
+
+
+class StreamPosition(NodeChoice):
+    """Also chooses the cursor, and drops repeats. Raises ValueError if `resume` is damaged."""
 
     def __init__(self, nodes: Sequence[str], since: str, resume: WatchState | None, rng: Random) -> None:
+        super().__init__(len(nodes), rng)
         self._nodes = list(nodes)
-        self._rng = rng
         self._since = since
         self._cursors: dict[str, str] = {}
-        self._at = 0
-        self._failures = self._lines = 0
-        self._answered = False
+        self.checkpoint = "" if resume is None else resume.checkpoint
         self._seen = Seen()
         self._old_until_ms = 0
         if resume is not None:
@@ -173,19 +264,9 @@ class StreamPosition:
             self._since = next(iter([*self._cursors.values(), *resume.cursors.values()]), since)
 
     @property
-    def node(self) -> int:
-        """Index of the current node."""
-        return self._at
-
-    @property
     def since(self) -> str:
         # If this is `now`, the caller first has to call `begin`.
-        return self._cursors.get(self._nodes[self._at], self._since)
-
-    @property
-    def given_up(self) -> bool:
-        """All nodes have failed, and none has ever answered."""
-        return not self._answered and self._failures >= len(self._nodes)
+        return self._cursors.get(self._nodes[self.node], self._since)
 
     def begin(self, cursor: str, held: Sequence[ReceivedRecord]) -> Delivery:
         """Resolve `now` to `cursor`. The records in `held` existed before, and never count as new."""
@@ -195,35 +276,31 @@ class StreamPosition:
         delivery.skipped = held
         return delivery
 
-    def connected(self) -> None:
-        self._lines, self._answered = 0, True
-
     def receive(self, line: bytes) -> Delivery:
         """Raises ValueError if the line is invalid."""
-        event = msgspec.json.decode(line, type=_Event)
-        self._lines += 1
-        if self._lines > 1:  # the first line proves nothing: a node that is about to stop sends it, too
-            self._failures = 0
+        event = decode_event(line)
+        self.count_line()
+        if event.event == "reset" and not event.partial:
+            self._seen.begin_replay()
         if event.event != "record":
-            return self._arrive(None, event.cursor)
-        record = msgspec.json.decode(line, type=ReceivedRecord)
+            return self._arrive(None, event.cursor, event.checkpoint)
+        record = decode_record(line)
         is_new = record.time_stamp > self._old_until_ms and self._seen.add(record)
         return self._arrive(record if is_new else None, record.cursor)
 
-    def failed(self) -> float:
-        """Move to the next node, and return the backoff in seconds."""
-        self._at = (self._at + 1) % len(self._nodes)
-        self._failures += 1
-        rounds = self._failures // len(self._nodes)
-        # No pause until every node has failed once.
-        if not rounds:
-            return 0.0
-        return backoff_s(rounds, *RECONNECT_S) * self._rng.uniform(0.5, 1.0)
+    def _arrive(self, record: ReceivedRecord | None, cursor: str, checkpoint: str = "") -> Delivery:
+        delivery = Delivery(record, self._nodes[self.node], cursor, checkpoint=checkpoint)
+        _advance(self._cursors, delivery)
+        self._since = cursor
+        self.checkpoint = checkpoint or self.checkpoint
+        return delivery
 
-    def _arrive(self, record: ReceivedRecord | None, cursor: str) -> Delivery:
-        node = self._nodes[self._at]
-        self._cursors[node] = self._since = cursor
-        return Delivery(record, node, cursor)
+
+def _advance(cursors: dict[str, str], delivery: Delivery) -> None:
+    if delivery.checkpoint:
+        # A node that gets its own, older cursor ignores the checkpoint, and sends all that came since.
+        cursors.clear()
+    cursors[delivery.node] = delivery.cursor
 
 
 class Progress:
@@ -239,6 +316,8 @@ class Progress:
         self._cursors: dict[str, str] = {}
         self._old_until_ms = 0 if resume is None else resume.old_until_ms
         self._blocks: list[tuple[int, str]] = []  # each with the time at which its last record expires
+        self._checkpoint = "" if resume is None else resume.checkpoint
+        self._start = resume if resume is not None and not resume.cursors else None
         self._loose = 0  # hashes that are in no block yet
         if resume is not None:
             self._cursors.update(resume.cursors)
@@ -262,11 +341,17 @@ class Progress:
             self._add(delivery.record)
         while self._open and self._open[0].done:
             first = self._open.popleft()
-            self._cursors[first.node] = first.cursor
+            _advance(self._cursors, first)
+            self._checkpoint = first.checkpoint or self._checkpoint
 
     def state(self) -> WatchState:
         earlier = tuple(block for _, block in self._blocks)
-        return WatchState(dict(self._cursors), self._seen.save(), self._old_until_ms, earlier)
+        state = WatchState(
+            dict(self._cursors), self._seen.save(), self._old_until_ms, earlier, self._checkpoint
+        )
+        if self._start is not None and not state.cursors:
+            return replace(state, since=self._start.since, called_ms=self._start.called_ms)
+        return state
 
     def _add(self, record: ReceivedRecord) -> None:
         if self._loose >= SAVED_MAX:
@@ -275,8 +360,3 @@ class Progress:
             living = [each for each in blocks if each[0] + FORGET_AFTER_MS >= record.time_stamp]
             self._blocks, self._loose = living[-(SEEN_MAX // SAVED_MAX + 1) :], 0
         self._loose += self._seen.add(record)
-
-
-class _Event(msgspec.Struct):
-    event: str
-    cursor: str

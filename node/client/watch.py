@@ -1,101 +1,76 @@
-"""The connections of a watch. `progress.py` decides where it continues and what it skips."""
+"""The watch that a program iterates over.
 
-import http.client
-import secrets
-import socket
+Its thread (`prefetch.py`) reads from one node after another (`stream.py`). `watch_start.py` finds where it
+begins, and `progress.py` decides where it continues and what it skips.
+"""
+
 import threading
+import weakref
+from abc import abstractmethod
 from collections import deque
-from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
+from functools import partial
 from random import Random
-from typing import Self
-from urllib.parse import urlencode
+from typing import Any, Self, TypeVar
 
-import msgspec
-
+from node.client.prefetch import Prefetch, deadline_after
 from node.client.progress import Delivery, Progress, StreamPosition, WatchState
-from node.client.request import (
-    LISTING_LIMIT,
-    RESPONSE_TIMEOUT_S,
-    BadOption,
-    CertificateChanged,
-    NodeAddress,
-    connect,
-    lines,
-    send,
-)
-from node.http_client.errors import NodeRefused, NodeUnreachable
-from node.http_client.media_types import JSON, NDJSON
-from node.schema.records import ReceivedRecord, RecordPage
+from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress
+from node.client.stream import Streams
+from node.client.transport import Transport
+from node.client.watch_start import Start
+from node.schema.records import ReceivedRecord
+from node.schema.results import Receipt
 
-# After this long without a line, the watch fails over. A healthy node sends a line at least every 15 s.
-SILENCE_S = 35.0
-
-# Clocks may be 60 s apart, so a new record can be stamped that far back. A watch from `now` marks the
-# existing records in this window as seen.
-BEFORE_NOW_MS = 60_000
-
-# Any other 4xx means that the request itself is wrong.
-_TRY_ANOTHER = (408, 429)
+Item = TypeVar("Item")
 
 
-class Watch(Iterator[ReceivedRecord]):
-    """An iterator that waits for new records and returns each once. To end it, call `close` from any thread.
+class BaseWatch(Iterator[Item]):
+    """What `Watch` and `ValueWatch` share. The async watches also use its private members."""
 
-    If a node fails, the watch continues with the next. If two texts are posted under one id at the same
-    moment, the cluster keeps one, but the watch can return both.
+    def __init__(self, streams: Streams, session: Callable[[], Iterator[list[Any]]]) -> None:
+        self._streams = streams
+        self._prefetch = Prefetch(streams.follow(session), streams.close)
+        # The thread has no reference to this object, so a watch that the program drops is closed. That is
+        # not done at exit, where the child of a fork would cut its parent's connection.
+        weakref.finalize(self, self._prefetch.close).atexit = False
 
-    Raises:
-        NodeUnreachable: no node answers at the first attempt. Later, the watch never gives up.
-        NodeRefused: the request itself is wrong, for example its credentials.
-        BadOption: an address, a password or a token cannot be used.
+    @property
+    def report(self) -> Callable[[str], None]:
+        """Set this to get a sentence when no node answers any more, and when one answers again.
 
-    Attributes:
-        report: called with a sentence for people when no node answers any more, and when one answers again.
-            By default, it does nothing.
-    """
+        It is called in the watch's own thread.
+        """
+        return self._streams.report
 
-    def __init__(
-        self, addresses: Sequence[NodeAddress], since: str, prefix: str, resume: WatchState | None
-    ) -> None:
-        self._addresses = addresses
-        self._prefix = prefix
-        nodes = [address.node for address in addresses]
-        self._position = StreamPosition(nodes, since, resume, Random(secrets.randbits(64)))
-        self._progress = Progress(resume)
-        self._batches = self._follow()
-        self.ready: deque[Delivery] = deque()
-        self.report: Callable[[str], None] = lambda sentence: None
-        self._answered = False  # whether the current node has answered
-        self._silent = False  # whether we have reported that no node answers
-        self._closed = threading.Event()
-        self._socket: socket.socket | None = None
-        self._lock = threading.Lock()
+    @report.setter
+    def report(self, report: Callable[[str], None]) -> None:
+        self._streams.report = report
 
     @property
     def is_silent(self) -> bool:
         """Whether no node answers any more. It changes just before each call of `report`."""
-        return self._silent
+        return self._streams.is_silent
 
-    def __next__(self) -> ReceivedRecord:
-        while True:
-            record = self.next_ready()
-            if record is not None:
-                return record
-            batch = self.wait_for_batch()
-            if not batch:
+    def __next__(self) -> Item:
+        item = self.next()
+        assert item is not None
+        return item
+
+    def next(self, timeout_s: float | None = None) -> Item | None:
+        """Return the next item, or None after `timeout_s`. Raises StopIteration once the watch is closed."""
+        deadline_s = deadline_after(timeout_s)
+        while (item := self.next_ready()) is None:
+            if not self._prefetch.wait(deadline_s):
+                return None
+            if not self._take():
                 raise StopIteration
-            self.ready.extend(batch)
+        return item
 
-    def next_ready(self) -> ReceivedRecord | None:
-        """Return the next record if it has already arrived, otherwise None. Never waits."""
-        while self.ready:
-            delivery = self.ready.popleft()
-            self._progress.begin(delivery)
-            self._progress.done(delivery)
-            if delivery.record is not None:
-                return delivery.record
-        return None
+    def close(self) -> None:
+        """End the watch. You can call this while another thread waits for the next item."""
+        self._prefetch.close()
 
     def __enter__(self) -> Self:
         return self
@@ -103,105 +78,101 @@ class Watch(Iterator[ReceivedRecord]):
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    @abstractmethod
+    def next_ready(self) -> Item | None: ...
+
+    @abstractmethod
+    def _take(self) -> bool:
+        """Make the batch that has arrived available to `next_ready`. Return False if the watch is closed."""
+
+
+class Watch(BaseWatch[ReceivedRecord]):
+    """An iterator that waits for new records and returns each once. To end it, call `close` from any thread.
+
+    If a node fails, the watch continues with the next. If two texts are posted under one id at the same
+    moment, the cluster keeps one, but the watch can return both. After a timeout or a caught Ctrl-C, the
+    watch goes on and has lost no record.
+
+    Raises:
+        NodeUnreachable: no node answers at the first attempt. Later, the watch never gives up.
+        NodeRefused: the request itself is wrong, for example its credentials.
+        BadOption: an address, a password or a token cannot be used.
+    """
+
+    def __init__(
+        self,
+        addresses: Sequence[NodeAddress],
+        since: str,
+        prefix: str,
+        resume: WatchState | None,
+        *,
+        transport: Transport | None = None,
+        timeout_s: float = RESPONSE_TIMEOUT_S,
+        posted: Iterable[Receipt] = (),
+    ) -> None:
+        start = Start(since, resume, posted)
+        position = StreamPosition([each.node for each in addresses], start.state.since, resume, Random())
+        streams = Streams(addresses, transport or Transport(), timeout_s, position)
+        super().__init__(streams, partial(_deliveries, streams, position, start, prefix))
+        self.ready: deque[Delivery] = deque()
+        self._progress = Progress(start.state)
+        self._returned: Delivery | None = None  # It has left `ready`, and is not yet in `_progress`.
+        self._lock = threading.RLock()  # Another thread or a signal handler may call `state`.
+
+    def next_ready(self) -> ReceivedRecord | None:
+        """Return the next record if it has already arrived, otherwise None. Never waits."""
+        while self.ready:
+            self._note_returned()
+            # From here to the return there is no call, at which Ctrl-C could lose the record.
+            delivery = self._returned = self.ready[0]
+            del self.ready[0]
+            if delivery.record is not None:
+                return delivery.record
+        return None
+
     def wait_for_batch(self) -> list[Delivery]:
         """Wait until the node sends records, and return them. Return an empty list if the watch is closed."""
         # For callers that keep their own `Progress`. All others iterate over the watch.
-        for batch in self._batches:
-            return batch
-        return []
+        batch = deque[Delivery]()
+        self._prefetch.wait()
+        self._prefetch.take(batch)
+        return [*batch]
 
     def state(self) -> WatchState:
-        """Return the position, to pass to a later watch as `resume`."""
-        return self._progress.state()
-
-    def close(self) -> None:
-        """End the watch. You can call this while another thread waits for the next record."""
-        self._closed.set()
+        """Return the position after the last record that was returned, for a later watch's `resume`."""
         with self._lock:
-            if self._socket is not None:
-                with suppress(OSError):  # it is closed already
-                    # This wakes the thread that reads. `SSLSocket.shutdown` is not used, because it would
-                    # wait for the node.
-                    socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+            self._note_returned()
+            return self._progress.state()
 
-    def _follow(self) -> Iterator[list[Delivery]]:
-        while not self._closed.is_set():
-            self._answered = False
+    def _take(self) -> bool:
+        return self._prefetch.take(self.ready)
+
+    def _note_returned(self) -> None:
+        """Add the last delivery to the progress. After Ctrl-C, this can safely run again."""
+        with self._lock:
+            delivery = self._returned
+            if delivery is not None:
+                self._progress.begin(delivery)
+                self._progress.done(delivery)
+                self._returned = None
+
+
+def _deliveries(
+    streams: Streams, position: StreamPosition, start: Start, prefix: str
+) -> Iterator[list[Delivery]]:
+    """Yield what the current node sends."""
+    if position.since == "now":
+        yield [position.begin(*start.resolve_now(streams, prefix))]
+    since = start.from_call(position.since)
+    query = {"since": since, "prefix": prefix, "checkpoint": position.checkpoint or "new"}
+    with closing(streams.stream(query)) as stream:
+        for lines in stream:
+            batch = list[Delivery]()
             try:
-                yield from self._stream(self._addresses[self._position.node])
-                reason = ""
-            except NodeRefused as refused:
-                has_other = refused.is_local_trouble and len(self._addresses) > 1
-                if refused.status < 500 and refused.status not in _TRY_ANOTHER and not has_other:
-                    raise
-                reason = str(refused)
-            except BadOption:  # it is a ValueError, but another node would not help
+                for line in lines:
+                    batch.append(position.receive(line))
+            except ValueError:
+                if batch:  # The position has passed the lines before the bad one, so none comes again.
+                    yield batch
                 raise
-            except (NodeUnreachable, OSError, http.client.HTTPException, ValueError) as error:
-                if isinstance(error, CertificateChanged) and len(self._addresses) == 1:
-                    raise
-                reason = str(error)
-            pause_s = self._position.failed()
-            if self._position.given_up and not self._closed.is_set():
-                raise NodeUnreachable(reason)
-            # A node also ends a stream that is read too slowly. Then it answers the next attempt.
-            if pause_s and not (self._answered or self._silent or self._closed.is_set()):
-                self._silent = True
-                self.report(f"no node answers at {', '.join(a.node for a in self._addresses)}; trying again")
-            self._closed.wait(pause_s)
-
-    def _stream(self, address: NodeAddress) -> Iterator[list[Delivery]]:
-        if self._position.since == "now":
-            yield [self._begin(address)]
-        query = urlencode({"since": self._position.since, "prefix": self._prefix})
-        with self._open(address, f"/v1/stream?{query}", NDJSON, SILENCE_S) as response:
-            self._position.connected()
-            self._answered = True
-            if self._silent:
-                self._silent = False
-                self.report(f"{address.node} answers again")
-            for some in lines(response.read1):
-                if self._closed.is_set():
-                    return
-                yield [self._position.receive(line) for line in some]
-
-    def _begin(self, address: NodeAddress) -> Delivery:
-        """Resolve `now` to a cursor, and collect the records that must not count as new."""
-        with self._open(address, "/v1/node") as response:
-            now = msgspec.json.decode(response.read(), type=_Now)
-        if not now.ready:  # it cannot list what it has yet to copy, but leaves that out after this cursor
-            with self._open(address, "/v1/records?since=now&limit=1") as response:
-                page = msgspec.json.decode(response.read(), type=RecordPage)
-            if not page.records and not page.next.endswith(".0"):  # older releases put no time into it
-                return self._position.begin(page.next, [])
-        since, held = str(now.wall_ms - BEFORE_NOW_MS), list[ReceivedRecord]()
-        while True:
-            query = urlencode({"since": since, "prefix": self._prefix, "limit": LISTING_LIMIT})
-            with self._open(address, f"/v1/records?{query}") as response:
-                page = msgspec.json.decode(response.read(), type=RecordPage)
-            held += page.records
-            since = page.next
-            if not page.more:
-                return self._position.begin(since, held)
-
-    @contextmanager
-    def _open(
-        self, address: NodeAddress, path: str, accept: str = JSON, timeout_s: float = RESPONSE_TIMEOUT_S
-    ) -> Generator[http.client.HTTPResponse]:
-        """Send a GET that `close` can interrupt from another thread."""
-        with closing(address.connection(timeout_s)) as connection:
-            opened = connect(address, connection)  # without the lock, or `close` would wait for the node
-            with self._lock:
-                self._socket = opened
-            if self._closed.is_set():
-                raise NodeUnreachable("closed")
-            try:
-                yield send(address, connection, "GET", path, None, {"accept": accept})
-            finally:
-                with self._lock:
-                    self._socket = None
-
-
-class _Now(msgspec.Struct):
-    wall_ms: int
-    ready: bool = True
+            yield batch

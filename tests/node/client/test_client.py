@@ -241,8 +241,10 @@ async def test_the_trio_client_does_the_same_and_continues_after_a_cancel(node: 
 
                 nursery.start_soon(follow)
         assert scope.cancelled_caught
-        with pytest.raises(StopAsyncIteration):
-            await anext(watch)
+        await client.post("after the cancel", id="trio/5")
+        assert (await anext(watch)).id == "trio/5"
+    with pytest.raises(StopAsyncIteration):
+        await anext(watch)
     assert got == [f"trio/{i}" for i in range(5)]
 
 

@@ -244,3 +244,38 @@ def test_a_state_forgets_expired_records(monkeypatch) -> None:
     monkeypatch.setattr("node.client.progress.SAVED_MAX", 8)
     state = finish(Progress(None), [record(f"{i}", time_stamp=i * FORGET_AFTER_MS) for i in range(800)])
     assert len(msgspec.json.encode(state)) < 500
+
+
+# --- replays and checkpoints ----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("count", [1100, 3000])
+def test_a_replay_beyond_the_memory_repeats_only_the_oldest_records(count, monkeypatch) -> None:
+    monkeypatch.setattr("node.client.progress.Seen", lambda: Seen(1000))
+    position = following()
+    rng = Random(count)
+
+    def replay(length):
+        position.receive(line("reset", "b.0"))
+        # Each node has a slightly different order.
+        order = sorted(range(length), key=lambda number: number + rng.uniform(0, 10))
+        return [n for n in order if position.receive(line("record", "b.1", record(f"{n}"))).record]
+
+    assert len(replay(count)) == count
+    for length in (count, count // 2, count, count):
+        assert max(replay(length)) < count - 1000 + 10
+
+
+def test_a_checkpoint_is_saved_behind_finished_records_and_with_the_latest_cursor() -> None:
+    position, progress = following(), Progress(None)
+    progress.begin(position.begin("a.1", []))
+    position.failed()
+    unfinished = position.receive(line("record", "b.5", record("x")))
+    progress.begin(unfinished)
+    progress.begin(position.receive(b'{"event":"checkpoint","checkpoint":"C","cursor":"b.5"}'))
+    assert progress.state().checkpoint == ""
+    progress.done(unfinished)
+    progress.begin(position.receive(line("keepalive", "b.6")))
+    position.failed()
+    for each in (position, following(progress.state())):
+        assert (each.node, each.since, each.checkpoint) == (0, "b.6", "C")

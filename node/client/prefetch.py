@@ -1,0 +1,116 @@
+"""Reads a blocking iterator of batches in a thread, so that the wait for a batch can be given up.
+
+The thread puts a batch into a slot, where it stays until the program takes it. A timeout, a cancellation or
+Ctrl-C only ends the wait for the slot, so it loses nothing. The thread reads on only when the slot is empty
+and somebody asks, so a slow program slows down its node and needs no more memory.
+"""
+
+import math
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Generator
+from contextlib import closing, contextmanager, suppress
+from queue import Empty, SimpleQueue
+from typing import Generic, TypeVar
+
+# Windows does not interrupt a wait for Ctrl-C, so no single wait is longer than this.
+WAIT_SLICE_S = 0.5
+
+# The thread needs a moment to pass the keepalives that have piled up. Without it, a program that asks now
+# and then with a timeout of 0 would fall ever further behind.
+TIMEOUT_MIN_S = 0.01
+
+_T = TypeVar("_T")
+
+
+class Prefetch(Generic[_T]):
+    """Reads `batches` in a daemon thread, which starts at the first `poll`.
+
+    Args:
+        interrupt: makes `batches` end soon. `close` calls it, from any thread.
+    """
+
+    def __init__(self, batches: Generator[list[_T]], interrupt: Callable[[], None]) -> None:
+        self._batches = batches
+        self._interrupt = interrupt
+        self._slot: list[_T] | None = None
+        self._error: BaseException | None = None
+        self._is_closed = False
+        self._thread: threading.Thread | None = None
+        # Unlike a `Condition`, a `SimpleQueue` is safe against Ctrl-C and in a finalizer.
+        self._requests = SimpleQueue[None]()
+        self._wakers = set[Callable[[], None]]()
+
+    def poll(self) -> bool:
+        """Return whether a batch or the end has come. If not, have the thread read on."""
+        if self._slot is not None or self._is_closed:
+            return True
+        if self._thread is None or not self._thread.is_alive():  # No thread survives a fork.
+            self._thread = threading.Thread(target=self._run, name="dayfly watch", daemon=True)
+            self._thread.start()
+        if self._requests.empty():
+            self._requests.put(None)
+        return False
+
+    @contextmanager
+    def waking(self, wake: Callable[[], None]) -> Generator[None]:
+        """Within the block, call `wake` from any thread when the answer of `poll` may have changed."""
+        self._wakers.add(wake)
+        try:
+            yield
+        finally:
+            self._wakers.discard(wake)
+
+    def wait(self, deadline_s: float = math.inf) -> bool:
+        """Wait until `poll` is true. Return False if `time.monotonic` reaches the deadline first."""
+        woken = SimpleQueue[None]()
+        with self.waking(lambda: woken.put(None)):
+            while not self.poll():
+                left_s = deadline_s - time.monotonic()
+                if left_s <= 0:
+                    return False
+                with suppress(Empty):
+                    woken.get(timeout=min(left_s, WAIT_SLICE_S))
+        return True
+
+    def take(self, into: deque[_T]) -> bool:
+        """Move the batch to `into`, or return False at the end. Raises the iterator's error, once."""
+        if self._is_closed:
+            error, self._error = self._error, None
+            if error is not None:
+                raise error
+            return False
+        if self._slot is not None:
+            # CPython raises KeyboardInterrupt only at calls and loops, so not between these two lines.
+            into += self._slot
+            self._slot = None
+        return True
+
+    def close(self) -> None:
+        """End all waits at once, even if the thread is in a call that cannot be interrupted."""
+        self._is_closed = True
+        self._interrupt()
+        self._requests.put(None)
+        self._wake()
+
+    def _run(self) -> None:
+        try:
+            with closing(self._batches):
+                while not self._is_closed:
+                    self._requests.get()
+                    if self._slot is None:
+                        self._slot = next(self._batches)
+                    self._wake()
+        except BaseException as error:
+            if not self._is_closed and not isinstance(error, StopIteration):
+                self._error = error
+            self.close()
+
+    def _wake(self) -> None:
+        for wake in self._wakers.copy():
+            wake()
+
+
+def deadline_after(timeout_s: float | None) -> float:
+    return math.inf if timeout_s is None else time.monotonic() + max(timeout_s, TIMEOUT_MIN_S)

@@ -1,0 +1,149 @@
+"""The connections of a watch: to one node at a time, and to the next when that one fails or is unwell."""
+
+import socket
+import threading
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import TypeVar
+
+from node.client.encoding import with_query
+from node.client.policy import Patience, Step, decide
+from node.client.progress import NodeChoice, decode_event
+from node.client.request import BadOption, NodeAddress, NodeResponse, NodeSilent, lines
+from node.client.transport import Repeat, Request, Transport
+from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.media_types import JSON, NDJSON
+
+# A watch asks for a keepalive this often, and leaves a node that misses so many in a row.
+KEEPALIVE_S = 2
+KEEPALIVES_MISSED_MAX = 3
+
+# The limit for silence if there is no other node to ask, or if the node is of an earlier release, which
+# sends a keepalive only every 15 s.
+SILENCE_S = 35.0
+
+_T = TypeVar("_T")
+
+
+class Streams:
+    """Opens the streams of one watch. One thread uses it, and any thread may `close` it.
+
+    Attributes:
+        report, is_silent: see `Watch`.
+    """
+
+    def __init__(
+        self, addresses: Sequence[NodeAddress], transport: Transport, timeout_s: float, choice: NodeChoice
+    ) -> None:
+        self.choice = choice
+        self.report: Callable[[str], None] = lambda sentence: None
+        self.is_silent = False
+        self._addresses = addresses
+        self._transport = transport
+        self._timeout_s = timeout_s
+        self._answered = False  # whether the current node has answered
+        self._closed = threading.Event()
+        self._socket: socket.socket | None = None
+        self._lock = threading.RLock()  # The garbage collector may call `close` in the thread that holds it.
+
+    @property
+    def _address(self) -> NodeAddress:
+        return self._addresses[self.choice.node]
+
+    def follow(self, session: Callable[[], Iterator[_T]]) -> Generator[_T]:
+        """Yield from `session`, which calls `get` and `stream`. When it ends, repeat it on the next node."""
+        addresses = self._addresses
+        while not self._closed.is_set():
+            order = self._transport.health.order(addresses)
+            self.choice.prefer(node for best in order for node, each in enumerate(addresses) if each == best)
+            self._answered = False
+            reason = ""
+            asked_s = 0.0
+            try:
+                yield from session()
+            except (NodeRefused, NodeUnreachable) as error:
+                if decide(error, Patience.ENDLESS, has_next=len(addresses) > 1) is Step.RAISE:
+                    raise
+                reason = str(error)
+                if isinstance(error, NodeRefused) and len(addresses) == 1:
+                    asked_s = error.pause_s
+            except BadOption:  # It is a ValueError, but another node would not help.
+                raise
+            except ValueError as error:
+                reason = (
+                    f"the stream of {self._address.node} broke off or is not from a dayfly node ({error})"
+                )
+            if self._closed.is_set():
+                return
+            pause_s = self.choice.failed()
+            if self.choice.given_up:
+                raise NodeUnreachable(reason)
+            # A node also ends a stream that is read too slowly. Then it answers the next attempt.
+            if pause_s and not (self._answered or self.is_silent):
+                self.is_silent = True
+                self.report(f"no node answers at {', '.join(each.node for each in addresses)}; trying again")
+            self._closed.wait(max(pause_s, asked_s))
+
+    @contextmanager
+    def get(self, path: str, headers: Mapping[str, str] = {}) -> Generator[NodeResponse]:
+        """Send a short request to the current node."""
+        if self._closed.is_set():
+            raise NodeUnreachable("the watch is closed")
+        request = Request("GET", path, None, {"accept": JSON, **headers}, Repeat.ANY_TIME)
+        with self._transport.open(self._address, request, self._timeout_s, self._addresses) as response:
+            yield response
+
+    def stream(self, query: Mapping[str, object]) -> Generator[list[bytes]]:
+        """Yield the lines of the current node's stream, as they arrive. End if another node is better."""
+        address = self._address
+        path = with_query("/v1/stream", {**query, "keepalive": KEEPALIVE_S})
+        request = Request("GET", path, None, {"accept": NDJSON}, Repeat.ANY_TIME, is_long=True)
+        timeout_s = min(self._timeout_s, SILENCE_S)
+        with self._transport.open(
+            address, request, timeout_s, self._addresses, on_socket=self._hold
+        ) as response:
+            try:
+                self.choice.connected()
+                self._answered = True
+                if self.is_silent:
+                    self.is_silent = False
+                    self.report(f"{address.node} answers again")
+                yield from self._read(response)
+            except NodeSilent:
+                self._transport.health.failed(address)
+                raise
+            finally:
+                self._hold(None)
+
+    def close(self) -> None:
+        self._closed.set()
+        with self._lock:
+            if self._socket is not None:
+                with suppress(OSError):  # It is closed already.
+                    # This wakes the thread that reads. `SSLSocket.shutdown` would wait for the node.
+                    socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+
+    def _hold(self, opened: socket.socket | None) -> None:
+        with self._lock:
+            self._socket = opened
+
+    def _read(self, response: NodeResponse) -> Iterator[list[bytes]]:
+        has_others = len(self._addresses) > 1
+        for number, some in enumerate(lines(response.read_some)):
+            if number == 0:
+                interval_s = decode_event(some[0]).interval_s
+                is_quick = has_others and interval_s > 0
+                response.wait_patiently(KEEPALIVES_MISSED_MAX * interval_s if is_quick else SILENCE_S)
+            # The search only saves decoding each record twice.
+            events = [decode_event(line) for line in some if b'"keepalive"' in line]
+            keepalives = [event for event in events if event.interval_s]
+            if has_others and keepalives and self._should_leave(keepalives[-1].trouble):
+                return
+            yield some
+
+    def _should_leave(self, trouble: str) -> bool:
+        if not trouble:
+            return False
+        health = self._transport.health
+        health.answered(self._address, trouble)
+        return health.has_better(self._address, self._addresses)

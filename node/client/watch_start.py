@@ -1,0 +1,95 @@
+"""Finds the moment of the call to `watch` in a node's records, at the first contact.
+
+The client knows how long ago the call was, and subtracts that from the node's clock. The node read its clock
+before its answer arrived, so the result is too early by that delay, and never too late. Records that the node
+holds with an earlier time stamp are old. Whatever arrives after the first contact is new.
+"""
+
+import math
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from node.client.encoding import with_query
+from node.client.progress import WatchState
+from node.client.request import LISTING_LIMIT
+from node.client.stream import Streams
+from node.http_client.media_types import NDJSON
+from node.inputs.duration import duration_s
+from node.schema.records import ReceivedRecord, RecordPage
+from node.schema.results import Receipt
+
+# Clocks may be 60 s apart, so a new record can be stamped that far back. A watch from `now` marks the old
+# records in this window as seen.
+BEFORE_NOW_MS = 60_000
+
+# A client remembers this many of its posts. Earlier ones lie further back than the delay of an answer.
+POSTED_MAX = 256
+
+
+class _Clock(msgspec.Struct):
+    wall_ms: int
+    ready: bool = True
+
+
+class Start:
+    """Where a watch begins.
+
+    Args:
+        posted: the client's latest posts. They are old, even if they were stamped within the delay.
+
+    Attributes:
+        state: the first state of the watch.
+    """
+
+    def __init__(self, since: str, resume: WatchState | None, posted: Iterable[Receipt]) -> None:
+        self._called_s = time.monotonic()
+        self._posted = {(receipt.id, receipt.time_stamp) for receipt in posted}
+        now_ms = time.time_ns() // 1_000_000
+        if resume is not None and resume.called_ms and since in ("now", resume.since):
+            self._called_s -= max(now_ms + 1 - resume.called_ms, 0) / 1000
+            self._posted.clear()
+            self.state = resume
+        else:
+            self.state = replace(resume or WatchState({}), since=since, called_ms=now_ms)
+
+    def from_call(self, since: str) -> str:
+        """Lengthen a time span such as `10m` by the time since the call. Return other texts unchanged."""
+        if since.rstrip()[-1:].isalpha():
+            with suppress(ValueError):
+                return f"{math.ceil(duration_s(since) * 1000) + self._elapsed_ms()}ms"
+        return since
+
+    def resolve_now(self, streams: Streams, prefix: str) -> tuple[str, list[ReceivedRecord]]:
+        """Return a cursor before the first new record, and the old records that may be sent nevertheless."""
+        with streams.get("/v1/node") as response:
+            elapsed_ms = self._elapsed_ms()
+            clock = response.decode(_Clock)
+        start_ms = clock.wall_ms - elapsed_ms
+
+        def is_old(record: ReceivedRecord) -> bool:
+            return record.time_stamp < start_ms or (record.id, record.time_stamp) in self._posted
+
+        query = {"since": start_ms - BEFORE_NOW_MS, "prefix": prefix, "limit": LISTING_LIMIT}
+        with streams.get(with_query("/v1/records", query)) as response:
+            page = response.decode(RecordPage)
+        old = [record for record in page.records if is_old(record)]
+        if page.more:  # Ask for the rest at once, because behind a load balancer the pages would never end.
+            path = with_query("/v1/records", {"since": page.next, "prefix": prefix})
+            with streams.get(path, {"accept": NDJSON}) as response:
+                old += [record for _, record in response.items(ReceivedRecord) if is_old(record)]
+        # A cursor is `BOOT.SEQ.TIME` (api/feeds/cursor.py).
+        boot, seq, floor = page.next.split(".")
+        first_new = next((record for record in page.records if not is_old(record)), None)
+        if first_new is not None:
+            seq = str(int(first_new.cursor.split(".")[1]) - 1)
+        if not clock.ready:
+            # The node cannot list what it has yet to copy. It leaves that out if the time has 15 digits.
+            floor = f"{start_ms:015}"
+        return f"{boot}.{seq}.{floor}", old
+
+    def _elapsed_ms(self) -> int:
+        return math.ceil((time.monotonic() - self._called_s) * 1000)

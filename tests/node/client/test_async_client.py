@@ -1,0 +1,152 @@
+"""`AsyncClient` under asyncio and under trio."""
+
+import asyncio
+import gc
+import inspect
+import io
+import threading
+from contextlib import ExitStack, suppress
+
+import pytest
+import trio
+
+from dayfly import AsyncClient, Client, NodeRefused
+from tests.api.nodes import lone_node
+from tests.processes import wait_until
+
+
+class Asyncio:
+    to_thread = asyncio.to_thread
+
+    def run(main):
+        asyncio.run(main())
+
+    async def within(seconds, call):
+        with suppress(TimeoutError):
+            return await asyncio.wait_for(call(), seconds)
+
+    async def together(*calls):
+        await asyncio.gather(*(call() for call in calls))
+
+
+class Trio:
+    to_thread = trio.to_thread.run_sync
+    run = trio.run
+
+    async def within(seconds, call):
+        with trio.move_on_after(seconds):
+            return await call()
+
+    async def together(*calls):
+        async with trio.open_nursery() as nursery:
+            for call in calls:
+                nursery.start_soon(call)
+
+
+both = pytest.mark.parametrize("loop", [Asyncio, Trio])
+
+
+@pytest.fixture
+def node():
+    with lone_node() as node:
+        yield node
+
+
+def test_it_has_the_methods_and_arguments_of_the_blocking_client():
+    for name, method in inspect.getmembers(Client, inspect.isfunction):
+        if not name.startswith(("_", "ask", "pages")):
+            assert (
+                inspect.signature(getattr(AsyncClient, name)).parameters
+                == inspect.signature(method).parameters
+            )
+
+
+@both
+def test_results_errors_and_progress_reach_the_loop(node, loop):
+    async def main():
+        async with AsyncClient(node.url) as client, client.watch_values("flags/") as values:
+            assert (await client.post("x", id="1", prefix="a/")).id == "a/1"
+            assert [record.id async for record in client.list()] == ["a/1"]
+            with pytest.raises(NodeRefused, match="id-conflict"):
+                await client.post("y", id="a/1")
+            threads = set()
+            await client.send(
+                io.BytesIO(b"x"), id="f", on_progress=lambda _: threads.add(threading.get_ident())
+            )
+            assert threads == {threading.get_ident()}
+            assert await values.first_pass(30) == {}
+            await client.set("flags/dark", "on")
+            assert await anext(values) == ("flags/dark", await client.newest("flags/dark"))
+
+    loop.run(main)
+
+
+@both
+def test_cancelled_waits_lose_no_record(node, loop):
+    async def main():
+        client = AsyncClient(node.url)
+        got = []
+
+        async def post():
+            for number in range(100):
+                await client.post(str(number))
+
+        async def read():
+            while "99" not in got:
+                if record := await loop.within(0.001, watch.next):
+                    got.append(record.raw)
+
+        with client.watch() as watch:
+            assert await watch.next(0.01) is None
+            assert await loop.within(0.01, watch.next) is None
+            await loop.together(post, read)
+        assert got == [str(number) for number in range(100)]
+
+    loop.run(main)
+
+
+@both
+def test_a_cancelled_upload_stops(node, loop):
+    cancelled = threading.Event()
+    released = threading.Event()
+
+    class Source(io.BytesIO):
+        def read(self, size=-1):
+            cancelled.wait()
+            return super().read(size)
+
+        def __del__(self):
+            released.set()
+
+    async def main():
+        client = AsyncClient(node.url)
+        assert await loop.within(0.1, lambda: client.send(Source(b"x" * 5_000_000), id="f")) is None
+        cancelled.set()
+        await loop.to_thread(
+            wait_until, lambda: gc.collect() >= 0 and released.is_set(), "the thread is done"
+        )
+        assert await client.files() == []
+
+    loop.run(main)
+
+
+@both
+def test_a_hundred_watches_starve_nobody(node, loop):
+    async def main():
+        client = AsyncClient(node.url)
+        got = []
+
+        async def read():
+            got.append((await watches.pop().next(60)).raw)
+
+        async def post():
+            await loop.to_thread(wait_until, lambda: all(w.state().cursors for w in every), "all have begun")
+            await client.post("to all")
+
+        with ExitStack() as stack:
+            every = [stack.enter_context(client.watch()) for _ in range(100)]
+            watches = every.copy()
+            await loop.together(*[read] * 100, post)
+        assert got == ["to all"] * 100
+
+    loop.run(main)

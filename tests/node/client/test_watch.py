@@ -1,0 +1,134 @@
+"""Where a watch begins, how it waits, and when it leaves a node."""
+
+import signal
+import socket
+import threading
+import time
+
+import msgspec
+import pytest
+
+from dayfly import Client, WatchState
+from tests.api.nodes import lone_node
+from tests.partitions import cuttable_cluster
+from tests.processes import cluster, wait_until
+from tests.relay import relay_to
+
+
+@pytest.fixture(scope="module")
+def node():
+    with lone_node() as node:
+        yield node
+
+
+def saved(state):
+    return msgspec.json.decode(msgspec.json.encode(state), type=WatchState)
+
+
+@pytest.mark.parametrize("clock_error_s", [0, -3600, 3600])
+def test_a_watch_begins_at_the_call(node, monkeypatch, clock_error_s):
+    monkeypatch.setattr(time, "time_ns", lambda: int((time.time() + clock_error_s) * 1e9))
+    client = Client(node.url)
+    for number in range(20):
+        prefix = f"call {clock_error_s}/{number}/"
+        client.post("before", id=f"{prefix}1")
+        with client.watch(prefix=prefix) as watch:
+            client.post("after", id=f"{prefix}2")
+            assert watch.next(30).raw == "after"
+
+
+@pytest.mark.parametrize("since", ["now", "all", "100ms"])
+def test_the_first_state_is_a_position(node, since):
+    client = Client(node.url)
+    prefix = f"state {since}/"
+    state = saved(client.watch(since=since, prefix=prefix).state())
+    node.post_batch(["x"] * 1500, prefix)
+    time.sleep(0.2)
+    state = saved(client.watch(prefix=prefix, resume=state).state())
+    with client.watch(prefix=prefix, resume=state) as watch:
+        assert [watch.next(30).id for _ in range(1500)] == [f"{prefix}{n}" for n in range(1500)]
+
+
+def test_a_watch_goes_on_after_a_timeout_and_after_ctrl_c(node):
+    with Client(node.url).watch(prefix="waits/") as watch:
+        assert watch.next(0.05) is None
+        watch_thread = threading.get_ident()
+        previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+        with pytest.raises(KeyboardInterrupt):  # noqa: PT012 - the signal may come before the wait
+            threading.Timer(0.1, signal.pthread_kill, [watch_thread, signal.SIGINT]).start()
+            next(watch)
+        signal.signal(signal.SIGINT, previous)
+        node.post("x", "waits/1")
+        assert next(watch).id == "waits/1"
+    with pytest.raises(StopIteration):
+        watch.next(30)
+
+
+def test_close_ends_the_wait_for_a_silent_handshake():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        watch = Client(f"https://127.0.0.1:{listener.getsockname()[1]}").watch()
+        reader = threading.Thread(target=list, args=[watch], daemon=True)
+        reader.start()
+        with listener.accept()[0]:
+            watch.close()
+            reader.join(20)
+            assert not reader.is_alive()
+
+
+def test_a_dropped_watch_leaves_no_thread(node):
+    node.post("x", "dropped/1")
+    before = set(threading.enumerate())
+    assert next(Client(node.url).watch(since="all", prefix="dropped/")).raw == "x"
+    wait_until(lambda: set(threading.enumerate()) <= before, "the thread has ended")
+
+
+def test_a_watch_leaves_an_isolated_and_a_frozen_node_but_not_the_last_survivor():
+    with cuttable_cluster(3) as c, Client(*(node.url for node in c.nodes)).watch() as watch:
+        first, second, third = c.nodes
+        third.post("all are well")
+        assert watch.next(30).raw == "all are well"
+        c.cut(first)
+        third.post("the first is cut off")
+        assert watch.next(60).raw == "the first is cut off"
+        first.kill()
+        second.signal(signal.SIGSTOP)
+        third.post("the second is frozen")
+        assert watch.next(30).raw == "the second is frozen"
+        second.kill()
+        wait_until(
+            lambda: third.ask("GET", "/readyz", prefer="health").headers["dayfly-health"] == "isolated",
+            "the third is isolated",
+        )
+        assert watch.next(2.5) is None  # A keepalive tells the watch so.
+        third.post("only the third is left")
+        assert watch.next(30).raw == "only the third is left"
+
+
+def test_a_watch_leaves_a_full_node():
+    with cluster() as c:
+        small, large = c.add("--records-max", "1000"), c.add()
+        c.wait_linked()
+        with Client(small.url, large.url).watch(prefix="k/") as watch:
+            large.post("x", "k/1")
+            assert watch.next(30).id == "k/1"
+            large.post_batch(["x"] * 1500, "filler/")
+            large.post("x", "k/2")
+            assert watch.next(30).id == "k/2"
+
+
+def test_a_checkpoint_spares_the_replay_on_another_node():
+    with cluster() as c:
+        first, second = c.start(2)
+        first.post_batch(["x" * 1000] * 1000, "old/")
+        c.wait_equal(1000)
+        with Client(first.url).watch(since="all") as watch:
+            assert len({watch.next(30).id for _ in range(1000)}) == 1000
+            checkpoints = {""}
+            while len(checkpoints) < 4:  # A checkpoint does not cover the last two seconds.
+                assert watch.next(0.1) is None
+                checkpoints.add(watch.state().checkpoint)
+        first.kill()
+        second.post("x", "new")
+        with relay_to(second.port) as relay, Client(relay.url).watch(resume=saved(watch.state())) as resumed:
+            assert resumed.next(30).id == "new"
+            assert relay.passed < 20_000
