@@ -184,7 +184,7 @@ class Client:
             NodeRefused: the node refused the request.
             NodeUnreachable: no node answered.
         """
-        for group in record_groups(self, since, prefix, search, last):
+        for group in record_groups(self.pages, self.ask_list, since, prefix, search, last):
             yield from group
 
     def pages(

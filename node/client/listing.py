@@ -5,15 +5,13 @@ its own node. If another node answers, the rest is read as one response. That re
 of it is yielded, because a node cuts a reader that stalls.
 """
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
 
 from node.client.progress import decode_record
+from node.client.request import NodeResponse
 from node.http_client.errors import NodeUnreachable
-from node.schema.records import ReceivedRecord
-
-if TYPE_CHECKING:
-    from node.client.client import Client
+from node.schema.records import ReceivedRecord, RecordPage
 
 # A larger response goes to a temporary file.
 SPOOL_BYTES_MAX = 32 * 1024 * 1024
@@ -26,12 +24,20 @@ class NodeChanged(NodeUnreachable):
 
 
 def record_groups(
-    client: "Client", since: str, prefix: str, search: str, last: int | None
+    pages: Callable[..., Iterator[RecordPage]],
+    ask_list: Callable[..., AbstractContextManager[NodeResponse]],
+    since: str,
+    prefix: str,
+    search: str,
+    last: int | None,
 ) -> Iterator[list[ReceivedRecord]]:
-    """Yield the records of `Client.list` in groups. Only the step to the next group waits for a node."""
+    """Yield the records of `Client.list` in groups. Only the step to the next group waits for a node.
+
+    `pages` and `ask_list` are the methods of `Client`.
+    """
     yielded = set[str]()
     try:
-        for page in client.pages(since=since, prefix=prefix, search=search, last=last):
+        for page in pages(since=since, prefix=prefix, search=search, last=last):
             yielded.update(record.id for record in page.records)
             since = page.next  # It keeps the time for which a span such as `10m` stood.
             yield page.records
@@ -39,14 +45,14 @@ def record_groups(
     except NodeChanged:
         pass
     if last is not None:  # With `last`, `pages` yields nothing until it has all pages.
-        with client.ask_list("records", since=since, prefix=prefix, search=search, last=last) as response:
+        with ask_list("records", since=since, prefix=prefix, search=search, last=last) as response:
             newest_first = [record for _, record in response.items(ReceivedRecord)]
         yield newest_first[::-1]
         return
     from tempfile import SpooledTemporaryFile  # slow import
 
     with SpooledTemporaryFile(SPOOL_BYTES_MAX) as spool:
-        with client.ask_list("records", since=since, prefix=prefix, search=search) as response:
+        with ask_list("records", since=since, prefix=prefix, search=search) as response:
             for line, record in response.items(ReceivedRecord):
                 if record.id not in yielded:
                     spool.write(line + b"\n")

@@ -11,6 +11,7 @@ The client never ranks values. An event only says which name to read again, and 
   name a token may read but not its id. So all values are also read again from time to time.
 """
 
+import secrets
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
@@ -53,7 +54,9 @@ class ValueWatch(BaseWatch[Change]):
     def __init__(
         self, addresses: Sequence[NodeAddress], prefix: str, transport: Transport, timeout_s: float
     ) -> None:
-        streams = Streams(addresses, transport, timeout_s, NodeChoice(len(addresses), Random()))
+        streams = Streams(
+            addresses, transport, timeout_s, NodeChoice(len(addresses), Random(secrets.randbits(64)))
+        )
         super().__init__(streams, _Values(streams, prefix).changes)
         self._ready = deque[Change]()
         self._first_left: int | None = None  # pairs of the first pass in `_ready`; None until it has arrived

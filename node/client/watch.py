@@ -4,6 +4,7 @@ Its thread (`prefetch.py`) reads from one node after another (`stream.py`). `wat
 begins, and `progress.py` decides where it continues and what it skips.
 """
 
+import secrets
 import threading
 import weakref
 from abc import abstractmethod
@@ -111,7 +112,9 @@ class Watch(BaseWatch[ReceivedRecord]):
         posted: Iterable[Receipt] = (),
     ) -> None:
         start = Start(since, resume, posted)
-        position = StreamPosition([each.node for each in addresses], start.state.since, resume, Random())
+        position = StreamPosition(
+            [each.node for each in addresses], start.state.since, resume, Random(secrets.randbits(64))
+        )
         streams = Streams(addresses, transport or Transport(), timeout_s, position)
         super().__init__(streams, partial(_deliveries, streams, position, start, prefix))
         self.ready: deque[Delivery] = deque()

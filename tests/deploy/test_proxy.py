@@ -34,7 +34,7 @@ from tests.programs import wait_for_port
 pytestmark = pytest.mark.heavy
 
 PAGE = (ROOT / "docs/deploy/proxy.md").read_text()
-SITE, STREAM, LISTEN = re.findall(r"```nginx\n(.*?)```", PAGE, re.DOTALL)
+SITE, _, STREAM, LISTEN = re.findall(r"```nginx\n(.*?)```", PAGE, re.DOTALL)
 (CADDYFILE,) = re.findall(r"```caddyfile\n(.*?)```", PAGE, re.DOTALL)
 SERVER, HOME = re.findall(r"^dayfly up (.*)", PAGE, re.MULTILINE)
 NGINX = "/usr/sbin/nginx"

@@ -152,19 +152,25 @@ def test_client(nas):
     places = {
         "nas.local:8080": f"127.0.0.1:{free_port()}",
         "pi.local": "127.0.0.1",
-        'watch(prefix="app/")': 'watch(prefix="app/", since="all")',
-        "print(record.id, record.raw)": "print(record.id, record.raw); break",
     }
     with following("docs/client.md", nas, places) as page:
         assert page.run("import Client") == "Door the door is open\n"
         assert page.run("reach.ok") == "1 of 1\n"
-        assert page.run("client.watch").endswith(" version 1042 is live\n")
+        assert page.run("client.watch") == "the door is closed\n"
+        worker = page.left[0]
+        assert page.run("WatchState") == ""
+        with chdir(nas.home):
+            page.python_names["client"].post("a job", prefix="app/jobs/")
+        page.left[:0] = [worker._replace(code=worker.code.replace("timeout_s=1", "timeout_s=5")), worker]
+        assert page.run("WatchState") == "working on a job\n"
+        assert page.run("WatchState") == ""
+        assert page.run("watch_values") == "on\n('app/flags/dark', None)\n"
         assert page.run("client.send") == "['app/report.pdf']\n"
         assert (nas.home / "copy.pdf").read_text() == "figures"
         page.run("nodes.crt")
         with chdir(nas.home):
             assert page.python_names["client"].post("by the second node").result == "stored"
-        assert page.run("TrioClient") == "hello\n"
+        assert page.run("AsyncClient") == "hello\n"
 
 
 def test_videos(nas):

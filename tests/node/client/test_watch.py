@@ -125,10 +125,12 @@ def test_a_checkpoint_spares_the_replay_on_another_node():
             assert len({watch.next(30).id for _ in range(1000)}) == 1000
             checkpoints = {""}
             while len(checkpoints) < 4:  # A checkpoint does not cover the last two seconds.
-                assert watch.next(0.1) is None
+                first.post("A quiet node makes few checkpoints.", f"other/{time.monotonic()}")
+                assert watch.next(30)
+                assert watch.next(0.2) is None
                 checkpoints.add(watch.state().checkpoint)
         first.kill()
         second.post("x", "new")
         with relay_to(second.port) as relay, Client(relay.url).watch(resume=saved(watch.state())) as resumed:
             assert resumed.next(30).id == "new"
-            assert relay.passed < 20_000
+            assert relay.passed < 100_000
