@@ -19,6 +19,7 @@ from api.routes.posting import body_bytes
 from node.admission import PostedRecord
 from node.node import Node
 from validator import Record
+from validator.series import is_readable
 
 # Records between two checkpoints. Measured with 100,000 of 1 KB: 90 MB and at most 6 ms of loop lag, against
 # 1 GB and half a second in one piece.
@@ -147,7 +148,7 @@ def encode_piece(node: Node, after: bytes, allowed: Prefixes = ALL) -> tuple[byt
     size = 0
     for key, record in node.listing(after, LISTING_PIECE_RECORDS):
         after = key
-        if record is None or not record.id.startswith(allowed):
+        if record is None or not is_readable(record, allowed):
             continue
         records.append(encode_as_go(record))
         size += len(records[-1])
