@@ -120,10 +120,12 @@ class HeldFailure(Struct, frozen=True):
     """Says that the report at `planned` is a failure that came during a pause.
 
     `follows_alert`: an alarm was posted since the last success, so a recovery is due in any case.
+    `is_retracted`: a client has retracted the output, so the failure is posted without its text.
     """
 
     planned: TimeMs
     follows_alert: bool
+    is_retracted: bool = False
 
 
 class Pause(Struct, frozen=True):

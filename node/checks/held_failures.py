@@ -6,6 +6,8 @@ a text must expire. Nothing is held for a check whose failure was posted before 
 
 from collections.abc import Callable, Sequence
 
+from msgspec.structs import replace
+
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
@@ -15,6 +17,7 @@ from node.checks.origins import Origins
 from node.checks.outputs import Outputs
 from node.checks.state import Status
 from node.plans.plan import Plan
+from node.plans.records import PlanRecord
 from storage import Store
 from validator.label import join_label
 from validator.series import HELD_PREFIX
@@ -61,6 +64,8 @@ class HeldFailures:
     ) -> PostResult:
         """Store the failure, with its text if that is still there. Every node makes the same record."""
         kept = self._store.get(_text_id(status.name, held.planned), wall_ms)
+        if held.is_retracted:
+            kept = None
         if kept is not None and kept.is_tombstone:
             result = PostResult.EXISTS  # Another node has posted it.
         else:
@@ -71,6 +76,16 @@ class HeldFailures:
         if result not in (PostResult.FULL, PostResult.REFUSED):
             self.release(status.name, wall_ms)
         return result
+
+    def retract_text(self, name: str) -> list[PlanRecord]:
+        """Let the held failure of this check, if any, go without its text. Return the records to erase."""
+        held = read_value(self._table.of_kind(HELD).get(name), HeldFailure)
+        if held is None:
+            return []
+        if not held.is_retracted:
+            self._write([self._table.edit(f"{HELD}/{name}", replace(held, is_retracted=True), 0)])
+        id = _text_id(name, held.planned)
+        return [PlanRecord(id, time_stamp=held.planned, planned=held.planned, message_id="", forget_ms=0)]
 
     def release(self, name: str, wall_ms: int) -> None:
         """Forget the held failure of this check, if it has one. The least version spares a later one."""

@@ -93,11 +93,12 @@ class Outputs:
         if output is not None and output.posted_id != id:
             self._write([self._table.edit(f"{OUTPUT}/{name}", replace(output, posted_id=id), 0)])
 
-    def note_tombstone(self, id: str) -> None:
-        """Erase the output that belongs to this retracted record, if any."""
+    def note_tombstone(self, id: str) -> str | None:
+        """Erase the output that belongs to this retracted record, if any, and return its check's name."""
         name = self._names.get(id)
         if name is not None:
             self._erase(name)
+        return name
 
     def follow(self, name: str, wall_ms: int) -> None:
         """Erase the output if it is not to be kept. Call this when an entry of the check has changed."""

@@ -242,7 +242,9 @@ class PlanTracker:
                 self._end_check(plan.name, tombstone, "its alarm was retracted", wall_ms)
             self.adopt(order.retracted(plan), wall_ms)
         self.records.retract(tombstone.id)
-        self._checks.outputs.note_tombstone(tombstone.id)
+        name = self._checks.outputs.note_tombstone(tombstone.id)
+        if name is not None:
+            self.records.to_erase += self._checks.held_failures.retract_text(name)
         self._wake_to_erase()
 
     def _note_message(self, message: Record, wall_ms: int) -> None:
