@@ -165,7 +165,7 @@ async def _pause(node: Node, name: str, query: Query) -> PausedView:
         raise Problem("bad-delay", error)
     checks, machines = _covered(node, name)
     now_ms = node.wall_ms()
-    keys = node.checks.pause(name, now_ms + length_ms, now_ms)
+    keys = node.checks.pause(name, now_ms + length_ms, now_ms, is_admin=current_grant().is_admin)
     if not keys:
         limit = node.cluster.registry.table.limit_met(f"{PAUSE}/{name}", VALUE_BYTES_MAX)
         raise Problem("cannot-pause", f"{limit}; {SHARES[PAUSE].fix}")

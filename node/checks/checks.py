@@ -333,12 +333,12 @@ class Checks:
             if len(self.warnings) > _WARNINGS_MAX:
                 del self.warnings[next(iter(self.warnings))]
 
-    def pause(self, name: str, until_ms: int, wall_ms: int) -> list[str]:
+    def pause(self, name: str, until_ms: int, wall_ms: int, *, is_admin: bool = False) -> list[str]:
         """Pause a name or a prefix. Return the written keys, or none if the pauses' share is full."""
         *ended, pause = self.pauses.to_pause(name, until_ms, wall_ms)
         if ended:
             self._write(ended)
-        if not self._table.fits(pause.key, len(pause.value)):
+        if not self.pauses.has_room(pause, is_admin=is_admin):
             return []
         self._write([pause])
         return [pause.key]

@@ -3,12 +3,16 @@
 from typing import Final
 
 from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.shares import SHARES
 from cluster.registry.table import RegistryTable, read_value
 from node.checks.entries import PAUSE, Pause
 from validator.stored_time import is_from_the_future
 
 # Pauses that are over are deleted only beyond this number. To a clock that is ahead, every pause is over.
 ENDED_KEPT_MAX = 100
+
+# The administrator may add this many pauses beyond their share, so that no token can lock it out.
+ADMIN_EXTRA_PAUSES = 100
 
 # A pause that is stamped in the future was written by a clock that was ahead, or the clock is behind now. Its
 # end does not count, but it holds for up to this long: a machine that boots behind waits minutes for NTP.
@@ -23,6 +27,7 @@ class Pauses:
         self._table = table
         # By name, each pause from the future and the time at which this node noticed it.
         self._noticed: dict[str, tuple[Pause, int]] = {}
+        self._writes_since_scan = 0
 
     def over(self, name: str, wall_ms: int) -> dict[str, Pause]:
         """Return the pauses that hold for this name now, by their own names."""
@@ -47,14 +52,25 @@ class Pauses:
 
     def to_pause(self, name: str, until_ms: int, wall_ms: int) -> list[RegistryEntry]:
         """Return the entries to write for a pause: its own, and tombstones for the pauses that are over."""
-        ended = [each for each, pause in self._all().items() if pause.until <= wall_ms and each != name]
-        if len(ended) <= ENDED_KEPT_MAX:
-            ended = []
-        # The least version that deletes a pause loses against a renewal that this node has not heard of.
-        over = [self._table.tombstone(f"{PAUSE}/{each}", 0) for each in ended]
         held = self.over(name, wall_ms).get(name)
         pause = Pause(held.since, until_ms, wall_ms) if held else Pause(wall_ms, until_ms)
-        return [*over, self._table.edit(f"{PAUSE}/{name}", pause, wall_ms)]
+        entry = self._table.edit(f"{PAUSE}/{name}", pause, wall_ms)
+        # A scan decodes all pauses. While there is room, it waits for a write for every ten of them.
+        self._writes_since_scan += 1
+        if self.has_room(entry) and self._writes_since_scan * 10 < len(self._table.of_kind(PAUSE)):
+            return [entry]
+        self._writes_since_scan = 0
+        ended = [each for each, pause in self._all().items() if pause.until <= wall_ms and each != name]
+        if len(ended) <= ENDED_KEPT_MAX:
+            return [entry]
+        # The least version that deletes a pause loses against a renewal that this node has not heard of.
+        return [*(self._table.tombstone(f"{PAUSE}/{each}", 0) for each in ended), entry]
+
+    def has_room(self, entry: RegistryEntry, *, is_admin: bool = False) -> bool:
+        """Return whether this pause may be written."""
+        if self._table.fits(entry.key, len(entry.value)):
+            return True
+        return is_admin and len(self._table.of_kind(PAUSE)) < SHARES[PAUSE].entries + ADMIN_EXTRA_PAUSES
 
     def to_resume(self, name: str, wall_ms: int) -> list[RegistryEntry]:
         """Return the tombstones for the pause of this name, and for all pauses under a prefix."""

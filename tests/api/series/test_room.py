@@ -64,8 +64,9 @@ async def test_an_ended_check_gets_no_room_past_the_share_but_still_rings(share)
 async def test_a_pause_past_the_share_is_refused_and_one_that_holds_is_renewed(share):
     share("pause", entries=1)
     async with private_node() as it:
+        token = await it.token(retract=("a/", "b/"))
         for _ in range(2):
-            await it.json("PUT /v1/pauses/a/?for=1h", ADMIN)
-        refused = await it.ask("PUT /v1/pauses/b/?for=1h", ADMIN)
+            await it.json("PUT /v1/pauses/a/?for=1h", token)
+        refused = await it.ask("PUT /v1/pauses/b/?for=1h", token)
         assert refused.status == 409
         assert b"the cluster has 1 pauses" in refused.body
