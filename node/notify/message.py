@@ -40,6 +40,8 @@ class Message(Struct, frozen=True):
         record: None for a summary, a test, a correction or a heartbeat.
         is_probe: the destination is only connected to, and nothing is sent.
         stands_for: of a summary, the tag that says whether it has trouble or only recoveries.
+        alarm: for ntfy, a key that tells the alarms of one sequence apart. A recovery has that of its alarm.
+        outdated_alarm: the key of an earlier alarm, which is deleted after this one was sent.
     """
 
     id: str
@@ -52,6 +54,8 @@ class Message(Struct, frozen=True):
     record: Record | None = None
     is_probe: bool = False
     stands_for: str = ""
+    alarm: str = ""
+    outdated_alarm: str | None = None
 
     @property
     def is_trouble(self) -> bool:

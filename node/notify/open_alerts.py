@@ -18,6 +18,7 @@ from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from typing import Final
 
+from cachetools import LRUCache
 from msgspec.structs import replace
 
 from cluster.protocol.engine_io import Now
@@ -44,6 +45,8 @@ HEALTHY_S: Final = 45.0
 # Besides the statuses below 500, this one says that the service took nothing. A gateway's error does not.
 _UNAVAILABLE: Final = 503
 
+_UNTRACKED_MAX: Final = 1_000
+
 
 class OpenAlerts:
     """Keeps the corrections in the backlog of one rule, and the entries of what was sent."""
@@ -56,6 +59,7 @@ class OpenAlerts:
         self._troubles = troubles
         self._backlog = backlog
         self._told = ToldEntries(key, context)
+        self._untracked_alarms = LRUCache[str, str](_UNTRACKED_MAX)  # for names without an entry in `told`
         self.crossings = Crossings(context.node_id, context.ttl_ms)
         self._scans = 0  # `Troubles.scans` at the last comparison
         self._differs_since_s: dict[str, float] = {}
@@ -200,7 +204,7 @@ class OpenAlerts:
 
     def message_of(self, item: Item, now: Now) -> Message:
         """Return the message for an item. If it is late, it says so, and how long the trouble has lasted."""
-        message = message_of(item.record)
+        message = self._with_alarm(message_of(item.record), item)
         if self._rule.is_webhook and not item.is_correction:
             return message
         current = self._troubles.current_state(item.change.name, now.wall_ms) if item.change else None
@@ -211,15 +215,38 @@ class OpenAlerts:
         cut_off = self._context.name if self._context.machines.reaches_no_watched else ""
         return with_note(message, delay_notes.for_correction(current, cut_off, now.wall_ms))
 
-    def begin(self, items: Iterable[Item], now: Now) -> None:
+    def _with_alarm(self, message: Message, item: Item) -> Message:
+        """Return the message with the keys by which trouble sounds on ntfy, and its end replaces it."""
+        if item.change is None:
+            return message
+        shown = self._told.alarm(item.name)
+        if shown is None:
+            shown = self._untracked_alarms.get(item.name)
+        if alarm := self._new_alarm([item]):
+            return replace(message, alarm=alarm, outdated_alarm=None if shown == alarm else shown)
+        return replace(message, alarm=shown or "")
+
+    def _new_alarm(self, items: Sequence[Item]) -> str:
+        """Return the key for a request to ntfy that tells of one trouble, and else ""."""
+        if len(items) != 1 or not self._rule.url.lower().startswith("ntfy+"):
+            return ""
+        (item,) = items
+        return token_of(item.record.id) if item.change and item.change.state != "up" else ""
+
+    def begin(self, items: Sequence[Item], now: Now) -> None:
         """Note that a request for these items is about to be made."""
         states = self._states_in(items, now)
-        self._told.begin(states)
+        self._told.begin(states, self._new_alarm(items))
 
-    def succeed(self, items: Iterable[Item], now: Now) -> tuple[SentState, ...]:
+    def succeed(self, items: Sequence[Item], now: Now) -> tuple[SentState, ...]:
         """Note that the service has accepted the request. Return the states for its receipt."""
         states = self._states_in(items, now)
-        self._told.confirm(states, now.wall_ms)
+        alarm = self._new_alarm(items)
+        self._told.confirm(states, now.wall_ms, alarm)
+        for item in items:
+            self._untracked_alarms.pop(item.name, None)
+            if alarm and self._told.alarm(item.name) is None:
+                self._untracked_alarms[item.name] = alarm
         return self.crossings.sent_states(states, now.wall_ms)
 
     def fail(self, failure: Failure, now: Now) -> None:

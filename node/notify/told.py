@@ -31,18 +31,20 @@ Heard = State | Literal["maybe"]
 
 _HEALTH: Final = ".health-v1"
 _LEAST: Final = 0
-_VALUE_BYTES_MAX: Final = len('{"state":"failed"}')
+_VALUE_BYTES_MAX: Final = len('{"state":"failed","alarm":"0123456789abcdef"}')
 # The room is checked again after so many entries.
 _BATCH: Final = 32
 
 
-class Told(Struct, frozen=True):
+class Told(Struct, frozen=True, omit_defaults=True):
     """The value of an entry.
 
     The entry with the empty name says that the rule has entries, and with `maybe` that one has found no room.
+    `alarm` is the `Message.alarm` of the last trouble. Release 0.4.0 ignores it, and uses the empty key.
     """
 
     state: Heard
+    alarm: str = ""
 
 
 class ToldEntries:
@@ -58,6 +60,11 @@ class ToldEntries:
     def heard(self, name: str) -> Heard:
         told = read_value(self._entry(name), Told)
         return "up" if told is None else told.state
+
+    def alarm(self, name: str) -> str | None:
+        """Return the key of the alarm that a phone may still show, or None if there is no entry."""
+        told = read_value(self._entry(name), Told)
+        return None if told is None else told.alarm
 
     def may_have_heard_trouble(self, name: str) -> bool:
         """Return False if the entries are complete, and have none for this name."""
@@ -79,11 +86,13 @@ class ToldEntries:
 
     # --- around a request -------------------------------------------------------------------------------
 
-    def begin(self, states: Mapping[str, State]) -> None:
+    def begin(self, states: Mapping[str, State], alarm: str = "") -> None:
         """Note that a request is about to say this, in case this node dies before the answer."""
         heard = {name: self.heard(name) for name in states}
         self._before = {name: state for name, state in heard.items() if state not in (states[name], "maybe")}
-        self._set(dict.fromkeys(self._before, "maybe"), _LEAST)
+        # An earlier alarm keeps its key until `confirm`, so that a retry can still delete it.
+        is_first = all(state == "up" for state in heard.values())
+        self._set(dict.fromkeys(self._before, "maybe"), _LEAST, alarm if is_first else "")
 
     def undo(self) -> None:
         """Take back `begin`, because nothing has arrived."""
@@ -95,9 +104,9 @@ class ToldEntries:
         """Confirm `begin`, because the request may have arrived."""
         self._set(dict.fromkeys(self._before, "maybe"), wall_ms)
 
-    def confirm(self, states: Mapping[str, State], wall_ms: int) -> None:
+    def confirm(self, states: Mapping[str, State], wall_ms: int, alarm: str = "") -> None:
         """Note that the service has accepted the request."""
-        self._set(states, wall_ms)
+        self._set(states, wall_ms, alarm)
 
     def mistrust(self, names: Iterable[str]) -> None:
         """Note that the last messages about these names have crossed. All nodes write the same entry."""
@@ -128,15 +137,15 @@ class ToldEntries:
     def _entry(self, name: str) -> RegistryEntry | None:
         return self._table.get(self._key(name))
 
-    def _set(self, states: Mapping[str, Heard], time_ms: int) -> None:
-        """Write these entries, as far as there is room."""
+    def _set(self, states: Mapping[str, Heard], time_ms: int, alarm: str = "") -> None:
+        """Write these entries, as far as there is room. Without `alarm`, each keeps its own."""
         entries: list[RegistryEntry] = []
         for name, state in states.items():
             key = self._key(name)
             if state == "up":
                 entries.append(self._table.tombstone(key, time_ms))
             elif self.has_room(name):
-                entries.append(self._table.edit(key, Told(state), time_ms))
+                entries.append(self._table.edit(key, Told(state, alarm or self.alarm(name) or ""), time_ms))
             elif self.heard("") == "up":
                 self._write([self._table.edit(self._key(""), Told("maybe"), time_ms)])
             if len(entries) == _BATCH:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from urllib.parse import urlsplit
 
 import trio
+from msgspec.structs import replace
 
 from node.delivery.endpoint import Answer
 from node.delivery.failure import Failure
@@ -20,6 +21,9 @@ from node.notify.rule import Rule
 
 SEND_TIMEOUT_S = 30.0
 """For one message as a whole. With Apprise, it counts from when that is loaded."""
+
+# The receipt of an alarm waits at most so long for the deletion of the alarm before it.
+_DELETE_S = 3.0
 
 # healthchecks.io answers 200 to a ping that it ignores. These are its bodies, and what they mean.
 _IGNORED_PINGS = {
@@ -84,29 +88,42 @@ async def send(
         return Failure(reason, away=True, unconnected=True)
     if _scheme(rule.url) not in _OWN_SCHEMES:
         return await through_apprise.send(rule, message, connect_s, SEND_TIMEOUT_S)
-    with trio.move_on_after(SEND_TIMEOUT_S):
-        body, headers = _body_and_headers(rule, message, cluster, ttl_ms, wall_ms())
-        method = "" if message.is_probe else "POST"
-        reads_body = on_body is not None or not rule.is_webhook or rule.every_ms > 0
-        request = over_http.Request(method, _http_url(rule), body, headers, reads_body)
-        answer = await over_http.ask(rule, request, wall_ms, connect_s)
-        if isinstance(answer, Failure):
-            return answer
-        if reason := _false_success(rule, answer):
-            return Failure(reason, away=True, status=answer.status)
-        if on_body is not None:
-            on_body(answer.body)
-        return None
-    return Failure(f"{rule.shown_url} does not answer (timed out)", away=True)
+    body, headers = _body_and_headers(rule, message, cluster, ttl_ms, wall_ms())
+    method = "" if message.is_probe else "POST"
+    reads_body = on_body is not None or not rule.is_webhook or rule.every_ms > 0
+    request = over_http.Request(method, _http_url(rule), body, headers, reads_body)
+    answer = await _ask(rule, request, wall_ms, connect_s, SEND_TIMEOUT_S)
+    if isinstance(answer, Failure):
+        return answer
+    if reason := _false_success(rule, answer):
+        return Failure(reason, away=True, status=answer.status)
+    if on_body is not None:
+        on_body(answer.body)
+    # With a sequence id in the URL, the deletion would hit the new alarm.
+    if message.outdated_alarm is not None and not ntfy.has_sequence_id(urlsplit(rule.url)):
+        outdated = _series(rule, cluster, replace(message, alarm=message.outdated_alarm))
+        # If this fails, the phone merely shows both alarms.
+        await _ask(rule, _deletion(rule, outdated), wall_ms, connect_s, _DELETE_S)
+    return None
 
 
 async def cancel_alarm(rule: Rule, *, cluster: str, wall_ms: Callable[[], int], connect_s: float) -> str:
     """Delete the message that the heartbeats of a rule have scheduled at ntfy. Return why not, or ""."""
-    url, headers = ntfy.cancellation(urlsplit(_http_url(rule)), _series(rule, cluster))
-    with trio.move_on_after(SEND_TIMEOUT_S):
-        answer = await over_http.ask(rule, over_http.Request("DELETE", url, b"", headers), wall_ms, connect_s)
-        return answer.reason if isinstance(answer, Failure) else ""
-    return f"{rule.shown_url} does not answer (timed out)"
+    answer = await _ask(rule, _deletion(rule, _series(rule, cluster)), wall_ms, connect_s, SEND_TIMEOUT_S)
+    return answer.reason if isinstance(answer, Failure) else ""
+
+
+async def _ask(
+    rule: Rule, request: over_http.Request, wall_ms: Callable[[], int], connect_s: float, total_s: float
+) -> Answer | Failure:
+    with trio.move_on_after(total_s):
+        return await over_http.ask(rule, request, wall_ms, connect_s)
+    return Failure(f"{rule.shown_url} does not answer (timed out)", away=True)
+
+
+def _deletion(rule: Rule, series: str) -> over_http.Request:
+    url, headers = ntfy.cancellation(urlsplit(_http_url(rule)), series)
+    return over_http.Request("DELETE", url, b"", headers)
 
 
 def _body_and_headers(
@@ -123,7 +140,8 @@ def _series(rule: Rule, cluster: str, message: Message | None = None) -> str:
     """Return what a message replaces on ntfy. Two clusters may share a topic."""
     if rule.every_ms or message is None:  # each heartbeat must replace the one that waits
         return f"{cluster}\n\n{rule.name}"
-    return f"{cluster}\n{message.sequence or message.id}"
+    series = f"{cluster}\n{message.sequence or message.id}"
+    return f"{series}\n{message.alarm}" if message.alarm else series
 
 
 def _false_success(rule: Rule, answer: Answer) -> str:

@@ -1,4 +1,9 @@
-"""A message as a request to an ntfy server. The text is the body, and all else is in headers."""
+"""A message as a request to an ntfy server. The text is the body, and all else is in headers.
+
+The Android app redraws a notification that still shows without a sound. So each alarm and reminder has a
+sequence id of its own, and a recovery takes that of the last one. Clearing one fixed sequence first would
+lose alarms: of two events in one second, an app that polls keeps only the first.
+"""
 
 from base64 import b64encode
 from hashlib import sha256
@@ -41,7 +46,7 @@ def request(url: SplitResult, message: Message, series: str) -> tuple[bytes, dic
 
 
 def cancellation(url: SplitResult, series: str) -> tuple[str, dict[str, str]]:
-    """Return the URL and the headers with which DELETE removes the scheduled message of `series`."""
+    """Return the URL and the headers with which DELETE removes the message of `series`."""
     path = url.path.rstrip("/")
     if not has_sequence_id(url):
         path += f"/{_sequence_id(series)}"
