@@ -114,6 +114,9 @@ class Chunk(Struct, frozen=True, gc=False):
     oldest_ms: int = 0
 
 
+_Key = tuple[FeedPosition, Prefix, Encoding]
+
+
 class ReplayStep(NamedTuple):
     """The events of one write, and the seq that the feed has then reached. None: it has reached none yet."""
 
@@ -162,7 +165,9 @@ class ChunkCache:
         self.is_shared = True  # False if there is only one client, so that a cache would only cost time
         self.blank_start = blank_start
         self._sources = deque[tuple[int, str]](maxlen=SOURCES_MAX)
-        self._kept: LRUCache[tuple[FeedPosition, Prefix, Encoding], Chunk] = LRUCache(
+        # Readers of one chunk follow each other, and one comparison is cheaper than a lookup in `_kept`.
+        self._last: tuple[_Key, Chunk] | None = None
+        self._kept: LRUCache[_Key, Chunk] = LRUCache(
             CACHE_BYTES_MAX, getsizeof=lambda chunk: len(chunk.data) + CHUNK_OVERHEAD_BYTES
         )
 
@@ -186,13 +191,14 @@ class ChunkCache:
         if not self.is_shared or position.skips:  # they can be many, and the cache does not count its keys
             return self._make(position, prefix, encoding)
         key = position, prefix, encoding
-        chunk = self._kept.get(key)
+        chunk = self._last[1] if self._last is not None and self._last[0] == key else self._kept.get(key)
         if chunk is not None and self._node.wall_ms() < chunk.valid_until_ms:
             return chunk
         chunk = self._make(position, prefix, encoding)
         # The cache does not count its keys, and ntfy clients can make them long.
         if chunk is not None and len(str(prefix)) + len(str(encoding)) <= KEY_CHARS_MAX:
             self._kept[key] = chunk
+            self._last = key, chunk
         return chunk
 
     def after_floor(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
@@ -208,6 +214,7 @@ class ChunkCache:
     def clear(self) -> None:
         """Must be called on a retraction, since a chunk may hold the text."""
         self._kept.clear()
+        self._last = None
 
     def cursor(self, position: FeedPosition, start_ms: int = 0) -> str:
         return make_cursor(self._node.boot, position.seq, position.floor_ms, start_ms)

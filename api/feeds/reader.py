@@ -52,6 +52,7 @@ class Reader:
         self.address = address
         self._wakeup = Wakeup()
         self._send_now: SendNow | None = None
+        self._error: Exception | None = None
         self.attached: list[Feed] = []
         self._keep_alive = _NO_KEEP_ALIVE
         self._keep_alive_due_s = math.inf
@@ -114,8 +115,12 @@ class Reader:
 
     def deliver(self, now_s: float) -> bool:
         """Write what is due without blocking. If that fails, wake the client's task and return False."""
-        if self._send_now is not None and self._wakeup.has_waiters and self._write(self._send_now, now_s):
-            return True
+        if self._send_now is not None and self._wakeup.has_waiters:
+            try:
+                if self._write(self._send_now, now_s):
+                    return True
+            except Exception as error:  # A bug must end this client's request, not the caller's task.
+                self._error = error
         self._wakeup.notify()
         return False
 
@@ -171,6 +176,8 @@ class Reader:
             await self._wakeup.peek()
         finally:
             self._send_now = None
+        if self._error is not None:
+            raise self._error
 
     def count_sent(self, records: int) -> None:
         self.feeds.statistics.records[self.kind] += records

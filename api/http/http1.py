@@ -126,12 +126,14 @@ class GuardedH11(H11Protocol):
         return self.connection.their_state is h11.IDLE and not self.connection.trailing_data[0]
 
     def framed(self, data: bytes) -> bytes:
-        """Return the bytes that send `data` on the open WebSocket or response; none if that has ended."""
+        """Return the bytes that send `data` on the open WebSocket or stream; none if that has ended."""
         if isinstance(self.stream, GuardedWSStream):
             return data if self.stream.is_open else b""
-        if self.finished or self.stream is None:
+        if self.finished or self.stream is None or self._request is None or not data:
             return b""
-        return self._serialise(h11.Data(data=data))
+        # A feed has no Content-Length, so h11 keeps no count of its body. To let h11 make the chunk (RFC 9112
+        # section 7.1) would take a fifth of the time of a delivery.
+        return data if self._request.http_version < b"1.1" else b"%x\r\n%b\r\n" % (len(data), data)
 
     @property
     def answering(self) -> bool:

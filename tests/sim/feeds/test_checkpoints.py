@@ -169,20 +169,21 @@ def a_checkpoint_is_sent_during_the_replay(patch):
 
 
 @pytest.mark.parametrize(
-    "plant",
+    ("plant", "first_seed"),
     [
-        the_cutoff_is_trusted,
-        tags_only_count,
-        the_cutoff_applies_to_later_arrivals,
-        the_key_stands_for_the_stamp,
-        a_feed_that_lags_gets_a_checkpoint,
-        the_cutoff_gets_into_the_cursor,
-        old_records_carry_this_nodes_cursor,
-        keys_below_the_span_are_skipped,
-        a_checkpoint_is_sent_during_the_replay,
+        (the_cutoff_is_trusted, 0),
+        (tags_only_count, 0),
+        (the_cutoff_applies_to_later_arrivals, 3),
+        (the_key_stands_for_the_stamp, 0),
+        (a_feed_that_lags_gets_a_checkpoint, 0),
+        (the_cutoff_gets_into_the_cursor, 0),
+        (old_records_carry_this_nodes_cursor, 7),
+        (keys_below_the_span_are_skipped, 1),
+        (a_checkpoint_is_sent_during_the_replay, 2),
     ],
 )
-async def test_a_planted_bug_causes_a_miss(plant, monkeypatch):
+async def test_a_planted_bug_causes_a_miss(plant, first_seed, monkeypatch):
+    """Beginning with a seed that has found the bug before saves time."""
     plant(monkeypatch.setattr)
     with pytest.raises(Missed):
-        list(map(run, range(40)))
+        list(map(run, range(first_seed, 40)))
