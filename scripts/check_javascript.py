@@ -1,6 +1,6 @@
-"""Check the dashboard's JavaScript with Prettier, oxlint and `tsc --checkJs`. `.ci/install` installs them.
+"""Check the JavaScript of the dashboard and the examples with Prettier, oxlint and `tsc --checkJs`.
 
-With `--format`, Prettier first rewrites the modules.
+`.ci/install` installs them. With `--format`, Prettier first rewrites the modules.
 """
 
 import os
@@ -12,6 +12,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 STATIC = "api/dashboard/static"
+EXAMPLES = "docs/examples"
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "dayfly-tests/node_modules/.bin"
 
 PRETTIER = ("prettier", "--no-config", "--print-width=110", "--log-level=warn")
@@ -26,7 +27,8 @@ def _run(command: tuple[str, ...], modules: list[str], folder: str | Path) -> bo
 
 
 def _modules(root: Path) -> list[str]:
-    return [file.relative_to(root).as_posix() for file in sorted((root / STATIC).rglob("*.*js"))]
+    files = [*(root / STATIC).rglob("*.*js"), *(root / EXAMPLES).glob("*.*js")]
+    return [file.relative_to(root).as_posix() for file in sorted(files)]
 
 
 def check(root: Path) -> bool:
@@ -36,6 +38,8 @@ def check(root: Path) -> bool:
         # tsc follows imports into the vendored libraries, and only a comment in a file exempts that file.
         # So the tools read a copy, which has the libraries where the node serves them.
         static = shutil.copytree(root / STATIC, Path(folder, STATIC))
+        if (root / EXAMPLES).exists():
+            shutil.copytree(root / EXAMPLES, Path(folder, EXAMPLES))
         for file in (root / "api/dashboard/vendor").glob("*.js"):
             (static / file.name).write_bytes(b"// @ts-nocheck\n" + file.read_bytes())
         passed = [_run(command, modules, folder) for command in ((*PRETTIER, "--check"), OXLINT, TSC)]
