@@ -396,14 +396,13 @@ def service_manager() -> str:
     return {"win32": "run-key", "darwin": "launchd"}.get(sys.platform, "systemd")
 
 
-def has_run_value(name: str) -> bool:
+def get_run_value(name: str) -> str | None:
     if sys.platform == "win32":
         import winreg
 
         with suppress(FileNotFoundError), winreg.OpenKey(winreg.HKEY_CURRENT_USER, RUN_KEY) as key:
-            winreg.QueryValueEx(key, name)
-            return True
-    return False
+            return str(winreg.QueryValueEx(key, name)[0])
+    return None
 
 
 def set_run_value(name: str, command_line: str | None) -> None:

@@ -57,6 +57,11 @@ def test_the_run_key_starts_a_node_that_keeps_its_records(wine):
     wait_until(lambda: wine.dayfly("service", "status", code=None).returncode == 0, "the node is back")
     assert [record.raw for record in client.list()] == ["kept"]
 
+    wine.dayfly("service", "stop")
+    wine.dayfly("service", "status", code=3)
+    launch(wine, "-m", "node", "service", "start")
+    assert [record.raw for record in client.list()] == ["kept"]
+
     wine.dayfly("service", "remove")
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", port))

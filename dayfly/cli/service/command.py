@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 import click
 
 from dayfly.cli.prefixes import prefix_to_read
+from dayfly.cli.service.environment import left_out_warning
 from node.inputs.names import plain
 from node.settings.folders import config_folder, data_folder, for_writing
 from node.settings.sources import FILE_NAME, usual_file
 from node.settings.table import SETTINGS
-from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end, tell
+from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end, tell, warn
 
 if TYPE_CHECKING:
     from dayfly.cli.service.managers import Manager
@@ -121,6 +122,8 @@ def install(
         else:
             manager = node_service.node_manager(file)
         text = manager.text()
+    if not folder and (warning := left_out_warning(node_service.NAME)):
+        warn(warning)
     if only_print:
         click.echo(plain(f"Would write {manager.place}"), err=True)
         click.echo(text, nl=False)
@@ -179,27 +182,72 @@ def remove(inbox: bool) -> None:
 
 
 @service.command()
+@click.option("--inbox", is_flag=True, help="Stop the inbox instead of the node.")
+def stop(inbox: bool) -> None:
+    """Stop the service for now. It starts again at the next boot or login.
+
+    The exit code is 4 if no service is installed.
+    """
+    with _reported():
+        _installed(inbox).stop()
+    if inbox:
+        _say("The inbox is stopped. To start it: dayfly service start --inbox")
+    else:
+        _say("The node is stopped. To start it: dayfly service start")
+
+
+@service.command()
+@click.option("--inbox", is_flag=True, help="Start the inbox instead of the node.")
+@click.pass_context
+def start(ctx: click.Context, inbox: bool) -> None:
+    """Start the service, unless it runs.
+
+    The exit code is 0 only if the node answers, and 4 if no service is installed.
+    """
+    with _reported():
+        is_present = _installed(inbox).is_present()
+    # A service that has crashed is still loaded in launchd, so it too must be stopped first.
+    ctx.invoke(status if is_present else restart, inbox=inbox)
+
+
+@service.command()
+@click.option("--inbox", is_flag=True, help="Restart the inbox instead of the node.")
+@click.pass_context
+def restart(ctx: click.Context, inbox: bool) -> None:
+    """Stop the service and start it. The node reads its settings again.
+
+    The exit code is 0 only if the node answers, and 4 if no service is installed.
+    """
+    from dayfly.cli.service.inbox_service import start_inbox
+    from dayfly.cli.service.node_service import start_node
+
+    with _reported():
+        manager = _installed(inbox)
+        manager.stop()
+        if inbox:
+            start_inbox(manager)
+        else:
+            start_node(manager)
+    ctx.invoke(status, inbox=inbox)
+
+
+@service.command()
 @click.option("--inbox", is_flag=True, help="Tell about the inbox instead of the node.")
 def status(inbox: bool) -> None:
     """Tell whether the service is installed and its node answers.
 
     The exit code is 0 if the node answers, 3 if it does not, and 4 if no service is installed.
     """
-    from dayfly.cli.service.inbox_service import inbox_manager
-    from dayfly.cli.service.node_service import answering_node, node_manager
+    from dayfly.cli.service.node_service import answering_node
 
     with _reported():
+        manager = _installed(inbox)
         if inbox:
-            _inbox_status()
+            _inbox_status(manager)
             return
-        manager = node_manager()
-        if not manager.is_installed() and inbox_manager().is_installed():
-            end("only an inbox is installed; type: dayfly service status --inbox", EXIT_NOT_INSTALLED)
-        if not manager.is_installed():
-            end("no service is installed; type: dayfly service install", EXIT_NOT_INSTALLED)
         if (node := answering_node()) is None:
             state = "runs, but its node does not answer" if manager.is_present() else "does not run"
-            advice = f"Log: {manager.log}\nTo start it again: dayfly service install"
+            advice = f"Log: {manager.log}\nTo start it again: dayfly service restart"
             end(f"the service is installed and {state}\n{advice}", EXIT_UNREACHABLE)
     _say(
         f"{node.name} runs at {node.url} (pid {node.pid}).",
@@ -208,12 +256,25 @@ def status(inbox: bool) -> None:
     )
 
 
-def _inbox_status() -> None:
-    from dayfly.cli.service.inbox_service import current_status, inbox_manager
+def _installed(inbox: bool) -> "Manager":
+    """Return the manager of the inbox or of the node. Exit if that service is not installed."""
+    from dayfly.cli.service.inbox_service import inbox_manager
+    from dayfly.cli.service.node_service import node_manager
 
-    manager = inbox_manager()
+    manager = inbox_manager() if inbox else node_manager()
     if not manager.is_installed():
-        end("no inbox is installed; type: dayfly service install --inbox DIR", EXIT_NOT_INSTALLED)
+        if inbox:
+            end("no inbox is installed; type: dayfly service install --inbox DIR", EXIT_NOT_INSTALLED)
+        if inbox_manager().is_installed():
+            verb = click.get_current_context().command.name
+            end(f"only an inbox is installed; type: dayfly service {verb} --inbox", EXIT_NOT_INSTALLED)
+        end("no service is installed; type: dayfly service install", EXIT_NOT_INSTALLED)
+    return manager
+
+
+def _inbox_status(manager: "Manager") -> None:
+    from dayfly.cli.service.inbox_service import current_status
+
     if (now := current_status()) is None or now.trouble:
         state = "runs, but has no node" if manager.is_present() else "does not run"
         why = f": {now.trouble}" if now else ""

@@ -73,15 +73,21 @@ def install(manager: Manager) -> Status:
     """Return once the inbox follows a node. Raises ServiceError, OSError."""
 
     def start() -> Status:
-        _status_path().unlink(missing_ok=True)
-        manager.install()
-        in_time = wait_for(lambda: current_status() or not manager.is_running(), START_S_MAX)
-        if (status := current_status()) is None:
-            what = "ended at its start" if in_time else f"reached no node within {START_S_MAX:.0f} s"
-            lines = [f"the inbox {what}; its log: {manager.log}", *manager.last_lines()]
-            raise ServiceError("\n  ".join(lines))
-        if status.trouble:
-            raise ServiceError(status.trouble)
-        return status
+        manager.register()
+        return start_inbox(manager)
 
     return install_checked(manager, start)
+
+
+def start_inbox(manager: Manager) -> Status:
+    """Start the stopped service, and return once it follows a node. Raises ServiceError, OSError."""
+    _status_path().unlink(missing_ok=True)
+    manager.start()
+    in_time = wait_for(lambda: current_status() or not manager.is_running(), START_S_MAX)
+    if (status := current_status()) is None:
+        what = "ended at its start" if in_time else f"reached no node within {START_S_MAX:.0f} s"
+        lines = [f"the inbox {what}; its log: {manager.log}", *manager.last_lines()]
+        raise ServiceError("\n  ".join(lines))
+    if status.trouble:
+        raise ServiceError(status.trouble)
+    return status

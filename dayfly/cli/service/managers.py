@@ -49,11 +49,15 @@ class Manager(ABC):
 
     @abstractmethod
     def is_running(self) -> bool:
-        """Whether the process that `install` has started still runs."""
+        """Whether the process that `start` has started still runs."""
 
     @abstractmethod
-    def install(self) -> None:
-        """Register the stopped service for login, and start it."""
+    def register(self) -> None:
+        """Write the stopped service, so that it starts at each boot or login."""
+
+    @abstractmethod
+    def start(self) -> None:
+        """Start the stopped service, as it was registered."""
 
     @abstractmethod
     def stop(self) -> None:
@@ -64,7 +68,7 @@ class Manager(ABC):
 
     @abstractmethod
     def last_lines(self) -> list[str]:
-        """Of the log, since `install`."""
+        """Of the log, since `start`."""
 
     @abstractmethod
     def finish(self) -> str:
@@ -80,7 +84,7 @@ def manager_of(service: Service, ask_to_stop: Callable[[], None]) -> Manager:
 
 
 def install_checked(manager: Manager, start: Callable[[], _T]) -> _T:
-    """Install or restart a service. `start` calls `manager.install`, and raises unless the service works.
+    """Install or restart a service. `start` registers and starts it, and raises unless the service works.
 
     A first installation that fails is undone. A later one stays, stopped until the next login.
     """
@@ -169,10 +173,12 @@ class Systemd(Manager):
     def is_running(self) -> bool:
         return _run("systemctl", "--user", "is-active", self._unit, check=False).returncode == 0
 
-    def install(self) -> None:
+    def register(self) -> None:
         _write(self._path, self.text())
         _run("systemctl", "--user", "daemon-reload")
         _run("systemctl", "--user", "enable", self._unit)
+
+    def start(self) -> None:
         _run("systemctl", "--user", "start", self._unit)
 
     def stop(self) -> None:
@@ -257,9 +263,11 @@ class Launchd(_WithLogFile):
     def is_running(self) -> bool:
         return "\tpid = " in self._state().stdout
 
-    def install(self) -> None:
-        self._begin_log()
+    def register(self) -> None:
         _write(self._path, self.text())
+
+    def start(self) -> None:
+        self._begin_log()
         _run("launchctl", "enable", self._target)  # "disabled" outlives the file
         bootstrap = ("launchctl", "bootstrap", self._domain, str(self._path))
         # Right after `bootout`, it can fail for a moment.
@@ -294,15 +302,19 @@ class RunKey(_WithLogFile):
         """Every user has a `Run` key."""
 
     def is_installed(self) -> bool:
-        return system.has_run_value(self._service.name)
+        return system.get_run_value(self._service.name) is not None
 
     def is_running(self) -> bool:
         return self._started is not None and self._started.poll() is None
 
-    def install(self) -> None:
+    def register(self) -> None:
+        system.set_run_value(self._service.name, texts.run_value(self._service))
+
+    def start(self) -> None:
         self._begin_log()
-        line = texts.run_value(self._service)
-        system.set_run_value(self._service.name, line)
+        line = system.get_run_value(self._service.name)
+        if line is None:
+            raise ServiceError(f"{self.place} is gone; type: dayfly service install")
         self._started = system.start_detached(line, os.fspath(self._log))
 
     def stop(self) -> None:

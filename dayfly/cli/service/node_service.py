@@ -9,6 +9,7 @@ from pathlib import Path
 
 from cluster.address import WILDCARD_HOSTS, format_address
 from dayfly.cli.connect.local import LocalNode, answers, running_nodes, stop_node
+from dayfly.cli.service.environment import carried_variables
 from dayfly.cli.service.managers import Manager, install_checked, manager_of, wait_for
 from dayfly.cli.service.presence import running_pid
 from dayfly.cli.service.texts import Service, ServiceError
@@ -24,9 +25,6 @@ NAME = "dayfly"
 # A million records load in well under this.
 START_S_MAX = 120.0
 
-# They say where Dayfly, its folders and ffmpeg are. A service inherits nothing from the shell.
-_CARRIED = ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "PYTHONPATH", "PATH")
-
 
 def node_manager(file: Path | None = None) -> Manager:
     arguments = ("up", "--service", *(("--config", str(file)) if file else ()))
@@ -34,8 +32,7 @@ def node_manager(file: Path | None = None) -> Manager:
 
 
 def service_of(name: str, description: str, arguments: tuple[str, ...]) -> Service:
-    environment = {key: os.environ[key] for key in _CARRIED if os.environ.get(key)}
-    return Service(name, description, arguments, sys.executable, "dayfly", environment)
+    return Service(name, description, arguments, sys.executable, "dayfly", carried_variables())
 
 
 def service_settings(flags: Mapping[str, Sequence[str]], file: Path | None) -> dict[str, list[SettingText]]:
@@ -84,8 +81,8 @@ def install(manager: Manager, config: Config) -> LocalNode:
 
     def start() -> LocalNode:
         _check_port(*config.http)
-        manager.install()
-        return _started_node(manager)
+        manager.register()
+        return start_node(manager)
 
     return install_checked(manager, start)
 
@@ -102,7 +99,9 @@ def _check_port(host: str, port: int) -> None:
     )
 
 
-def _started_node(manager: Manager) -> LocalNode:
+def start_node(manager: Manager) -> LocalNode:
+    """Start the stopped service, and return its node once that answers. Raises ServiceError, OSError."""
+    manager.start()
     in_time = wait_for(lambda: answering_node() or not manager.is_running(), START_S_MAX)
     if node := answering_node():
         return node

@@ -189,6 +189,7 @@ def test_the_life_of_an_inbox_service(user):
             assert "The service is not installed" in user.service(*install).err
             done = user.service(*install, "--token", "file:token")
             assert done.code == 0, done.err
+            assert str(user.home / "box") in user.service("restart", "--inbox").out
             Client(node.url, token="other").send(__file__, id="a/b")
             wait_until((user.home / "box/a/b").exists, "the file is saved")
             assert str(user.home / "box") in user.service("status", "--inbox").out
@@ -248,3 +249,35 @@ with logging_to_stderr("json", "info"):
     half = LOG_FILE_BYTES_MAX // 2
     found = {path.name: (path.stat().st_size, set(path.read_text())) for path in tmp_path.iterdir()}
     assert found == {"a.log": (half, {"4"}), "a.log.1": (2 * half, {"2", "3"})}
+
+
+@pytest.mark.heavy
+def test_stop_start_and_restart_keep_the_installation(user):
+    assert user.service("start").code == 4
+    Client(user.install()).post("kept")
+    written = user.written.read_text()
+    assert [user.service(verb).code for verb in ("stop", "stop", "status")] == [0, 0, 3]
+    started = user.service("start", SSL_CERT_FILE="/another/shell").out
+    assert [record.raw for record in Client(re.search(r"http://[\d.:]+", started)[0]).list()] == ["kept"]
+    assert user.service("start").out == started  # with the same pid
+    user.configure('ttl = "soon"')
+    failed = user.service("restart")
+    assert failed.code == 1
+    assert "'soon' is not a duration" in failed.err
+    user.configure('name = "renamed"')
+    assert user.service("start").out.startswith("renamed runs at")
+    assert user.written.read_text() == written
+
+
+def test_a_service_gets_the_proxy_and_the_authorities_but_no_password(tmp_path):
+    variables = {
+        "https_proxy": "proxy.test:3128",
+        "SSL_CERT_FILE": "ca.pem",
+        "ALL_PROXY": "me:s3cret@proxy.test",
+    }
+    done = User(tmp_path, "systemd").service("install", "--print", **variables)
+    assert "https_proxy=proxy.test:3128" in done.out
+    assert f"SSL_CERT_FILE={tmp_path}/ca.pem" in done.out
+    assert "s3cret" not in done.out + done.err
+    assert "does not get ALL_PROXY" in done.err
+    assert "EnvironmentFile=" in done.err
