@@ -82,6 +82,20 @@ def bind_to_group(sock: socket.socket, group: str, port: int) -> None:
         sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)
 
 
+def join_group(receiver: socket.socket, spare: socket.socket, membership: bytes) -> None:
+    """Let `receiver` hear a multicast group on one more interface. Keep `spare` open for as long."""
+    try:
+        receiver.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
+    except OSError as error:
+        if error.errno != errno.ENOBUFS:
+            raise
+        # Linux allows a socket 20 memberships, and a host of containers has more interfaces. So another
+        # socket joins, and the receiver takes its group's datagrams whichever socket has joined.
+        spare.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
+        if sys.platform == "linux":
+            receiver.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 1)
+
+
 def error_text(error: OSError) -> str:
     """Return the system's words for a socket error, without what `socket.create_server` appends."""
     # `os.strerror` knows neither Winsock's codes nor those of `getaddrinfo`, which are positive on macOS.

@@ -11,7 +11,7 @@ import trio
 
 from cluster.address import is_loopback
 from cluster.discovery.beacon import BEACON_BYTES, Beacon, BeaconCodec
-from cluster.system import bind_to_group
+from cluster.system import bind_to_group, join_group
 
 _log = structlog.get_logger("dayfly.discovery")
 
@@ -158,7 +158,7 @@ class Discovery:
             )
             return
         try:
-            receiver.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, self._membership(interface))
+            join_group(receiver, sender, self._membership(interface))
             sender.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, socket.inet_aton(interface))
             sender.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, 1 if self._lan else 0)
             sender.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_LOOP, 1)

@@ -1,11 +1,17 @@
 """Send beacons by real multicast on the loopback interface."""
 
+import os
 import socket
+import subprocess
+import sys
 
+import pytest
 import trio
 
 from cluster.discovery.beacon import Beacon, BeaconCodec, open_beacon_key
 from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery
+from tests.foreign import need
+from tests.processes import ROOT
 
 GROUP = "239.255.77.79"
 
@@ -66,3 +72,27 @@ def test_without_lan_only_beacons_from_loopback_count() -> None:
         discovery = Discovery(GROUP, 1, lan=lan, codec=codec)
         discovery._drain(Receiver(), lambda _, source, lan=lan: heard.append((lan, source)), ignore)
     assert heard == [(False, "127.0.0.1"), (True, "192.0.2.7"), (True, "127.0.0.1")]
+
+
+async def hear_own_beacon_on(count):
+    discovery = Discovery(GROUP, 7946, lan=True, codec=BeaconCodec([open_beacon_key("c")]))
+    send, receive = trio.open_memory_channel(100)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(discovery.run, lambda _, source: send.send_nowait(source))
+        assert len(discovery.interfaces) == count
+        discovery.announce(Beacon(bytes(16), 7946, 1))
+        with trio.fail_after(30):
+            assert {await receive.receive() for _ in range(count)} == set(discovery.interfaces)
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.heavy
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a network namespace")
+def test_beacons_pass_on_more_interfaces_than_one_socket_can_join():
+    need("unshare", "ip")
+    bridges = "".join(
+        f"link add b{n} up type bridge\naddress add 10.9.{n}.1/24 dev b{n}\n" for n in range(25)
+    )
+    program = "import trio, tests.cluster.discovery.test_multicast as t; trio.run(t.hear_own_beacon_on, 25)"
+    command = ["unshare", "--net", "sh", "-ec", 'ip -batch -; "$0" -c "$1"', sys.executable, program]
+    subprocess.run(command, input=bridges.encode(), cwd=ROOT, check=True)
