@@ -14,6 +14,7 @@ from node.delivery.endpoint import Endpoint
 from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
 from node.delivery.signing import signing_key, webhook_headers
 from node.http_client.media_types import JSON
+from node.http_client.untrusted import why_untrusted
 
 WEBHOOK_TIMEOUT_S = 30.0
 
@@ -62,6 +63,10 @@ class Webhook:
         try:
             answer = await self._endpoint.post(
                 body, webhook_headers(record, body, self._key, self._wall_ms())
+            )
+        except ssl.SSLCertVerificationError as error:
+            return Failure(
+                f"the certificate of {self._host} is not trusted ({why_untrusted(error)})", away=True
             )
         except (OSError, http.client.HTTPException) as error:
             why = getattr(error, "strerror", None) or error

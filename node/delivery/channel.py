@@ -19,6 +19,7 @@ from node.admission import is_hidden
 from node.delivery.failure import Failure
 from node.delivery.sink import Sink
 from node.delivery.statistics import ChannelStatistics
+from node.http_client.untrusted import why_untrusted
 from node.node import Node
 from validator import Record
 from validator.series import is_planned
@@ -182,7 +183,7 @@ class Channel:
             with trio.move_on_after(REQUEST_S):
                 failure = await self._send(notice)
         except ssl.SSLCertVerificationError as error:
-            return Failure(f"its certificate is not trusted ({error.verify_message})", final=True)
+            return Failure(f"its certificate is not trusted ({why_untrusted(error)})", final=True)
         except (OSError, ValueError, http.client.HTTPException) as error:
             return Failure(getattr(error, "strerror", None) or "no valid answer")
         if failure is None:

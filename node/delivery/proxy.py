@@ -6,6 +6,7 @@ receiver directly. So private addresses never go to the proxy, and what it does 
 
 import http.client
 import socket
+import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
@@ -16,6 +17,7 @@ from urllib.request import getproxies_environment
 import trio
 
 from node.delivery.endpoint import Answer
+from node.http_client.untrusted import why_untrusted
 
 # Where a proxy is the only way out, the resolver may never answer.
 RESOLVE_S: Final = 1.0
@@ -27,12 +29,22 @@ PROXY_CONNECT_S_MAX: Final = 8.0
 Request = Callable[[SplitResult | None, float], Awaitable[Answer]]
 
 
+class UnusableProxy(Exception):
+    """The message names the variable, but not its value, which can hold a password."""
+
+
 async def request_by_any_way(url: SplitResult, request: Request, connect_s: float) -> Answer:
     """Make the request through the proxy, if there is one for `url`, and else or after its failure directly.
 
     Raises OSError or HTTPException if neither way gives an answer.
     """
-    proxy = await proxy_for(url)
+    try:
+        proxy = await proxy_for(url)
+    except UnusableProxy as unusable:
+        try:
+            return await request(None, connect_s)
+        except OSError as direct:
+            raise OSError(f"{unusable}; direct: {cause_of(direct)}") from None
     if proxy is None:
         return await request(None, connect_s)
     try:
@@ -57,6 +69,8 @@ def cause_of(error: Exception) -> str:
     """Return why there was no answer. The text of any error but an OSError can quote the request."""
     if not isinstance(error, OSError):
         return type(error).__name__
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"certificate verify failed: {why_untrusted(error)}"
     text = error.strerror or str(error)
     if text.startswith("Tunnel connection failed: "):  # after the status come the proxy's own words
         return f"it answered {text.split()[3]}"
@@ -64,20 +78,21 @@ def cause_of(error: Exception) -> str:
 
 
 async def proxy_for(url: SplitResult) -> SplitResult | None:
-    """Return the `http://` proxy for an http or https URL, or None if the request goes direct."""
+    """Return the proxy for an http or https URL, or None if the request goes direct. Raises UnusableProxy."""
     variables = getproxies_environment()
-    value = variables.get(url.scheme) or variables.get("all", "")
-    host = (url.hostname or "").rstrip(".")
-    try:
-        proxy = urlsplit(value if "://" in value else f"http://{value}")
-        if proxy.scheme != "http" or not proxy.hostname or proxy.port == 0:
-            return None
-    except ValueError:
+    kind = url.scheme if variables.get(url.scheme) else "all"
+    value = variables.get(kind)
+    if not value:
         return None
+    host = (url.hostname or "").rstrip(".")
     exceptions = variables.get("no", "").lower().replace(",", " ").split()
     if any(_is_excepted(host, url.port, each) for each in exceptions) or await _is_private(host):
         return None
-    return proxy
+    with suppress(ValueError):
+        proxy = urlsplit(value if "://" in value else f"http://{value}")
+        if proxy.scheme == "http" and proxy.hostname and proxy.port != 0:
+            return proxy
+    raise UnusableProxy(f"{kind.upper()}_PROXY was not used, because a proxy must be http://HOST:PORT")
 
 
 def _is_excepted(host: str, port: int | None, exception: str) -> bool:

@@ -19,6 +19,7 @@ from node.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFil
 from node.http_client.connection import http_connection, url_auth
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.tus import TusUpload
+from node.http_client.untrusted import why_untrusted
 from node.version import VERSION
 from validator.manifest import FILE_BYTES_MAX
 
@@ -170,7 +171,7 @@ def _ask(
         raise Failure(f"the target {what} for {TARGET_SILENCE_S:.0f} s", final=True, status=504) from None
     except ssl.SSLCertVerificationError as error:
         raise Failure(
-            f"the certificate is not trusted ({error.verify_message})", final=True, status=502
+            f"the certificate is not trusted ({why_untrusted(error)})", final=True, status=502
         ) from None
     except (OSError, ValueError, http.client.HTTPException) as error:
         what = "the connection broke" if connected else "cannot connect"

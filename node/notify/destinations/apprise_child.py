@@ -305,8 +305,12 @@ def _adapter_with_system_authorities() -> Any:
 
 def _cause_of(error: BaseException) -> str:
     """Return the words of the error that `requests` has wrapped."""
+    from node.http_client.untrusted import why_untrusted
+
     while cause := error.__cause__ or error.__context__:
         error = cause
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"certificate verify failed: {why_untrusted(error)}"
     if isinstance(error, OSError):
         return error.strerror or str(error)
     return type(error).__name__

@@ -82,3 +82,16 @@ async def test_a_request_goes_direct_if_the_proxy_refuses(receiver, monkeypatch)
     failure = await send("https://a.test/")
     assert "through the proxy: it answered 501; direct: Temporary failure" in failure.reason
     assert failure.unconnected
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("ALL_PROXY", "socks5h://me:hidden@proxy.test"), ("HTTPS_PROXY", "https://proxy.test")],
+)
+async def test_an_error_names_the_proxy_that_was_not_used(monkeypatch, name, value):
+    monkeypatch.setenv(name, value)
+    reason = (await send("https://a.test/")).reason
+    assert f"{name} was not used" in reason
+    assert "hidden" not in reason
+    monkeypatch.setenv("NO_PROXY", "a.test")
+    assert name not in (await send("https://a.test/")).reason
