@@ -15,6 +15,7 @@ from cluster.protocol.table_messages import VALUE_BYTES_MAX
 from cluster.registry.table import read_value
 from node.checks.schedule import SPAN_MS_MAX
 from node.inputs.duration import duration_s
+from node.inputs.prefix import prefix_warning
 from node.inputs.priority import required_level
 from node.node import Node
 from node.notify import advice
@@ -82,7 +83,8 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
     checks = list(node.checks.under("", "", node.wall_ms()))
     alarms = [(status.name, priority_in(status.check.attributes)) for status in checks]
     rules = [sender.rule for sender in node.forwarder.senders.values()]
-    found = list(advice.warnings(rule, alarms, rules, answers_as_ntfy=advice.is_ntfy_answer(answer)))
+    found = [text for each in rule.prefixes if (text := prefix_warning(each, "--prefix", repeatable=True))]
+    found += list(advice.warnings(rule, alarms, rules, answers_as_ntfy=advice.is_ntfy_answer(answer)))
     found += [str(warning) for warning in warnings(node, rule_views(node), checks)]
     if not done.saved:
         found.append("no disk has saved the destination, so it ends with the last node; use --data-dir")
@@ -129,12 +131,13 @@ def _parse(name: str, new: NewRule) -> Rule:
         fix = "give the plain beginning of the names, such as alerts/, or '' for all"
         raise Problem("bad-request", f"the prefix {wrong[:80]!r} has a * or a control character; {fix}")
     rule = Rule(name, new.url.strip(), 0, prefixes, level, round(every_s * 1000), new.secret)
+    # The size comes first, because the patterns that judge a URL take quadratic time.
+    if len(msgspec.json.encode(rule)) + len(str(2**63)) > VALUE_BYTES_MAX:  # `created` is still 0
+        raise Problem("bad-request", f"the URL and the prefixes must fit into {VALUE_BYTES_MAX} bytes")
     if reason := url_error(rule.url):
         raise _bad_url(rule, reason)
     if rule.secret and not rule.is_webhook:
         raise Problem("bad-request", "--secret signs webhooks only; put a login into the URL instead")
-    if len(msgspec.json.encode(rule)) + len(str(2**63)) > VALUE_BYTES_MAX:  # `created` is still 0
-        raise Problem("bad-request", f"the URL and the prefixes must fit into {VALUE_BYTES_MAX} bytes")
     return rule
 
 

@@ -1,6 +1,6 @@
 """The state of the destinations, and every warning that an alert might reach nobody."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -77,11 +77,13 @@ def warnings(
     members = node.cluster.registry.machines
     values = filter(None, (members.own, *(machine.value for machine in members.others())))
     watched = {value.name for value in values if value.down_after_ms}
-    found = [warning for view in views for warning in _of_rule(view)]
+    others = {machine.value.name: machine.is_present for machine in members.others()}
+    found = [warning for view in views for warning in _of_rule(view, others)]
     return [*found, *_unforwarded(node, watched, checks), *_unwatched(node, views, watched)]
 
 
-def _of_rule(view: RuleView) -> Iterator[WarningView]:
+def _of_rule(view: RuleView, others: Mapping[str, bool] = {}) -> Iterator[WarningView]:
+    """Yield the warnings about one destination. `others` says for each other member whether it runs."""
     able = [each.name for each in view.nodes if not each.error]
     errors = "; ".join(f"{each.name}: {each.error}" for each in view.nodes if each.error)
     test = f"try it with: dayfly notify test {view.name}"
@@ -104,9 +106,13 @@ def _of_rule(view: RuleView) -> Iterator[WarningView]:
         found += f"; the others failed at their last try ({errors})"
         yield WarningView(found, f"a test that passes clears this: dayfly notify test {view.name}")
     elif len(view.nodes) < 2:
-        fix = "start or upgrade another node, or add one with `dayfly invite`"
-        if not view.url.startswith(("http", "ntfy+")):
-            fix += "; it needs dayfly[notify]"
+        needs = "this release" if view.url.startswith(("http", "ntfy+")) else "dayfly[notify]"
+        if any(others.values()):
+            fix = f"a node that has just started joins within {WAKING_S:g} s; one that does not needs {needs}"
+        elif others:
+            fix = f"start {' or '.join(sorted(others)[:_NAMED_MAX])}, or check the network"
+        else:
+            fix = f"start another node, or add one with `dayfly invite`; it needs {needs}"
         yield WarningView(f"only {view.nodes[0].name} can serve the destination {view.name}", fix)
 
 

@@ -5,11 +5,12 @@ import secrets
 
 import pytest
 
+from api.errors import Problem
 from api.notify import adding, views
 from cluster.engine.contacts import WAKING_S, Contacts
 from node.notify.context import ClusterState
 from node.notify.rule import RULES_MAX, Rule
-from node.schema.notify import RuleView, SenderView
+from node.schema.notify import NewRule, RuleView, SenderView
 from tests.api.access.test_grants import ADMIN, ready, site  # noqa: F401 - a fixture
 
 RULE = {"url": "http://127.0.0.1:1/hook", "test": False}
@@ -102,3 +103,16 @@ def test_an_old_error_is_named_with_the_test_that_clears_it():
     (warning,) = views._of_rule(RuleView("x", "", [], 1, 0, "up", "a", nodes, 0, 2, "timed out", 1))
     assert "last try (b: timed out)" in warning.found
     assert "notify test x" in warning.fix
+
+
+async def test_the_size_of_a_url_is_checked_before_any_pattern_reads_it(key_file):
+    async with site(key_file=key_file) as it:
+        with pytest.raises(Problem, match="must fit into"):
+            await adding.add_rule(it.node, "hook", NewRule("https://a b:" + "#" * 20_000))
+
+
+async def test_a_list_in_one_prefix_is_kept_with_a_warning(key_file):
+    async with site(key_file=key_file) as it:
+        added = await adding.add_rule(it.node, "hook", NewRule(**RULE, prefixes=["alerts/,b/"]))
+        assert added.rule.prefixes == ["alerts/,b/"]
+        assert added.warnings[0].endswith("write --prefix alerts/ --prefix b/")
