@@ -26,6 +26,7 @@ from node.delivery.sink import Sink
 from node.inputs.names import plain
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
 from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, shown_json, tell
+from validator.series import name_in
 
 # Shortest interval between saves; one takes about 10 ms.
 STATE_EVERY_S = 0.25
@@ -114,7 +115,8 @@ class _WatchRun:
         if self._as_json:
             return shown_json(msgspec.json.encode(record)).decode() + "\n"
         at = datetime.fromtimestamp(record.time_stamp / 1000).strftime("%H:%M:%S")
-        return f"{at}  {plain(record.id)}  {plain(headline(record))}\n"
+        name = name_in(record.id, record.attributes.get("series", ""))
+        return f"{at}  {plain(name)}  {plain(headline(record))}\n"
 
     def _done(self, delivery: Delivery) -> None:
         if not delivery.done:

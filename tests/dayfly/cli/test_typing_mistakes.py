@@ -6,6 +6,8 @@ import subprocess
 import pytest
 
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
+from tests.dayfly.terminals import in_terminal
+from tests.processes import wait_until
 
 
 @pytest.mark.parametrize(
@@ -94,6 +96,14 @@ def test_other_variables_get_no_warning(run):
     assert run("up", "--print-config", **others).err == ""
     assert run("up", "--print-config", "--data-dir=x", DAYFLY_DATADIR="x").err == ""
     assert run("list", DAYFLY_NODES="a,b", DAYFLY_PRIVAT="true").err == ""
+
+
+def test_watch_prints_the_name_of_a_value(node, client):
+    client.set("garden/temp", "21.5")
+    watch = [*COMMAND, "watch", "--node", node.url, "--since", "all", "--prefix", "garden/"]
+    with in_terminal(watch, ENVIRONMENT) as terminal:
+        wait_until(lambda: "21.5" in terminal.shown, "the value is printed")
+        assert "  garden/temp  21.5" in terminal.shown
 
 
 def test_a_command_that_finds_no_own_node_explains_the_demo(tmp_path):
