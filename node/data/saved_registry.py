@@ -21,7 +21,7 @@ from cluster.registry.shares import kind_of
 from cluster.registry.table import REPORT, RULE
 from node.data import registry_format
 from node.data.registry_format import NO_MARK, Content
-from node.data.saved_table import UNREADABLE
+from node.data.saved_tokens import UNREADABLE
 from storage import system
 from storage.data_dir import (
     MEMBER_NAME,

@@ -18,7 +18,7 @@ from cluster.tokens.access import NodeAccess
 from cluster.tokens.entry import Entry, key_of
 from cluster.tokens.service import Confirmation, NoTableError, TableFullError
 from cluster.tokens.table import ENTRIES_MAX, to_wire
-from node.data import saved_table
+from node.data import saved_tokens
 from node.node import Node
 from storage import open_store
 from tests.cluster.peer import ScriptedPeer, config, running, until
@@ -155,7 +155,7 @@ async def test_a_full_disk_does_not_confirm_until_it_has_room(start, monkeypatch
     async with start("a") as a, start("b", a, disk=True) as b:
         await a.tokens.add(ONCALL)
         with monkeypatch.context() as patch:
-            patch.setattr(saved_table, "replace_file", full)
+            patch.setattr(saved_tokens, "replace_file", full)
             assert await a.tokens.revoke("oncall") == Confirmation(("a",), ("b",), has_disk=True, count=1)
             assert is_revoked(b)
         assert await a.tokens.revoke("oncall") == Confirmation(("a", "b"), saved=True, has_disk=True)

@@ -18,7 +18,7 @@ from dayfly.cli.access.invite import report_key
 from dayfly.cli.running import members
 from dayfly.cli.running.kept_rules import rule_names
 from dayfly.cli.running.members import Members
-from node.data import saved_table
+from node.data import saved_tokens
 from node.node import Node
 from node.notify.rule import Rule
 from node.schema.admin import RekeyRequest
@@ -87,7 +87,7 @@ async def test_no_crash_leaves_the_new_key_with_a_token_of_the_removed_machine(s
 
         with monkeypatch.context() as patch:
             patch.setattr(a.tokens, "revoke", revoke_and_get_one_more)
-            for module in (members, saved_table):
+            for module in (members, saved_tokens):
                 patch.setattr(module, "replace_file", write_and_copy)
             assert (await Members(a).rekey(REMOVE)).revoked == ["held", "late"]
 
