@@ -194,7 +194,7 @@ class Backlog:
         if item.is_correction:
             del self.corrections[item.name]
 
-    def apply_refusals(self, keys: bytes, count: int, *, is_unanswered: bool = False) -> None:
+    def apply_refusals(self, keys: bytes, count: int, now: Now, *, is_unanswered: bool = False) -> None:
         """Note how many failures these items may have caused, and move them back once deprioritized."""
         changed = {key for key in _split_keys(keys) if count > self._refusals.get(key, 0)}
         self._refusals |= dict.fromkeys(changed, count)
@@ -202,8 +202,14 @@ class Backlog:
             self._unanswered |= changed
         else:
             self._unanswered -= changed
-        if changed and count >= REFUSALS_MAX:
-            self._rebuild_queues({self._items[key].category for key in changed if key in self._items})
+        if count < REFUSALS_MAX:
+            return
+        items = [self._items[key] for key in changed if key in self._items]
+        self._rebuild_queues({item.category for item in items})
+        if is_unanswered and not self._rule.is_webhook:
+            # The phone may show these, so a failure and its recovery must not be repeated in turn.
+            for item in items:
+                self._note_sent(item, now)
 
     def _rebuild_queues(self, categories: Iterable[str]) -> None:
         for category in categories:

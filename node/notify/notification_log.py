@@ -43,7 +43,8 @@ class Ticket(Struct, frozen=True, omit_defaults=True, tag="ticket"):
         test: the id of the `TestRequest` that this failure answers.
         refusals: if the service has answered, how many refusals all nodes have had in a row (see `retry`).
         item, item_refusals: the key of the item that may have caused the failure, and how often it has.
-        is_unanswered: the request may have arrived. `item` then has the keys of all its items, joined.
+        unanswered: if the request may have arrived, how many requests of all nodes have ended so since the
+            last answer. `item` then has the keys of all its items, joined.
         tells_health: its node sends the troubles of running nodes, which release 0.4.0 does not.
     """
 
@@ -60,8 +61,12 @@ class Ticket(Struct, frozen=True, omit_defaults=True, tag="ticket"):
     refusals: int = 0
     item: bytes = b""
     item_refusals: int = 0
-    is_unanswered: bool = False
+    unanswered: int = 0
     tells_health: bool = False
+
+    @property
+    def is_unanswered(self) -> bool:
+        return self.unanswered > 0
 
 
 class SentState(Struct, frozen=True, array_like=True):

@@ -58,6 +58,7 @@ class RetryState:
         self.own_failures = 0
         self._retry_after_ms = 0  # until when the service wants no request from any node
         self._last_refusal: Ticket | None = None
+        self._last_connected: Ticket | None = None  # the last failure of a request that got a connection
         self._shared_pause = _Pause()
         self._own_pause = _Pause()
 
@@ -70,6 +71,9 @@ class RetryState:
         if self.is_refused(ticket) and (last is None or last.failed_at < ticket.failed_at):
             self._last_refusal = ticket
             self._shared_pause = _pause_after(ticket.refusals, ticket, now)
+        last = self._last_connected
+        if (ticket.unanswered or ticket.refusals) and (last is None or last.failed_at < ticket.failed_at):
+            self._last_connected = ticket
         self._retry_after_ms = max(self._retry_after_ms, ticket.retry_at)
 
     def apply_receipt(self, receipt: Delivered) -> None:
@@ -100,10 +104,14 @@ class RetryState:
         """Return a new ticket with the failure in it. Its time follows the last success."""
         failed_at = max(ticket.taken, self.last_success_ms + 1)
         pause_ms = round(min(failure.pause_s, RETRY_AFTER_S_MAX) * 1000)
+        unanswered = 0
+        if failure.away and not failure.status and not failure.unconnected:
+            last = self._unanswered()
+            unanswered = 1 if last is None else last.unanswered + 1
         return replace(
             ticket,
             error=failure.reason[:_ERROR_CHARS_MAX],
-            is_unanswered=failure.away and not failure.status and not failure.unconnected,
+            unanswered=unanswered,
             failed_at=failed_at,
             failing_since=failing_since or failed_at,
             retry_at=now.wall_ms + pause_ms if pause_ms > 0 else 0,
@@ -139,10 +147,15 @@ class RetryState:
             return False
         return now.s < pause.until_s
 
+    def _unanswered(self) -> Ticket | None:
+        """Return the last request that went unanswered, unless the service has answered since."""
+        last = self._last_connected
+        return last if last and last.unanswered and last.failed_at > self.last_success_ms else None
+
     def _next_repeat_ms(self) -> float:
         """Return when a message may go again that has often gone unanswered, or 0."""
-        last = self.last_failure
-        if last is None or not last.is_unanswered or last.failed_at <= self.last_success_ms:
+        last = self._unanswered()
+        if last is None:
             return 0
-        repeats = last.item_refusals + 1 - REFUSALS_MAX
+        repeats = min(last.unanswered, last.item_refusals) + 1 - REFUSALS_MAX
         return last.failed_at + backoff_s(repeats, *UNANSWERED_BACKOFF) * 1000 if repeats > 0 else 0

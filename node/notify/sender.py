@@ -415,7 +415,7 @@ class RuleSender:
                 self._election.apply_ticket(entry)
                 self._retry.apply_ticket(entry, now)
                 self.backlog.apply_refusals(
-                    entry.item, entry.item_refusals, is_unanswered=entry.is_unanswered
+                    entry.item, entry.item_refusals, now, is_unanswered=entry.is_unanswered
                 )
                 self._tests.apply_result(entry.test, entry.node, entry.error)
             case Delivered():

@@ -118,7 +118,7 @@ def test_a_record_that_is_often_refused_lets_a_newer_one_go_first():
     for _ in range(REFUSALS_MAX):
         (head,) = backlog.heads(at(2))
         assert head.record == refused
-        backlog.apply_refusals(head.key, backlog.refusals_of(head) + 1)
+        backlog.apply_refusals(head.key, backlog.refusals_of(head) + 1, at(2))
     assert next_records(backlog) == [newer]
 
 
