@@ -59,6 +59,8 @@ class StrictBus(EventBus):
 class Host(StoreReplica):
     """Runs until `crash`. Another host may then start on the same machine."""
 
+    store_type = MemoryStore
+
     def __init__(
         self,
         world: World,
@@ -79,7 +81,7 @@ class Host(StoreReplica):
         self.endpoints: list[Endpoint] = []
         # By id: the time stamp of the latest tombstone that this node stored.
         self.told: dict[str, int] = {}
-        self.store = MemoryStore(world.ttl_ms, machine.limits)
+        self.store = self.store_type(world.ttl_ms, machine.limits)
         self.bus = StrictBus()
         self.suspended_s = 0.0  # for so long the monotonic clock has stood still
         admission = Admission(self.store, default_chain(world.ttl_ms), self.bus, world.ttl_ms)

@@ -5,20 +5,30 @@ from functools import partial
 from math import inf
 
 from cluster.protocol import engine_io as io
+from node.admission import PostedRecord
 from node.checks.entries import Check
 from node.checks.messages import alarm_text, back_text
 from node.members.monitor import Monitor
 from node.notify.reasons import Reason
+from storage import MemoryStore
 from tests.sim.lasting.promises import CheckPromises
 from tests.sim.notify.cluster import NotifyCluster
 from tests.sim.notify.host import NotifyHost
 from validator.series import ENDED_TAG, name_of, rank_of, tags_in
 
-WORDS = {"report-missing": "late", "command-failed": "failed", "node-down": "down"}
+WORDS = {"report-missing": "late", "command-failed": "failed", "node-down": "down", "node-unhealthy": "ill"}
+
+
+class StoreWithDisk(MemoryStore):
+    """While `trouble` is set, it refuses posts as a journal does that cannot write."""
+
+    trouble = ""
 
 
 class HouseHost(NotifyHost):
     """It also stands in for node/members/driver.py."""
+
+    store_type = StoreWithDisk
 
     def __init__(self, *arguments):
         self.monitor = self._watch_s = None
@@ -80,6 +90,14 @@ class House(NotifyCluster):
         host.plans.end_check(name)
         host.plans.cancel(name)
         host.save()
+
+    def fill(self, host, ttl_s):
+        """Post log lines until the store is full."""
+        held, wall_ms = host.store.statistics(), host.wall_ms()
+        ids = [f"logs/{wall_ms}-{n}" for n in range(held.records_max)]
+        host.admission.submit_many(
+            [PostedRecord("line", id, None, {"ttl": str(ttl_s)}) for id in ids], wall_ms
+        )
 
     def forget(self, host, machine):
         host.feed(io.Forget(machine.address))

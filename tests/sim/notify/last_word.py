@@ -41,12 +41,16 @@ FAULTS = ("cut", "line", "power", "kill", "old disk", "clock", "away", "503", "a
 
 class LastWordRun:
     faults_per_step = 0.3
+    faults = FAULTS
+    schedules = SCHEDULES
 
     def __init__(self, seed, watch=None):
         self.rng = rng = Random(f"last word {seed}")
         skew_ms = rng.choice((0, 300, 5_000, 20_000))
         offsets_ms = [rng.randint(-skew_ms, skew_ms) for _ in range(rng.choice((1, 2, 3, 3)))]
-        self.house = House(offsets_ms, rng.choice((NTFY, WEBHOOK)), seed=seed, ttl_s=TTL_S, watch=watch)
+        self.house = self._new_house(
+            offsets_ms, rng.choice((NTFY, WEBHOOK)), seed=seed, ttl_s=TTL_S, watch=watch
+        )
         self.world, self.receiver = self.house.world, self.house.receiver
         self._failures = (0, 0, 1, 2)[seed % 4]
         self._is_polling = True
@@ -55,8 +59,11 @@ class LastWordRun:
         self._knowers = []  # for each message, the machines that can know of it
         self._erased = set()  # the nodes whose disks were replaced. A request of theirs may still arrive.
         self.receiver.on_accept = self._note_message
-        for name, schedule in SCHEDULES.items():
+        for name, schedule in self.schedules.items():
             self.house.watch(self.house.first[0], name, schedule, self._failures)
+
+    def _new_house(self, offsets_ms, url, **options):
+        return House(offsets_ms, url, **options)
 
     def run(self):
         """Raises `Violation`. Returns the totals."""
@@ -76,16 +83,19 @@ class LastWordRun:
 
     # --- people and jobs ----------------------------------------------------------------------------------
 
+    def _answering(self):
+        return [host for host in self.world.living() if not host.paused]
+
     def _poll(self):
         self.world.at(self.world.now_s + 10, self._poll)
-        if self._is_polling and self.world.living():
-            self.house.report(self.rng.choice(self.world.living()), "jobs/poll")
+        if self._is_polling and self._answering():
+            self.house.report(self.rng.choice(self._answering()), "jobs/poll")
 
     def _act(self):
         rng, house = self.rng, self.house
-        if not self.world.living():
+        if not self._answering():
             return
-        host, name = rng.choice(self.world.living()), rng.choice(list(SCHEDULES))
+        host, name = rng.choice(self._answering()), rng.choice(list(self.schedules))
         (action,) = rng.choices(list(ACTIONS), list(ACTIONS.values()))
         self.world.note(f"client: {action} {name} at {host}")
         if action in ("succeed", "fail"):
@@ -99,20 +109,24 @@ class LastWordRun:
         elif action == "retract":
             house.retract_check(host, name)
         elif action == "define":
-            house.watch(host, name, SCHEDULES[name], self._failures)
+            house.watch(host, name, self.schedules[name], self._failures)
 
     # --- faults -------------------------------------------------------------------------------------------
 
     def _strike(self):
-        rng, house, receiver = self.rng, self.house, self.receiver
+        rng, house = self.rng, self.house
         if self._ends and rng.random() < 0.3:
             self._ends.pop(rng.randrange(len(self._ends)))()
-        if not self.world.living():
+        if not self._answering():
             return
-        host, fault = rng.choice(self.world.living()), rng.choice(FAULTS)
+        host, fault = rng.choice(self._answering()), rng.choice(self.faults)
         self.world.note(f"fault: {fault} {host}")
         self.world.totals[fault] += 1
         self._backups[host.machine].append((house.backup(host), len(self._knowers)))
+        self._cause(fault, host)
+
+    def _cause(self, fault, host):
+        rng, house, receiver = self.rng, self.house, self.receiver
         if fault in ("cut", "line"):
             house.cut(host)
             if fault == "line":
@@ -218,7 +232,7 @@ class LastWordRun:
         """Return the name, the phone's word and the state of all that is wrong."""
         words, _ = self.house.last_words()
         running = {host.machine for host in self.world.living()}
-        limited = self.house.rate_limited()
+        limited = self._excused()
         wrong = set()
         for host in self.world.living():
             for name, state in self._states(host, words).items():
@@ -232,9 +246,15 @@ class LastWordRun:
                 wrong.add((name, word, state))
         return wrong
 
+    def _excused(self):
+        """Return the names whose next message may take longer."""
+        return self.house.rate_limited()
+
     def _states(self, host, words):
-        states = {name: (host.status(name) and host.status(name).trouble) or "up" for name in SCHEDULES}
-        members = {machine.value.name for machine in host.engine.machines.others()}
+        states = {name: (host.status(name) and host.status(name).trouble) or "up" for name in self.schedules}
+        members = {
+            machine.value.name for machine in host.engine.machines.others() if machine.value.down_after_ms
+        }
         for machine in self.house.machines:
             is_down = machine.address in members and self.world.host_at(machine.address) is None
             states[f"nodes/{machine.address}"] = "down" if is_down else "up"
@@ -242,7 +262,7 @@ class LastWordRun:
         if self.world.living() == [host] and own in words and words[own][0] == "down":
             last = self.receiver.got["phone"][words[own][1]].records
             if any("has lost contact" in record.raw for record in last):  # That stands for all the others.
-                return {name: states[name] for name in SCHEDULES}
+                return {name: states[name] for name in self.schedules}
         return states
 
 
