@@ -157,7 +157,7 @@ class RuleSender:
             return reason
 
         # Who sends it?
-        has_turn = self._election.has_turn(now)
+        has_turn = self._election.has_turn(now, due)
         if not has_turn and not self._stands_in_for_health():
             self._settling.reset_comparison_wait()
             return Reason.NOT_SENDER
