@@ -15,7 +15,7 @@ PART_DIVISOR: Final = 64
 PART_RECORDS_MIN: Final = 512
 PART_BYTES_MIN: Final = 1024 * 1024
 
-# The part for what a journal held in the room before a restart. It is as large as a node's four parts
+# The part for the alarms that a journal held before a restart. It is as large as a node's four parts
 # together, and leaves those empty.
 RESTORED: Final = "restored"
 _RESTORED_PARTS: Final = 4
@@ -48,7 +48,7 @@ class AlarmRoom:
 
     def hand_over(self, loser: Record, winner: Record) -> None:
         """Count a record that replaces one in the room. Otherwise retractions would lift the room's bound."""
-        if loser.key in self._parts and winner.key not in self._parts:
+        if loser.key in self._parts:
             self._add(winner, self._parts[loser.key])
 
     def discard(self, record: Record) -> None:
@@ -57,6 +57,8 @@ class AlarmRoom:
             self._count(part, -1, -record.size_bytes)
 
     def _add(self, record: Record, part: str) -> None:
+        if record.key in self._parts:
+            return
         self._parts[record.key] = part
         self._count(part, 1, record.size_bytes)
 

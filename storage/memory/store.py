@@ -2,7 +2,7 @@
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from heapq import merge
 from itertools import groupby
@@ -275,8 +275,7 @@ class MemoryStore:
         size_bytes = record.size_bytes
         if size_bytes > self._limits.bytes_max:
             raise StoreFull("bytes", self._limits.bytes_max)
-        # Saved alarms go there first, because the reserve may be needed for tombstones that are read later.
-        if self._is_restoring and may_be_alarm(record) and self.alarm_room.take(record, RESTORED):
+        if self._is_restoring and may_be_alarm(record) and self.alarm_room.fits(RESTORED, size_bytes):
             return
         new_records, new_bytes = 1, size_bytes
         if loser is not None:
@@ -301,7 +300,7 @@ class MemoryStore:
         records_max, bytes_max = self._limits.records_max, self._limits.bytes_max
         more_records = records_max // RESERVE_PARTS + self.alarm_room.records
         more_bytes = bytes_max // RESERVE_PARTS + self.alarm_room.bytes
-        if _may_use_reserve(record):
+        if _may_use_reserve(record) or (self._is_restoring and may_be_alarm(record)):
             return records_max + more_records, bytes_max + more_bytes
         if self._is_restoring:
             records_max += min(more_records, self._exempt_records)
@@ -332,11 +331,19 @@ class MemoryStore:
         self._bytes += run_bytes
         self._seq += len(run)
         if self._is_restoring:
-            for record in run.values():
-                is_plain = type(record) is not ExtendedRecord and record.id[:1] != "."  # the quick way out
-                if not is_plain and (_may_use_reserve(record) or may_be_alarm(record)):
-                    self._exempt_records += 1
-                    self._exempt_bytes += record.size_bytes
+            self._count_restored(run.values())
+
+    def _count_restored(self, records: Iterable[Record]) -> None:
+        """Count those that may have lain beyond the limits, so that they displace none that is read later."""
+        for record in records:
+            if type(record) is not ExtendedRecord and record.id[:1] != ".":  # most records
+                continue
+            if may_be_alarm(record):
+                self.alarm_room.take(record, RESTORED)
+            elif not _may_use_reserve(record):
+                continue
+            self._exempt_records += 1
+            self._exempt_bytes += record.size_bytes
 
     def _remove(self, record: Record) -> None:
         self._by_digest.remove(record)

@@ -1,0 +1,57 @@
+"""The room for alarms is bounded, and takes nothing from the reserve."""
+
+from random import Random
+
+import pytest
+
+from storage import Inserted, MemoryStore, StoreLimits
+from validator import Record
+
+NOW = 1_800_000_000_000
+TTL_MS = 60_000
+
+
+@pytest.fixture
+def store(monkeypatch):
+    monkeypatch.setattr("storage.memory.alarm_room.PART_RECORDS_MIN", 5)
+    made = MemoryStore(TTL_MS, StoreLimits(32))
+    assert stored(made.add_many(records("text"), NOW)) == 32
+    return made
+
+
+def records(topic, raw="x", label="", count=40):
+    return [Record.of(f"{topic}/{n}", raw, "", NOW, label, TTL_MS) for n in range(count)]
+
+
+def stored(answers):
+    return sum(isinstance(answer, Inserted) for answer in answers)
+
+
+def add_alarms(store, topic, part, raw="x"):
+    return stored(store.add_with_alarms(records(topic, raw, "tags: node-down\n"), NOW, lambda _: part))
+
+
+def test_each_part_has_its_own_bounds_and_tombstones_keep_their_reserve(store):
+    assert [add_alarms(store, str(part), part) for part in ("a", "b", None)] == [5, 5, 0]
+    assert add_alarms(store, "large", "c", "x" * 3_000_000) == 2
+    assert stored(store.add_many(records("unknown", ""), NOW)) == 2
+
+
+def test_only_expiry_makes_room(store):
+    add_alarms(store, "first", "a")
+    assert stored(store.add_many(records("first", "", count=5), NOW)) == 5
+    assert add_alarms(store, "second", "a") == 0
+    store.expire(NOW + TTL_MS, 100)
+    assert (store.alarm_room.records, store.alarm_room.bytes) == (0, 0)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_full_store_is_restored_whole_in_any_order(store, seed):
+    add_alarms(store, "alarms", "a")
+    store.add_many(records("unknown", ""), NOW)
+    saved = store.page(b"", NOW, 100)
+    Random(seed).shuffle(saved)
+    restored = MemoryStore(TTL_MS, StoreLimits(32))
+    with restored.restoring():
+        assert stored(restored.add_many(saved, NOW)) == 39
+    assert add_alarms(restored, "later", "a") == 5
