@@ -2,6 +2,8 @@
 
 A record that the node holds is always served. "Not found" becomes 503 `catching-up`. Lists are served as
 they are, for clients that poll, unless the request says `Prefer: caught-up`.
+
+A node that has had no room for records may lack them for a day. It answers all the same, with a warning.
 """
 
 from collections.abc import Awaitable, Callable
@@ -9,10 +11,12 @@ from functools import wraps
 from typing import ParamSpec
 
 import trio
-from quart import Response, request
+from quart import Blueprint, Response, current_app, request
 
+from api.access.grant import Need, needs_of
 from api.errors import Problem
 from api.feeds.cursor import Position
+from api.http.reply import warning_header
 from api.openapi.declare import TEXT, Parameter
 from node.node import Node
 
@@ -24,8 +28,25 @@ PREFER = Parameter(
     "Prefer", "header", "`caught-up`: refuse with `catching-up` while the list may be incomplete.", TEXT
 )
 
+_INCOMPLETE = "this node has had no room for some records, so the answer may be outdated or incomplete"
+# These routes answer from the registry, which a full store does not affect.
+_FROM_REGISTRY = ("/v1/status", "/v1/checks", "/v1/pauses")
+
 _P = ParamSpec("_P")
 _View = Callable[_P, Awaitable[Response]]
+
+
+def warn_while_incomplete(routes: Blueprint, node: Node) -> None:
+    """Make the whole application of `routes` warn its readers while the node lacks records."""
+
+    @routes.after_app_request
+    async def warn(response: Response) -> Response:
+        if node.cluster.lacks_records and (response.status_code < 400 or response.status_code == 404):
+            view = current_app.view_functions.get(request.endpoint or "")
+            if Need.READ in needs_of(view) and not request.path.startswith(_FROM_REGISTRY):
+                response.headers.add("warning", warning_header(_INCOMPLETE))
+                response.headers["dayfly-incomplete"] = "full"
+        return response
 
 
 async def require_ready(node: Node) -> None:

@@ -22,7 +22,7 @@ from api.openapi.declare import (
     operation,
 )
 from api.publish import ReceiptView
-from api.routes.catching_up import misses_need_ready
+from api.routes.catching_up import misses_need_ready, warn_while_incomplete
 from api.routes.misplaced import RECORD_PARAMETERS, ignore, ignored_in_request, install, misplaced, own_fields
 from api.routes.posting import (
     answer_post,
@@ -112,6 +112,7 @@ class AnyIdConverter(BaseConverter):
 def make_blueprint(node: Node) -> Blueprint:
     routes = Blueprint("records", __name__)
     install(routes, node)
+    warn_while_incomplete(routes, node)
 
     @routes.post("/v1/records")
     @needs(Need.POST)

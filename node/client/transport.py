@@ -15,7 +15,7 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import TypeVar
 
-from cluster.pacing import backoff_s
+from cluster.pacing import LOG_EVERY_S, backoff_s
 from node.client.exchange import Exchange, NodeLost
 from node.client.exchange import Repeat as Repeat
 from node.client.exchange import Request as Request
@@ -29,10 +29,22 @@ from node.http_client.media_types import JSON
 _T = TypeVar("_T")
 
 
+def _log_warning(sentence: str) -> None:
+    import logging  # slow import
+
+    logging.getLogger("dayfly.client").warning(sentence)
+
+
 class Transport:
-    """Threads may share a transport. After a fork or pickling, it begins anew. It need not be closed."""
+    """Threads may share a transport. After a fork or pickling, it begins anew. It need not be closed.
+
+    Attributes:
+        warn: is given a sentence when an answer comes from a node that lacks records.
+    """
 
     def __init__(self) -> None:
+        self.warn: Callable[[str], None] = _log_warning
+        self._warned_s = -math.inf
         self._health = NodeHealth()
         self._open_pool()
 
@@ -118,13 +130,23 @@ class Transport:
                         continue
                     is_miss = isinstance(error, NodeRefused) and error.status in (404, 410)
                     if not (is_miss and may_move and self._should_move(exchange, untried)):
+                        self._warn_if_incomplete(exchange)
                         raise
                 else:
                     if not (may_move and self._should_move(exchange, untried)):
+                        self._warn_if_incomplete(exchange)
                         stack.push(attempt.pop_all())
                         return response
             may_move = False
         return None
+
+    def _warn_if_incomplete(self, exchange: Exchange) -> None:
+        node = exchange.address.node
+        if exchange.is_incomplete and time.monotonic() >= self._warned_s + LOG_EVERY_S:
+            self._warned_s = time.monotonic()
+            self.warn(
+                f"{node} has had no room for some records, so its answer may be outdated; see dayfly status"
+            )
 
     def _should_move(self, exchange: Exchange, untried: Sequence[NodeAddress]) -> bool:
         """Return whether to repeat an answered request on a node that is well.

@@ -1,0 +1,66 @@
+"""Real nodes whose stores are full: what clients are told, and what survives a restart."""
+
+import json
+
+from dayfly import Client
+from tests.dayfly.commands import dayfly
+from tests.processes import cluster, wait_until
+
+
+def flood(node, count):
+    lines = "\n".join(json.dumps({"id": f"logs/{n}", "raw": "a line"}) for n in range(count))
+    node.ask("POST", "/v1/records", lines, content_type="application/x-ndjson")
+
+
+def define(node, name):
+    assert node.ask("PUT", f"/v1/series/{name}?in=1h&back=back", "late").status == 201
+
+
+def texts(node, prefix):
+    return [record["raw"] for record in node.listing() if record["id"].startswith(prefix)]
+
+
+def test_a_small_node_is_named_by_the_others_and_warns_its_readers():
+    with cluster() as nodes:
+        nas, pi = nodes.add("--name", "nas"), nodes.add("--name", "pi", "--records-max", "50")
+        nodes.wait_linked()
+        define(nas, "jobs/a")
+        assert nas.ask("PUT", "/v1/series/home/door?wait=all", "closed").status == 201
+        assert dayfly("get", "home/door", "--node", pi.url).err == ""
+        flood(nas, 100)
+        nas.ask("PUT", "/v1/series/home/door", "open")
+        wait_until(lambda: Client(nas.url).status().summary == "pi full", "the nas names the pi")
+        warnings = [each.found for each in Client(nas.url).status().warnings]
+        assert "pi refuses posts: its store is full (--records-max 50), mostly of logs/" in warnings
+
+        for path in ("/v1/series/home/door", "/v1/records", "/v1/records/logs/99", "/listAllRecentData"):
+            assert "no room" in pi.ask("GET", path).headers["warning"], path
+            assert "warning" not in nas.ask("GET", path).headers
+        stale = dayfly("get", "home/door", "--node", pi.url)
+        assert (stale.code, "closed" in stale.out, stale.err.count("may be outdated")) == (0, True, 1)
+        fresh = dayfly("get", "home/door", "--node", f"{pi.url},{nas.url}")
+        assert ("open" in fresh.out, fresh.err) == (True, "")
+
+        reported = pi.ask("PUT", "/v1/series/jobs/a?in=1h&back=back&wait=all", "late")
+        assert (reported.status, reported.json()["reach"]["ok"]) == (201, 2)
+        assert pi.ask("PUT", "/v1/series/jobs/new?in=1h&back=back", "late").status == 507
+
+
+def test_reports_survive_a_kill_and_count_after_a_start_with_lower_limits(tmp_path):
+    with cluster("--data-dir", str(tmp_path)) as nodes:
+        node = nodes.add("--records-max", "300").wait_ready()
+        define(node, "jobs/a")
+        flood(node, 400)
+        assert node.ask("POST", "/v1/ping/jobs/a/fail", "broke").status == 200
+        node.kill()
+        node.start().wait_ready()
+        assert node.get("/v1/checks/jobs/a")["state"] == "failed"
+        assert "warning" not in node.ask("GET", "/v1/records").headers
+        node.kill()
+
+        node.arguments[-1] = "160"
+        node.start().wait_ready()
+        assert "no room" in node.ask("GET", "/v1/records").headers["warning"]
+        assert node.ask("DELETE", "/v1/records/logs/250").status == 200
+        assert node.ask("POST", "/v1/ping/jobs/a").status == 200
+        assert texts(node, "jobs/") == ["jobs/a failed\nbroke", "back"]
