@@ -51,12 +51,17 @@ class _Known:
     state: State = State.WELL
     judged_s: float = -math.inf
     heard_s: float = -math.inf
+    lost_s: float = -math.inf  # when `is_lost` last found it lost; reset by any answer
     is_probed: bool = False
 
     def set(self, state: State) -> None:
         self.state = state
         self.judged_s = time.monotonic()
-        self.heard_s = -math.inf if state is State.FAILED else self.judged_s
+        if state is State.FAILED:
+            self.heard_s = -math.inf
+        else:
+            self.heard_s = self.judged_s
+            self.lost_s = -math.inf
 
     def rank(self) -> tuple[State, float]:
         """Return the key to sort by. Failed nodes take turns."""
@@ -111,6 +116,9 @@ class NodeHealth:
             return any(map(has_answered, others)) or not any(map(self._is_probed, others))
 
         with self._changed:
+            known = self._known[address.node]
+            if began_s - known.lost_s < QUIET_S:  # Another thread has just found out.
+                return True
             self._start_probes([address])
             self._changed.wait_for(lambda: not self._is_probed(address), _HEAD_START_S)
             if has_answered(address):
@@ -121,7 +129,8 @@ class NodeHealth:
                 return False
             # The request must not move to a node that is just as silent.
             if time.monotonic() - began_s > _HEAD_START_S:
-                self._fail_unanswered(others)
+                self._fail_unanswered(others, began_s)
+            known.lost_s = time.monotonic()
             return True
 
     def has_better(self, address: NodeAddress, addresses: Sequence[NodeAddress]) -> bool:
@@ -141,7 +150,7 @@ class NodeHealth:
             hopeful = [each for each in others if self._known[each.node].state <= State.RECOVERING]
             self._start_probes(hopeful)
             if not self._changed.wait_for(lambda: not any(map(self._is_probed, hopeful)), PROBE_S):
-                self._fail_unanswered(hopeful)
+                self._fail_unanswered(hopeful, began_s)
             return any(map(is_well, hopeful))
 
     def check_best(self, addresses: Sequence[NodeAddress]) -> None:
@@ -163,9 +172,11 @@ class NodeHealth:
     def _is_probed(self, address: NodeAddress) -> bool:
         return self._known[address.node].is_probed
 
-    def _fail_unanswered(self, addresses: Sequence[NodeAddress]) -> None:
-        for address in filter(self._is_probed, addresses):
-            self.failed(address)
+    def _fail_unanswered(self, addresses: Sequence[NodeAddress], since_s: float) -> None:
+        for address in addresses:
+            known = self._known[address.node]
+            if known.is_probed and known.heard_s < since_s:
+                known.set(State.FAILED)
 
     def _recheck(self, addresses: Sequence[NodeAddress]) -> None:
         for address in addresses:

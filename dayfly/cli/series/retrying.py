@@ -8,6 +8,7 @@ from node.client.policy import Patience, RequestError
 from node.client.transport import keep_trying
 
 RETRY_S = 30.0
+_PAUSE_S = 0.5
 
 _Answer = TypeVar("_Answer")
 
@@ -22,7 +23,9 @@ def with_retries(send: Callable[[], _Answer], tell: Callable[[str], None]) -> _A
             first_error_s = time.monotonic()
             tell(f"no node has taken the report; trying again for {RETRY_S:g} s")
 
-    answer = keep_trying(send, Patience.OUTAGE, limit_s=RETRY_S, on_wait=on_wait)
+    answer = keep_trying(
+        send, Patience.OUTAGE, limit_s=RETRY_S, pauses_s=(_PAUSE_S, _PAUSE_S), on_wait=on_wait
+    )
     if first_error_s is not None:
         tell(f"a node has taken the report after {time.monotonic() - first_error_s:.0f} s")
     return answer

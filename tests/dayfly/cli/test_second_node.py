@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from api.errors import PROBLEMS
 from dayfly.cli.main import cli
-from node.client import Client, NodeRefused, failover
+from node.client import Client, NodeRefused, exchange
 from node.client.trio_client import TrioClient
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly
@@ -26,12 +26,12 @@ def nodes():
 
 
 def first_refuses(nodes, status, code, detail):
-    def send(address, *request, send=failover.send):
+    def send(address, *request, send=exchange.send_unchecked):
         if address.node == nodes[0]:
             raise NodeRefused(status, code, detail)
         return send(address, *request)
 
-    return patch.object(failover, "send", send)
+    return patch.object(exchange, "send_unchecked", send)
 
 
 @pytest.mark.parametrize(
@@ -85,11 +85,11 @@ def test_if_no_node_helps_the_error_has_each_reason(nodes):
 def test_a_name_that_only_the_second_node_knows_is_retracted_there(nodes):
     Client(nodes[1]).expect("only/there", "1h")
 
-    def send(address, connection, method, *request, send=failover.send):
+    def send(address, connection, method, *request, send=exchange.send_unchecked):
         if (address.node, method) == (nodes[0], "DELETE"):
             raise NodeRefused(503, "wrong-clock", "nothing was stored")
         return send(address, connection, method, *request)
 
-    with patch.object(failover, "send", send):
+    with patch.object(exchange, "send_unchecked", send):
         done = CliRunner().invoke(cli, ["retract", "only/there", "--node", ",".join(nodes)])
     assert (done.exit_code, [*Client(nodes[1]).series(prefix="only/")]) == (0, [])

@@ -13,7 +13,7 @@ from dayfly.cli.folders import getting, sending
 from dayfly.cli.folders.contents import find_contents
 from dayfly.cli.folders.getting import save_contents
 from dayfly.cli.main import cli
-from node.client import Client, NodeUnreachable, download, transfer
+from node.client import Client, NodeUnreachable, download, exchange, transfer
 from node.client.folders import put_index, read_folder
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.test_folders import read, write
@@ -167,7 +167,7 @@ def test_a_redirect_to_a_node_out_of_reach_is_no_outage(tmp_path, monkeypatch, i
             put(amber, f"g/{number}", noise(2**20 + 1, number))
         for number in range(12):
             wait_state(birch, f"g/{number}", "no-room")
-        attempts, connect = [], transfer.connect
+        attempts, connect = [], exchange.connect
 
         def only_birch(address, connection):
             if address.node != birch.url:
@@ -175,7 +175,7 @@ def test_a_redirect_to_a_node_out_of_reach_is_no_outage(tmp_path, monkeypatch, i
                 raise NodeUnreachable("cannot connect")
             connect(address, connection)
 
-        monkeypatch.setattr(transfer, "connect", only_birch)
+        monkeypatch.setattr(exchange, "connect", only_birch)
         monkeypatch.setattr(transfer, "STALL_S", 1)
         if is_silent:
             monkeypatch.setattr(download, "_SILENT_S", 0)
