@@ -1,10 +1,13 @@
 """The format of the spare file. `data/test_registry_on_nodes.py` fills a disk."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from cluster.protocol.table_messages import RegistryEntry
 from node.plans.plan import Draft
-from node.spare_file import SPARE_BYTES, Unsaved, decode, encode
+from node.spare_file import SPARE_BYTES, SpareFile, Unsaved, decode, encode
+from storage.data_dir import SPARE_NAME
 from tests.releases.write_data import DATA, REGISTRY
 
 
@@ -13,6 +16,17 @@ def test_the_first_format_opens_before_what_is_left_over():
     assert unsaved.keys == ["one"]
     assert unsaved.entries == REGISTRY[1:2]
     assert [receipt.time_stamp for receipt in unsaved.receipts] == [9]
+
+
+@pytest.mark.parametrize(("accepted", "count"), [(["one", "two"], 1), (["two"], 0)])
+def test_only_a_file_of_an_accepted_cluster_key_is_restored(tmp_path, accepted, count):
+    (tmp_path / SPARE_NAME).write_bytes((DATA / "spare-v1.txt").read_bytes())
+    entries, receipts = [], []
+    registry = SimpleNamespace(listeners=[], write=entries.extend)
+    cluster = SimpleNamespace(registry=registry, security=SimpleNamespace(accepted=accepted))
+    admission = SimpleNamespace(store_own=lambda *draft, **options: receipts.append(draft))
+    SpareFile(tmp_path, cluster, None, None).restore(admission, 10)
+    assert (len(entries), len(receipts)) == (count, count), "another key"
 
 
 def test_a_torn_write_is_refused():

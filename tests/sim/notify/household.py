@@ -21,6 +21,7 @@ from tests.sim.notify.house import House
 from tests.sim.notify.last_word import FAULTS, SCHEDULES, LastWordRun
 from tests.sim.world import Violation
 from validator.series import FAILED_TAG, MISSING_TAG, name_of, rank_of, tags_in
+from validator.stored_time import is_from_the_future
 
 # The job runs in three minutes of five, so its gaps differ as those of a working day do.
 MINUTES = [minute for minute in range(60) if minute % 5 < 3]
@@ -32,11 +33,14 @@ ERASING_FAULTS = ("old disk", "clock", "forget")
 
 # Each node may try a message `REFUSALS_MAX` times at once. A run is too short for more rare repeats.
 RARE_REPEATS_MAX = 4
-REST_S = 60
+LONG_WAITS_MAX = 4
+REST_S = 25
 
 
 class HouseholdRun(LastWordRun):
     faults_per_step = 0.35
+    rounds = 2
+    sizes = (1, 1, 2, 2, 3)  # without the laptop
     schedules = SCHEDULES | {"jobs/calendar": CALENDAR}
 
     def __init__(self, seed, watch=None):
@@ -51,14 +55,14 @@ class HouseholdRun(LastWordRun):
         self._copies = Counter()
         self._restless = set()  # the hosts that stall, or whose clocks step, again and again
         self._minute = None
-        self._is_final = False
+        self._is_calendar_on = True
 
     def _new_house(self, offsets_ms, url, **options):
-        limits = {n: StoreLimits(records_max=600) for n in range(len(offsets_ms) + 1)}
+        limits = {n: StoreLimits(records_max=300) for n in range(len(offsets_ms) + 1)}
         return House([*offsets_ms, 0], url, laptops=[len(offsets_ms)], limits=limits, **options)
 
     def run(self):
-        self._each_second()
+        self._run_calendar()
         totals = super().run()
         self._come_to_rest()
         return totals
@@ -69,11 +73,12 @@ class HouseholdRun(LastWordRun):
         before = set(self.world.posted)
         super()._act()
         self._posted_failures |= self.world.posted.keys() - before
+        self._note_what_is_known()
 
-    def _each_second(self):
-        self.world.at(self.world.now_s + 1, self._each_second)
+    def _run_calendar(self):
+        self.world.at(self.world.now_s + 5, self._run_calendar)
         hosts = [host for host in self._answering() if host.machine in self._watched]
-        if hosts and not self._is_final and self._minute != hosts[0].wall_ms() // 60_000:
+        if hosts and self._is_calendar_on and self._minute != hosts[0].wall_ms() // 60_000:
             self._minute = hosts[0].wall_ms() // 60_000
             if self._minute % 60 in MINUTES:
                 self.house.report(hosts[0], "jobs/calendar")
@@ -156,8 +161,6 @@ class HouseholdRun(LastWordRun):
     # --- every wait ends ----------------------------------------------------------------------------------
 
     def _excused(self):
-        if self._is_final:
-            return set()
         senders = [
             host.sender() for host in self.world.living() if host.sender().reason is Reason.BACKING_OFF
         ]
@@ -170,7 +173,7 @@ class HouseholdRun(LastWordRun):
             (item.record.id, "nothing", f"waiting at {host}")
             for host in self.world.living()
             for item in host.sender().backlog
-            if item.name not in excused
+            if item.name not in excused and not is_from_the_future(item.time_stamp, host.wall_ms())
         }
         return super()._disagreements() | waiting
 
@@ -183,17 +186,17 @@ class HouseholdRun(LastWordRun):
         return states
 
     def _come_to_rest(self):
-        """Let the longest wait pass without new trouble. Then nothing is excused, and no message follows."""
+        """Let long waits pass without new trouble, until nothing is excused. No message may follow."""
         self._is_polling = False
-        self._is_final = True
-        for machine in self.house.machines:
-            self._start(machine)
+        self._is_calendar_on = False
         self.house.hold(self.world.living()[0], "", DAY_S)
-        self.house.run(REST_S)
-        for _ in range(2):  # The end of a full store can follow a message that has closed the rate limit.
+        for _ in range(LONG_WAITS_MAX):
+            self._wait_for_agreement()
+            if not self._excused() and not any(host.health.own for host in self.world.living()):
+                break
             self.house.skip(max(LEAK_MS.values()) / 1000)
-            self.house.run(REST_S + 10)
-        self._wait_for_agreement()
+        else:
+            raise Violation(f"a wait does not end: {self._excused()}")
         count = len(self.house.phone())
         self.house.run(REST_S)
         if self.house.phone()[count:]:

@@ -13,7 +13,6 @@ from tests.sim.notify.cluster import NTFY, WEBHOOK
 from tests.sim.notify.house import House
 from tests.sim.world import Violation
 
-ROUNDS = 3
 STEPS = 10
 STEP_S = 5
 PROMISED_S = 120
@@ -42,12 +41,14 @@ FAULTS = ("cut", "line", "power", "kill", "old disk", "clock", "away", "503", "a
 class LastWordRun:
     faults_per_step = 0.3
     faults = FAULTS
+    rounds = 3
+    sizes = (1, 2, 3, 3)
     schedules = SCHEDULES
 
     def __init__(self, seed, watch=None):
         self.rng = rng = Random(f"last word {seed}")
         skew_ms = rng.choice((0, 300, 5_000, 20_000))
-        offsets_ms = [rng.randint(-skew_ms, skew_ms) for _ in range(rng.choice((1, 2, 3, 3)))]
+        offsets_ms = [rng.randint(-skew_ms, skew_ms) for _ in range(rng.choice(self.sizes))]
         self.house = self._new_house(
             offsets_ms, rng.choice((NTFY, WEBHOOK)), seed=seed, ttl_s=TTL_S, watch=watch
         )
@@ -68,7 +69,7 @@ class LastWordRun:
     def run(self):
         """Raises `Violation`. Returns the totals."""
         self._poll()
-        for _ in range(ROUNDS):
+        for _ in range(self.rounds):
             for _ in range(STEPS):
                 self._act()
                 self.house.run(self.rng.choice((0.02, 0.1, 1)))

@@ -3,7 +3,7 @@
 import pytest
 
 from node.delivery.failure import Failure
-from tests.sim.notify.cluster import NotifyCluster
+from tests.sim.notify.cluster import NTFY, WEBHOOK, NotifyCluster
 
 UNAVAILABLE = Failure("503", away=True, status=503)
 FORBIDDEN = Failure("403", status=403)
@@ -72,3 +72,35 @@ def test_a_success_gives_each_node_its_try_back():
     *refused, accepted = cluster.in_line()
     receiver.refusals_of = {host.machine: FORBIDDEN for host in refused}
     cluster.wait_for(cluster.post(accepted), 1)
+
+
+@pytest.mark.parametrize("url", [NTFY, WEBHOOK])
+def test_a_message_whose_answers_come_too_late_lets_others_go_first_and_is_repeated_rarely(monkeypatch, url):
+    monkeypatch.setattr("node.notify.forwarder.POLL_S", 2.0)
+    cluster = NotifyCluster((0, 0), url, ttl_s=3_600)
+    host, receiver = cluster.first[0], cluster.receiver
+    receiver.loses_answers = True
+    cluster.post(host, "first")
+    cluster.run(1)
+    cluster.post(host, "second")
+    cluster.run(150)
+    assert receiver.texts() == ["first"] * 3 + ["second"] * 3
+    cluster.run(300)
+    assert len(receiver.texts()) <= 9
+    receiver.loses_answers = False
+    cluster.wait_for(cluster.post(host), 16)
+    cluster.run(5)
+    assert host.view().waiting == 0
+
+
+def test_one_lost_answer_after_many_refusals_causes_no_long_pause(monkeypatch):
+    monkeypatch.setattr("node.notify.forwarder.POLL_S", 1.0)
+    cluster = NotifyCluster((0,))
+    receiver = cluster.receiver
+    receiver.refusals["phone"] = FORBIDDEN
+    record = cluster.post(cluster.first[0])
+    cluster.run(100)
+    receiver.refusals["phone"] = Failure("no answer", away=True)
+    cluster.run(50)
+    receiver.refusals.clear()
+    cluster.wait_for(record, 62)

@@ -18,6 +18,7 @@ from tests.releases.write_data import DATA, FORWARDING_LOG, OPEN_ALERTS
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.cluster import NTFY, WEBHOOK
 from tests.sim.notify.house import House
+from tests.sim.notify.household import HouseholdRun
 from tests.sim.notify.last_word import CalmLastWordRun, LastWordRun
 from validator.series import NOTIFY_PREFIX
 
@@ -50,6 +51,11 @@ def test_the_last_word_agrees_with_the_status(seed):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_without_faults_no_message_is_needless(seed):
     CalmLastWordRun(seed).run()
+
+
+@pytest.mark.parametrize("seed", SEEDS if "LAST_WORD_SEEDS" in os.environ else SEEDS[:4])
+def test_no_alarm_is_false_repeats_are_bounded_and_every_wait_ends(seed):
+    HouseholdRun(seed).run()
 
 
 def house_with(name, schedule=WEEKLY, offsets_ms=(0, 0), **options):
@@ -133,6 +139,7 @@ def test_the_end_of_a_retracted_check_and_a_forgotten_machine_is_sent_during_a_p
     ("failure", "ends"),
     [
         (Failure("no answer", away=True), ["weekly is no longer watched"]),
+        (Failure("502", away=True, status=502), ["weekly is no longer watched"]),
         (Failure("503", away=True, status=503), []),
         (Failure("cannot connect", away=True, unconnected=True), []),
     ],
@@ -146,7 +153,31 @@ def test_only_trouble_that_may_have_arrived_gets_its_end(failure, ends):
     house.receiver.refusals.clear()
     house.blackout(DAY_S, "leave")
     house.run(30)
-    assert house.phone() == ends
+    assert house.phone() == ends, "wrong last word"
+
+
+def test_trouble_whose_sender_dies_before_the_answer_gets_its_end():
+    house, nas = house_with("weekly", offsets_ms=(0,))
+    house.receiver.thinks_s = 10
+    house.report(nas, "weekly", "exit 1")
+    house.run(2)
+    (nas,) = house.blackout(DAY_S)
+    house.run(3)
+    house.report(nas, "weekly")
+    house.run(30)
+    assert house.phone() == ["weekly failed\nexit 1", "weekly reports again"], "wrong last word"
+
+
+def test_trouble_that_has_expired_unsent_is_not_made_up_during_a_pause():
+    house, nas = house_with("weekly", offsets_ms=(0,))
+    house.receiver.is_away = True
+    house.report(nas, "weekly", "exit 1")
+    house.hold(nas, "weekly", 2 * DAY_S)
+    house.run(1)
+    house.receiver.is_away = False
+    house.blackout(DAY_S)
+    house.run(40)
+    assert house.phone() == [], "rang during a pause"
 
 
 def test_a_new_destination_and_a_filter_get_nothing_old_and_a_removed_one_is_forgotten():
@@ -251,6 +282,12 @@ def test_beyond_its_share_of_the_registry_nothing_is_repeated(monkeypatch):
     house.run(90)
     assert len(house.phone()) == 5
     assert len(told(nas)) == 2
+    (nas,) = house.blackout(DAY_S)
+    for number in range(5):
+        house.run(3)
+        house.watch(nas, f"job{number}", WEEKLY)
+    house.run(3)
+    assert house.phone()[-5:] == [f"job{number} reports again" for number in range(5)]
 
 
 @pytest.mark.parametrize("url", [NTFY, WEBHOOK])
