@@ -102,6 +102,25 @@ def test_13_checks_fit_a_laptop_and_a_click_shows_the_runs(open_tab):
         tab.close()
 
 
+def test_a_check_shows_its_hosts_a_late_period_and_an_open_run(open_tab):
+    with single() as node:
+        assert node.ask("PUT", "/v1/checks/jobs/a?in=10s", "").status == 201
+        tab = open_tab(node)
+        row, dialog = tab.page.locator("#checks li"), tab.page.locator("#runs")
+        expect(row.locator(".state")).to_contain_text("late", timeout=30_000)
+        for host in ("web", "db", "web"):
+            node.ask("PUT", "/v1/series/jobs/a?in=1h&back=b&took=1s", "x", x_dayfly_host=host)
+        node.ask("PUT", "/v1/ping/jobs/a/start", "", x_dayfly_host="db")
+        expect(row).to_contain_text("db and web take turns")
+        expect(row.get_by_role("img", name="late, ok, ok, ok")).to_be_visible()
+        row.locator(".about").click()
+        expect(dialog.locator("tbody tr")).to_contain_text(["web", "db", "web", "late from"])
+        expect(dialog).to_contain_text("on db, and has not ended")
+        expect(dialog.locator(".times .late")).to_be_visible()
+        assert violations(tab) == []
+        tab.close()
+
+
 def test_nothing_is_up_without_an_answer(open_tab):
     with single() as node:
         report(node, "jobs/good")

@@ -4,7 +4,7 @@
 import { clock, visible } from "./format.js";
 import { put, refocus } from "./list.js";
 import { element } from "./dom.js";
-import { linkTo } from "./runs.js";
+import { lateText, linkTo, timeline } from "./runs.js";
 import { offers, send } from "./session.js";
 
 const RESULTS = 10;
@@ -60,7 +60,7 @@ export function checkControls(panel, refresh, runs) {
         element("span", { className: "actions" }, button(), button()),
       );
     }
-    drawStrip(row.querySelector(".strip"), check.results, now);
+    drawStrip(row.querySelector(".strip"), check, now);
     const actions = row.lastChild;
     actions.hidden = !offers("retract", check.name);
     [check.state === "paused" ? "Resume" : "Pause", "End"].forEach((verb, at) => {
@@ -85,7 +85,10 @@ function linkRow(row, name, runs) {
   });
 }
 
-function drawStrip(strip, results, now) {
+function drawStrip(strip, check, now) {
+  // The row itself shows whether the check is late now.
+  const ended = check.late_periods.filter(({ until }) => until !== null);
+  const results = timeline(check.results, ended).slice(-RESULTS);
   const key = JSON.stringify([results, new Date(now).getDate()]);
   if (strip.dataset.key === key) return;
   strip.dataset.key = key;
@@ -93,9 +96,11 @@ function drawStrip(strip, results, now) {
   const unused = Array.from({ length: RESULTS - results.length }, () => element("i"));
   strip.replaceChildren(
     ...unused,
-    ...results.map(({ result, time_stamp: at }) =>
-      element("i", { className: result, title: `${result}, ${clock(at, now)}` }),
-    ),
+    ...results.map((each) => {
+      const title =
+        each.result === "late" ? lateText(each, now) : `${each.result}, ${clock(each.time_stamp, now)}`;
+      return element("i", { className: each.result, title });
+    }),
   );
 }
 

@@ -16,6 +16,17 @@ const ANCHOR = "#check=";
 /** Return the address that opens the page with this check's dialog. */
 export const linkTo = (name) => ANCHOR + encodeURIComponent(name);
 
+/** Return the runs or results with the late periods between them, oldest first. A period has the result "late". */
+export function timeline(runs, latePeriods) {
+  const late = latePeriods.map((period) => ({ ...period, result: "late", time_stamp: period.since }));
+  return [...late, ...runs].toSorted((a, b) => a.time_stamp - b.time_stamp);
+}
+
+export function lateText({ since, until }, now) {
+  if (until === null) return `late since ${date(since, now)}`;
+  return `late from ${date(since, now)} to ${date(until, now)}`;
+}
+
 export class RunsDialog {
   /**
    * @param {() => number} now the node's time
@@ -96,8 +107,8 @@ function partsOf(check, state, now) {
     verdict,
     factsOf(check, now),
     ...outputOf(check, now),
-    ...plotOf(check.runs, now),
-    ...tableOf(check.runs, now),
+    ...plotOf(check, now),
+    ...tableOf(check, now),
   ];
 }
 
@@ -115,6 +126,15 @@ function factsOf(check, now) {
   } else {
     facts.push(["Last run", `has not run yet; watched since ${moment(check.last_report, now)}`]);
   }
+  if (check.shared_by.length) {
+    const risk = "A success of one hides a failure or the silence of another.";
+    facts.push([
+      "Shared by",
+      `${check.shared_by.join(", ")}. ${risk} To watch each, give each a name of its own.`,
+    ]);
+  }
+  for (const run of check.open_runs)
+    facts.push(["Started", `${moment(run.started, now)}${whereOf(run)}, and has not ended`]);
   const cells = facts.flatMap(([label, text]) => [
     element("dt", {}, label),
     element("dd", {}, visible(text)),
@@ -128,17 +148,19 @@ function outputOf(check, now) {
     return [heading, element("pre", { className: "payload", tabIndex: 0 }, visible(check.output))];
   }
   if (!check.last_failure || check.keep_output) return [];
-  const hint = "The failure's output is not kept. To keep the next one, add --keep-output.";
+  const hint =
+    "The failure's output is not kept. To keep the next one, add --keep-output to the line that has the check's --within or --cron.";
   return [element("p", { className: "muted" }, hint)];
 }
 
-/** Return a bar for each run that was measured, oldest first, or nothing if there are fewer than two. */
-function plotOf(runs, now) {
-  const timed = runs.filter((run) => run.run_time_ms !== null);
+/** Return a bar for each measured run and a gap for each late period, or nothing with fewer than two bars. */
+function plotOf(check, now) {
+  const timed = check.runs.filter((run) => run.run_time_ms !== null);
   if (timed.length < 2) return [];
   const times = timed.map((run) => run.run_time_ms);
   const longest = Math.max(...times, 1);
-  const bars = timed.map((run) => {
+  const bars = timeline(timed, check.late_periods).map((run) => {
+    if (run.result === "late") return element("i", { className: "late", title: lateText(run, now) });
     const bar = element("i", { className: run.result, title: `${run.result}, ${runText(run, now)}` });
     bar.style.height = `${(100 * run.run_time_ms) / longest}%`;
     return bar;
@@ -158,26 +180,38 @@ function plotOf(runs, now) {
   return [element("h3", {}, "Run time"), plot];
 }
 
-function tableOf(runs, now) {
-  if (!runs.length) return [];
-  const cells = (name, texts) => texts.map((text) => element(name, {}, text));
-  const rows = runs.toReversed().map((run) => {
+function tableOf(check, now) {
+  if (!check.runs.length) return [];
+  const hasSenders = check.runs.some(senderOf);
+  const columns = ["Run ended", ...(hasSenders ? ["From"] : []), "Took", "Result"];
+  const cells = (name, texts) => texts.map((text) => element(name, {}, visible(text)));
+  const cellsOf = (run) => {
+    if (run.result === "late") return [element("td", { colSpan: columns.length }, lateText(run, now))];
     const took = run.run_time_ms === null ? "–" : measured(run.run_time_ms);
+    const sender = hasSenders ? [senderOf(run) || "–"] : [];
     const result = [run.result, causeOf(run)].filter(Boolean).join(": ");
-    return element(
-      "tr",
-      { className: run.result },
-      ...cells("td", [date(run.time_stamp, now), took, result]),
-    );
-  });
-  const head = element("thead", {}, element("tr", {}, ...cells("th", ["Run ended", "Took", "Result"])));
+    return cells("td", [date(run.time_stamp, now), ...sender, took, result]);
+  };
+  const rows = timeline(check.runs, check.late_periods)
+    .toReversed()
+    .map((run) => element("tr", { className: run.result }, ...cellsOf(run)));
+  const head = element("thead", {}, element("tr", {}, ...cells("th", columns)));
   return [element("table", {}, head, element("tbody", {}, ...rows))];
 }
 
 function runText(run, now) {
   if (!run) return "none";
   const took = run.run_time_ms === null ? "" : `took ${measured(run.run_time_ms)}`;
-  return [moment(run.time_stamp, now), took, causeOf(run)].filter(Boolean).join(", ");
+  return [moment(run.time_stamp, now) + whereOf(run), took, causeOf(run)].filter(Boolean).join(", ");
+}
+
+function whereOf(run) {
+  if (run.host) return ` on ${run.host}`;
+  return run.token ? ` with token ${run.token}` : "";
+}
+
+function senderOf(run) {
+  return run.token ? `token ${run.token}` : run.host;
 }
 
 function causeOf(run) {
