@@ -2,7 +2,9 @@
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import wraps
 from pathlib import Path
 from typing import Any
@@ -50,8 +52,59 @@ def _is_given(name: str) -> bool:
     return source is not ParameterSource.DEFAULT or f"DAYFLY_{name.upper()}" in os.environ
 
 
+@dataclass(frozen=True, repr=False)
+class NodeSettings:
+    """The values of `--node`, `--user`, `--token` and `--ca`. They are unchecked, and no file is read yet.
+
+    For `named` and `only_given` see `KnownAddress`, and for `or_demo` see `usual_node`.
+    """
+
+    node: str
+    user: str
+    token: str
+    ca: Path | None
+    named: bool
+    only_given: bool
+    or_demo: bool
+
+    def client(self, *, quiet: bool = False) -> Client:
+        """Find the node and its credentials. With `quiet`, print nothing. Raises BadOption."""
+        if self.named:
+            nodes = [each.strip() for each in self.node.split(",") if each.strip()] or [self.node]
+        else:
+            nodes = [usual_node(or_demo=self.or_demo, quiet=quiet)]
+        client = Client(*nodes)
+        client.addresses = [
+            KnownAddress(node_url(each), self.user, self.token, self.ca, self.named, self.only_given)
+            for each in nodes
+        ]
+        return client
+
+    @contextmanager
+    def connected(self) -> Generator[Client]:
+        """Yield the client, and add a hint to a refusal for lack of a token."""
+        client = self.client()
+        try:
+            yield client
+        except NodeRefused as refused:
+            add_token_hint(refused, client)
+            raise
+
+
 def node_options(command: Command) -> Command:
     """Add `--node`, `--user`, `--token` and `--ca`; the command receives them as `client`."""
+
+    @node_settings_options
+    @wraps(command)
+    def with_client(settings: NodeSettings, **options: Any) -> None:
+        with settings.connected() as client:
+            command(client=client, **options)
+
+    return with_client
+
+
+def node_settings_options(command: Command) -> Command:
+    """Add the options of `node_options`; the command receives them as `settings`."""
     several = "URL, host or port of the node. If you give several (URL,URL), the first that answers is used."
     several += " Default: this machine's node, or that of `dayfly login`."
 
@@ -61,26 +114,20 @@ def node_options(command: Command) -> Command:
     )
     @_node_option("token", "SECRET", "Log in with this token. file:PATH reads it from a file.", default="")
     @_node_option(
-        "ca", "FILE", "For https: trust the certificates in this PEM file.", type=click.Path(path_type=Path)
+        "ca",
+        "FILE",
+        "For https: trust the certificates in this PEM file.",
+        type=click.Path(readable=False, path_type=Path),
     )
     @wraps(command)
-    def with_client(node: str, user: str, token: str, ca: Path | None, **options: Any) -> None:
+    def with_settings(node: str, user: str, token: str, ca: Path | None, **options: Any) -> None:
         named = click.get_current_context().get_parameter_source("node") is not ParameterSource.DEFAULT
-        given = [each.strip() for each in node.split(",") if each.strip()] or [node]
-        # A command that takes the node's settings, as `doctor` does, is about that node.
-        nodes = given if named else [usual_node(or_demo="flags" not in options)]
-        client = Client(*nodes)
         only_given = _is_given("user") or _is_given("token")
-        client.addresses = [
-            KnownAddress(node_url(each), user, token, ca, named, only_given) for each in nodes
-        ]
-        try:
-            command(client=client, **options)
-        except NodeRefused as refused:
-            add_token_hint(refused, client)
-            raise
+        # A command that takes the node's settings, as `doctor` does, is about that node.
+        or_demo = "flags" not in options
+        command(settings=NodeSettings(node, user, token, ca, named, only_given, or_demo), **options)
 
-    return with_client
+    return with_settings
 
 
 def add_token_hint(refused: NodeRefused, client: Client) -> None:

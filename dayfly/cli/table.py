@@ -53,7 +53,7 @@ def table_lines(
     `spare` names the columns to drop if it is too wide, least useful first. `cut` truncates the last column
     instead of wrapping it.
     """
-    return [line for lines in _lines_by_row(header, rows, width, spare, cut) for line in lines]
+    return [line for lines in lines_by_row(header, rows, width, spare, cut) for line in lines]
 
 
 def noted_table_lines(header: Sequence[str], rows: Sequence[Sequence[str]], width: int) -> list[str]:
@@ -61,7 +61,7 @@ def noted_table_lines(header: Sequence[str], rows: Sequence[Sequence[str]], widt
     from rich.cells import cell_len, set_cell_size  # slow import
 
     width = max(width, WIDTH_MIN)
-    laid_out = _lines_by_row(header[:-1], [row[:-1] for row in rows], width, (), False)
+    laid_out = lines_by_row(header[:-1], [row[:-1] for row in rows], width, (), False)
     start = max(cell_len(line) for lines in laid_out for line in lines) + len(GAP)
     has_column = False
     for lines, row in zip(laid_out[1:], rows, strict=True):
@@ -82,9 +82,10 @@ def _truncated(text: str, width: int) -> str:
     return text if cell_len(text) <= width else set_cell_size(text, width - 1) + "…"
 
 
-def _lines_by_row(
+def lines_by_row(
     header: Sequence[str], rows: Sequence[Sequence[str]], width: int, spare: Sequence[str], cut: bool
 ) -> list[list[str]]:
+    """Return the lines of `table_lines`, grouped by row. The header comes first."""
     from rich.cells import cell_len, chop_cells, set_cell_size  # slow import
 
     width = max(width, WIDTH_MIN)

@@ -1,6 +1,7 @@
 """The requests behind the client's methods for checks, pauses and the status."""
 
 import math
+import socket
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Final
@@ -20,7 +21,7 @@ from node.client.series import (
     span_text,
 )
 from node.http_client.errors import NodeRefused, NodeUnreachable
-from node.inputs.run import exit_of, failure_heading, failures_of, without_heading
+from node.inputs.run import HOST_HEADER, exit_of, failure_heading, failures_of, host_of, without_heading
 from node.new_id import new_id
 from node.schema.results import Definition, Pause, PauseReceipt, Plan
 from node.schema.status import CheckDetail, CheckPage, Status
@@ -152,7 +153,7 @@ class CheckRequests:
             if raw is None:
                 raw = _alarm_text(name, query)
             try:
-                plan = self._series.schedule(name, raw, query, attributes, ttl)
+                plan = self._series.schedule(name, raw, query, attributes, ttl, _host_header())
             except NodeRefused as refused:
                 # Earlier releases ignore `cron`, and then miss the time. They have no subcode for that.
                 if when.cron is not None and "`back` needs the time" in str(refused):
@@ -222,16 +223,10 @@ class CheckRequests:
             response.read()
 
     def report(self, name: str, failure: str | None, run: RunFacts = _UNKNOWN_RUN) -> str:
-        """Report a success or a failure to a check that exists. Return the node's warning, if any.
-
-        The facts of the run are headers, because earlier releases refuse a ping with an unknown parameter.
-        """
+        """Report a success or a failure to a check that exists. Return the node's warning, if any."""
         if failure is None:
             failure = run.implied_failure(name)
         exit = None if failure is None else run.exit()
-        rid = run.rid()
-        facts = {"dayfly-run": rid, "dayfly-took": run.took(), "dayfly-exit": exit}
-        headers = {header: str(value) for header, value in facts.items() if value is not None}
         # The node begins the failure with the name and the exit code.
         if failure is None:
             suffix, text = "0", ""
@@ -241,6 +236,20 @@ class CheckRequests:
             suffix, text = "fail", without_heading(name, failure)
         else:
             suffix, text = "fail", failure.removeprefix(f"{name} failed: ")
+        return self._ping(name, suffix, text, run, exit)
+
+    def start(self, name: str, run: RunFacts) -> None:
+        """Tell a check that a run has been going for `run.time_s`. This is no report."""
+        self._ping(name, "start", "", run, None)
+
+    def _ping(self, name: str, suffix: str, text: str, run: RunFacts, exit: int | str | None) -> str:
+        """Send a ping, and return the node's warning, if any.
+
+        The facts of the run are headers, because earlier releases refuse a ping with an unknown parameter.
+        """
+        rid = run.rid()
+        facts = {"dayfly-run": rid, "dayfly-took": run.took(), "dayfly-exit": exit, **_host_header()}
+        headers = {header: str(value) for header, value in facts.items() if value is not None}
         # One slash would reach a check named `NAME/0`.
         path = f"/v1/ping/{name_path(name)}//{suffix}?rid={rid}"
         with self._ask("PUT", path, "pings", text.encode(errors="replace"), headers) as response:
@@ -292,6 +301,10 @@ class CheckRequests:
             if is_from_old_node(refused):
                 raise NodeRefused(refused.status, OLD_NODE, _OLD.format(feature)) from None
             raise
+
+
+def _host_header() -> dict[str, str]:
+    return {HOST_HEADER: host_of(socket.gethostname())}
 
 
 def _alarm_text(name: str, query: Mapping[str, object]) -> str:

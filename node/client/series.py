@@ -115,12 +115,13 @@ class SeriesRequests:
         query: Mapping[str, object],
         attributes: Mapping[str, str] | None,
         ttl: str | int | None,
+        headers: Mapping[str, str] = {},
     ) -> Plan:
         """The id is made here, so that a failover posts the message, `back` or `failure` once."""
         path = with_query(series_path(name), query)
         id, _ = new_member(name, self._posting_ms(query))
         fields = {**own_fields(attributes, ttl), "id": id}
-        with self._ask("PUT", path, _text(raw), fields) as response:
+        with self._ask("PUT", path, _text(raw), fields, headers=headers) as response:
             return response.decode(Plan)
 
     def ask_retract(self, name: str, query: Mapping[str, object]) -> AbstractContextManager[NodeResponse]:
@@ -142,9 +143,10 @@ class SeriesRequests:
         fields: Mapping[str, str] = {},
         caught_up: bool = True,
         repeatable: bool = False,
+        headers: Mapping[str, str] = {},
     ) -> Generator[NodeResponse]:
         body = None if text is None else text.encode()
-        headers = {**attribute_headers(fields), **({} if caught_up else {"prefer": ""})}
+        headers = {**headers, **attribute_headers(fields), **({} if caught_up else {"prefer": ""})}
         try:
             with self._send(
                 method, path, body, content_type=TEXT, headers=headers, repeatable=repeatable

@@ -20,8 +20,8 @@ from node.terminal import tell
 PROBE_S = 1.0
 
 
-def usual_node(*, or_demo: bool = True) -> str:
-    """Return the URL. Raises BadOption if the logins cannot be read."""
+def usual_node(*, or_demo: bool = True, quiet: bool = False) -> str:
+    """Return the URL. With `quiet`, print nothing. Raises BadOption if the logins cannot be read."""
     url, private = configured_node()
     logins = [] if private else read_logins()
     if logins:
@@ -32,7 +32,8 @@ def usual_node(*, or_demo: bool = True) -> str:
         return url
     cluster = _cluster_at(NODE_DEFAULT)
     if cluster is not None and cluster.startswith("demo-"):
-        tell(f"using the demo at {NODE_DEFAULT}; for your other node, add --node {url}")
+        if not quiet:
+            tell(f"using the demo at {NODE_DEFAULT}; for your other node, add --node {url}")
         return NODE_DEFAULT
     # Without `init` or a login, a node at the default address keeps the commands that it has always had.
     return url if private or logins or cluster is None else NODE_DEFAULT

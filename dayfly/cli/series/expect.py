@@ -1,37 +1,31 @@
 """`dayfly expect`."""
 
-import os
-import shutil
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Any
-from uuid import uuid4
 
 import click
 import msgspec
 
 from dayfly.cli.attributes import attribute_options
 from dayfly.cli.clock import now_ms
-from dayfly.cli.options import add_token_hint, json_option, node_options, text_to_send, wants_json
-from dayfly.cli.series.plans import moment, print_plan, when_due
-from dayfly.cli.series.retrying import with_retries
+from dayfly.cli.options import (
+    NodeSettings,
+    json_option,
+    node_settings_options,
+    text_to_send,
+    wants_json,
+)
+from dayfly.cli.series.command_like import begins_with_program_path, warn_if_command
+from dayfly.cli.series.plans import moment, print_plan
 from dayfly.cli.table import wrapped
-from node.client import BadOption, Client, NodeRefused, NodeUnreachable
-from node.client.checks import CheckRequests, RunFacts
-from node.inputs.names import plain
 from node.schema.results import Definition
-from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end, shown_json, tell
+from node.terminal import EXIT_USAGE, end, shown_json, tell, warn
 
 # Keys of `Context.meta`: the words after `--`, and the first mistake in the words before it.
 _COMMAND = "dayfly.expect.command"
 _MISTAKE = "dayfly.expect.mistake"
-
-_NEEDS_SCHEDULE = (
-    "a text or an option states the whole check, which needs --within or --cron; "
-    "to report to the check as it is, give only its name before --"
-)
 
 _Callback = Callable[[click.Context, click.Parameter, Any], Any]
 
@@ -53,11 +47,18 @@ def _last_given(ctx: click.Context, param: click.Parameter, values: tuple[str, .
         return None
     last = text_to_send(ctx, param, values[-1])
     if len(set(values)) > 1:
-        _tell(f"warning: only the last --{param.name} counts, {last!r}; give each schedule a name of its own")
+        warn(f"only the last --{param.name} counts, {last!r}; give each schedule a name of its own")
     return last
 
 
 _schedule_option = partial(click.option, multiple=True, callback=_last_given)
+
+
+def _without_misused(option: str, args: list[str]) -> list[str]:
+    """Drop an option that lacks its value at the end, or else the value that a flag was given."""
+    if args[-1] == option:
+        return args[:-1]
+    return [option if word.startswith(f"{option}=") else word for word in args]
 
 
 class _WithCommand(click.Command):
@@ -74,16 +75,26 @@ class _WithCommand(click.Command):
             at = args.index("--")
             ctx.meta[_COMMAND] = args[at + 1 :]
             args = args[:at]
+        return self._parse_before_command(ctx, args)
+
+    def _parse_before_command(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the words before `--`. With a command, note what click refuses, and go on without it."""
         try:
             return super().parse_args(ctx, args[:])
-        except click.BadOptionUsage as error:
-            if not ctx.meta.get(_COMMAND) or error.option_name != args[-1]:
+        except click.BadOptionUsage as error:  # as from `--tz $UNSET --`, or `--values=yes`
+            others = _without_misused(error.option_name, args)
+            if not ctx.meta.get(_COMMAND) or others == args:
                 raise
-            ctx.meta[_MISTAKE] = error.message  # as from `--tz $UNSET --`
-            return super().parse_args(ctx, args[:-1])
+            ctx.meta.setdefault(_MISTAKE, error.message)
+            return self._parse_before_command(ctx, others)
         except click.MissingParameter:
-            if "--define" not in args or _COMMAND not in ctx.meta:
+            if not ctx.meta.get(_COMMAND):
                 raise
+            if "--define" not in args:
+                ctx.meta.setdefault(_MISTAKE, "NAME is missing; write the check's name after `expect`")
+                return super().parse_args(ctx, ["", *args])
+            if _MISTAKE in ctx.meta:
+                ctx.fail(ctx.meta[_MISTAKE])
             # Here `--` has its usual meaning, so that NAME and TEXT can begin with a dash.
             return super().parse_args(ctx, [*args, "--", *ctx.meta.pop(_COMMAND)])
 
@@ -105,10 +116,10 @@ class _WithCommand(click.Command):
 @click.option("--define", is_flag=True, help="Only state the check, and report nothing.")
 @attribute_options
 @click.option("--ttl", callback=text_to_send, metavar="TIME", help="How long the alarm lives, such as 10m.")
-@node_options
+@node_settings_options
 @json_option
 def expect(
-    name: str, words: tuple[str, ...], define: bool, client: Client, as_json: bool, **definition: Any
+    name: str, words: tuple[str, ...], define: bool, settings: NodeSettings, as_json: bool, **definition: Any
 ) -> None:
     """Report, and raise an alarm if the next report is late.
 
@@ -137,24 +148,30 @@ def expect(
     if command == []:
         end("there is no command after --", EXIT_USAGE)
     # Without its `--`, a command would be reported as a success, and never run.
-    if command is None and (len(words) > 1 or (text and not define and _is_program(text))):
+    if command is None and (len(words) > 1 or (text and not define and begins_with_program_path(text))):
         end("write -- before a command, and quotes around the text of the alarm", EXIT_USAGE)
     if len(words) > 1:
         context.meta.setdefault(
             _MISTAKE, "write quotes around a cron expression, and around the alarm's text"
         )
     _deferred(text_to_send, context, context.command.params[1], text)
-    if command is None and define:
-        _print_definition(client.define(name, raw=text, **definition), as_json)
-    elif command is None:
-        print_plan(client.expect(name, raw=text, **definition), as_json)
-    elif as_json:
-        end("--json does not work with a command, which has the output to itself", EXIT_USAGE)
-    else:
+    if command is not None:
+        from dayfly.cli.series.reporting import run_and_report  # slow import
+
+        if as_json:
+            context.meta.setdefault(
+                _MISTAKE, "--json does not work with a command, which has the output to itself"
+            )
         if define:
             context.meta.setdefault(_MISTAKE, "--define reports nothing; drop it, or drop the command")
         definition["raw"] = text
-        sys.exit(_run_and_report(command, client, name, definition, context.meta.get(_MISTAKE)))
+        sys.exit(run_and_report(command, settings, name, definition, context.meta.get(_MISTAKE)))
+    with settings.connected() as client:
+        if define:
+            _print_definition(client.define(name, raw=text, **definition), as_json)
+        else:
+            warn_if_command(text or "")
+            print_plan(client.expect(name, raw=text, **definition), as_json)
 
 
 def _print_definition(made: Definition, as_json: bool) -> None:
@@ -167,91 +184,3 @@ def _print_definition(made: Definition, as_json: bool) -> None:
         click.echo(wrapped(f"{made.name}  {made.result}; {due} {moment(made.check.due_at)}"))
     if made.warning:
         tell(made.warning)
-
-
-def _run_and_report(
-    command: list[str], client: Client, name: str, definition: dict[str, Any], mistake: str | None
-) -> int:
-    """Run the command, report its outcome, and return the exit code for `dayfly expect`."""
-    from dayfly.cli.series.wrapped import run
-
-    outcome = run(command)
-    if outcome.is_own:
-        _tell(outcome.reason)
-    failure = None
-    if outcome.reason:
-        failure = f"{name} failed: {outcome.reason}\n{outcome.tail}".strip()
-    # All attempts carry one id, so the run counts once.
-    facts = RunFacts(str(uuid4()), outcome.run_time_s, outcome.code, outcome.signal or None)
-    try:
-        warning = with_retries(partial(_report, client, name, definition, mistake, failure, facts), _tell)
-    except (BadOption, NodeRefused, NodeUnreachable) as error:
-        if isinstance(error, NodeRefused):
-            add_token_hint(error, client)
-        if failure:
-            _tell(f"the command failed, and its report had a problem: {error}")
-        else:
-            _tell(f"the command succeeded, but reporting that did not work: {error}")
-        return outcome.code or _exit_code(error)
-    if warning:
-        _tell(warning)
-    return outcome.code
-
-
-def _report(
-    client: Client,
-    name: str,
-    definition: dict[str, Any],
-    mistake: str | None,
-    failure: str | None,
-    facts: RunFacts,
-) -> str:
-    """Report a run, with the definition if it has a schedule. Return the node's warning, if any."""
-    has_schedule = definition["within"] is not None or definition["cron"] is not None
-    if has_schedule and not mistake:
-        plan = client.expect(
-            name,
-            failure=failure,
-            run_id=facts.id,
-            run_time=facts.time_s,
-            exit_code=facts.exit_code,
-            signal=facts.signal,
-            **definition,
-        )
-        _confirm(f"{name}  {when_due(plan)}")
-        return plan.warning
-    requests = CheckRequests(client.ask, now_ms)
-    with requests.saving(name, failure, facts):
-        if mistake:
-            raise BadOption(mistake)
-        if any(definition.values()):
-            raise BadOption(_NEEDS_SCHEDULE)
-        warning = requests.report(name, failure, facts)
-    _confirm(f"{name}  reported a failure" if failure else f"{name}  reported")
-    return warning
-
-
-def _confirm(sentence: str) -> None:
-    if sys.stderr.isatty():  # cron mails all output
-        _tell(sentence)
-
-
-def _exit_code(error: BadOption | NodeRefused | NodeUnreachable) -> int:
-    if isinstance(error, NodeUnreachable):
-        return EXIT_UNREACHABLE
-    if isinstance(error, BadOption):
-        return EXIT_USAGE
-    return EXIT_REFUSED
-
-
-def _is_program(text: str) -> bool:
-    """Return whether the text begins with a program's path. A bare word such as `false` may be a text."""
-    first = text.partition(" ")[0]
-    return bool(os.path.dirname(first) and shutil.which(first))
-
-
-def _tell(sentence: str) -> None:
-    with suppress(OSError):  # a closed terminal or a full disk must not stop the report
-        first, *others = sentence.split("\n")
-        tell(first)
-        sys.stderr.writelines(f"{plain(line)}\n" for line in others)

@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import IO, NamedTuple
 
 from dayfly.bridges.scripts import as_script
@@ -36,6 +37,7 @@ EXIT_NOT_FOUND = 127
 EXIT_SIGNAL_BASE = 128
 
 _KEYBOARD_SIGNALS = (signal.SIGINT, *QUIT_SIGNALS)
+_COERCED_LOCALES = ("C.UTF-8", "C.utf8", "UTF-8")
 
 # An assignment, a line in quotes, or a word that a shell carries out itself.
 _SHELL_SYNTAX = re.compile(
@@ -56,8 +58,11 @@ class Outcome(NamedTuple):
 
 def run(command: Sequence[str]) -> Outcome:
     """Run the command to its end, and return how it ended."""
-    # By its path, because Windows finds only .exe files by their name, and no .cmd.
-    words = [shutil.which(command[0]) or command[0], *command[1:]]
+    words = list(command)
+    # Windows finds only .exe files by their name, and no .cmd. Elsewhere the name stays as it was typed,
+    # because programs print it in their errors.
+    if sys.platform == "win32":
+        words[0] = shutil.which(words[0]) or words[0]
     tail = _Tail()
     start_s = time.monotonic()
     with _forwarding_signals() as (children, early):
@@ -72,8 +77,9 @@ def run(command: Sequence[str]) -> Outcome:
         for number in early:
             child.send_signal(number)
         assert child.stdout is not None
-        assert child.stderr is not None
-        pumps = [_Pump(child.stdout, sys.stdout, tail), _Pump(child.stderr, sys.stderr, tail)]
+        pumps = [_Pump(child.stdout, sys.stdout, tail)]
+        if child.stderr is not None:
+            pumps.append(_Pump(child.stderr, sys.stderr, tail))
         code = child.wait()
     run_time_s = time.monotonic() - start_s
     _drain(pumps)
@@ -119,10 +125,46 @@ def _not_started(program: str, error: OSError) -> Outcome:
 
 
 def _start(words: Sequence[str]) -> "subprocess.Popen[bytes]":
+    stderr = subprocess.STDOUT if _has_one_log() else subprocess.PIPE
     # It stays in our process group and keeps inherited descriptors, as if the shell had started it.
     return subprocess.Popen(  # noqa: S603 - the user's own command
-        words, bufsize=0, stdout=subprocess.PIPE, stderr=subprocess.PIPE, close_fds=False
+        words, bufsize=0, stdout=subprocess.PIPE, stderr=stderr, close_fds=False, env=_callers_environment()
     )
+
+
+def _has_one_log() -> bool:
+    """Return whether both streams go to one file, pipe or terminal. Only one pipe keeps their order then.
+
+    The null device has no order to keep, and with two pipes no output can push the error out of a failure.
+    """
+    try:
+        out, error, null = map(os.stat, (sys.stdout.fileno(), sys.stderr.fileno(), os.devnull))
+    except OSError:
+        return False
+    # On Windows, all pipes and devices have the inode 0.
+    return out.st_ino != 0 and os.path.samestat(out, error) and not os.path.samestat(out, null)
+
+
+def _callers_environment() -> dict[str, str]:
+    """Return the environment without the `LC_CTYPE` that Python gives itself in the C locale (PEP 538).
+
+    Cron often has that locale, and in a UTF-8 locale `grep` would drop the lines that are not UTF-8.
+    """
+    environment = dict(os.environ)
+    if environment.get("LC_CTYPE") not in _COERCED_LOCALES:
+        return environment
+    try:
+        at_start = os.fsdecode(Path("/proc/self/environ").read_bytes()).split("\0")
+    except OSError:
+        # Before Python 3.15, only the C locale turns on the UTF-8 mode by itself (PEP 540).
+        if sys.flags.utf8_mode and "PYTHONUTF8" not in environment and sys.version_info < (3, 15):
+            del environment["LC_CTYPE"]
+        return environment
+    del environment["LC_CTYPE"]
+    for variable in at_start:
+        if variable.startswith("LC_CTYPE="):
+            environment["LC_CTYPE"] = variable.removeprefix("LC_CTYPE=")
+    return environment
 
 
 @contextmanager
@@ -150,7 +192,7 @@ def _forwarding_signals() -> Generator[tuple[list["subprocess.Popen[bytes]"], li
 class _Tail:
     """The end of a command's output.
 
-    The streams are kept apart: their order is lost in two pipes, so output could overtake the last error.
+    Two pipes are kept apart: the order between them is lost, so output could overtake the last error.
     """
 
     def __init__(self) -> None:

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from contextlib import nullcontext
+from datetime import datetime
 
 import pytest
 from click.testing import CliRunner
@@ -12,7 +13,10 @@ from dayfly import Client, NodeRefused, NodeUnreachable
 from dayfly.cli import status as status_command
 from dayfly.cli.main import cli
 from dayfly.cli.series import retrying
+from dayfly.cli.series.detail import print_check
 from node.inputs.names import UNSAFE
+from node.schema.results import Run
+from node.schema.status import CheckDetail, LatePeriod, OpenRun
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.processes import ROOT
@@ -53,7 +57,31 @@ def test_a_failure_without_its_output_names_the_option(client, status):
     assert shown.exit_code == 0
     assert shown.stdout.startswith("lost/job is up: failed 1 of 3 times\n")
     assert "exit code 7" in shown.stdout
-    assert "--keep-output" in shown.stdout
+    assert "  dayfly expect lost/job --define --within 1h --failures 3 --keep-output\n" in shown.stdout
+
+
+def test_status_of_a_name_shows_hosts_late_periods_and_open_runs(capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    noon_ms, day_ms = round(datetime(2027, 1, 4, 12).timestamp() * 1000), 86_400_000
+    now_ms = noon_ms + 4 * day_ms
+    check = CheckDetail(
+        "a/b",
+        "up",
+        now_ms,
+        now_ms + day_ms,
+        runs=[Run(noon_ms, "ok", host="web"), Run(now_ms, "ok", token="router")],
+        late_periods=[LatePeriod(noon_ms + day_ms, now_ms)],
+        open_runs=[OpenRun(now_ms - 3_600_000, "web")],
+    )
+    print_check(check, now_ms)
+    assert capsys.readouterr().out.splitlines()[-6:] == [
+        "started       Fri 08 Jan 11:00:00 (1h ago) on web, and has not ended",
+        "",
+        "run ended            from          took  result",
+        "Fri 08 Jan 12:00:00  token router  -     ok",
+        "late from Tue 05 Jan 12:00:00 to Fri 08 Jan 12:00:00 (3d)",
+        "Mon 04 Jan 12:00:00  web           -     ok",
+    ]
 
 
 def test_a_prefix_is_judged_alone_and_keeps_its_schedules_at_80_columns(client, status):
