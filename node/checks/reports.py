@@ -1,7 +1,9 @@
 """Derive the entry `report/NAME`: the newest report of a check, and its history.
 
-The entry is never flooded. A run travels in the plan of its report, and each node makes the same entry from
-that. The comparison of the registries fills the gaps, and `Reports.follow` then makes the union.
+The entry is flooded only if a store has no room for the plan (`Checks.publish_report`).
+
+Otherwise a run travels in the plan of its report, and each node makes the same entry from that.
+The comparison of the registries fills the gaps, and `Reports.follow` then makes the union.
 
 Release 0.3.0 derives the entry too. It adds to `results`, and copies `history` unchanged. So a result that is
 newer than the history counts as a run, and this release writes one version higher, which wins the tie.
