@@ -183,7 +183,8 @@ class ContactLog:
         return (
             any(not known.stopped and node not in self._answered for node, known in roster.departed.items())
             or any(c.node_id not in self._answered for c in missing)
-            or bool(self._saved or candidates.join_errors)
+            or not all(map(candidates.is_reached, self._saved))
+            or bool(candidates.join_errors)
             or candidates.untried
             or roster.callers_awaited
         )

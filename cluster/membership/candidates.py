@@ -125,6 +125,10 @@ class Candidates:
         """Whether the user, a peer or an earlier link named this address, and not only a beacon."""
         return address in self._known
 
+    def is_reached(self, address: str) -> bool:
+        """Whether some path leads to the node that is known to have this address."""
+        return address in self._known and self._known[address].node_id in self._reached
+
     def joined(self, now: Now) -> bool:
         """Whether a `--join` address has led to a peer, or all of them are surely vacant."""
         return bool(self._met()) or all(

@@ -237,3 +237,17 @@ def test_dropping_the_entry_of_a_dead_node_is_no_change_of_the_graph():
     world.run(120)
     assert dead.node_id not in home.engine.topology.entries
     assert home.engine.topology.version == version
+
+
+@pytest.mark.parametrize("is_off", [False, True])
+def test_a_saved_address_counts_as_heard_if_its_node_is_reached_through_others(is_off):
+    """`dayfly join` saves the addresses of the inviter's peers, which the new node may be unable to dial."""
+    world, server, (home,) = hub(1)
+    if is_off:
+        home.crash(power=True)
+        world.run(60)
+    machine = Machine("10.0.0.9:7946")
+    world.walls.add(frozenset((machine.address, home.address)))
+    new = Host(world, machine, (server.address,), saved=(home.address,))
+    world.run(10)
+    assert new.engine.contacts(new.now()).unheard == is_off
