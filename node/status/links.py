@@ -1,12 +1,17 @@
 """The status's warnings about missing links to other nodes, and about a missing membership."""
 
 from cluster.registry.machines import MEMBERS_MAX
-from cluster.status import ClusterStatus
+from cluster.status import ClusterStatus, PeerView
 from node.schema.notify import WarningView
 
 
 def link_warnings(cluster: ClusterStatus, is_cut_off: bool) -> list[WarningView]:
     """Return the warnings. If `is_cut_off`, the summary already says that this node is alone."""
+    if refused := _refused_peers(cluster):
+        names = refused[0].name or refused[0].address
+        if len(refused) > 1:
+            names += f" and {len(refused) - 1} more"
+        return [WarningView(f"this node cannot link with {names} ({refused[0].error})", "run dayfly doctor")]
     if cluster.heard_in_vain:
         count = len(cluster.heard_in_vain)
         others = "1 node" if count == 1 else f"{count} nodes"
@@ -20,3 +25,14 @@ def link_warnings(cluster: ClusterStatus, is_cut_off: bool) -> list[WarningView]
         found = f"this machine is not watched: the cluster already has {MEMBERS_MAX} members"
         return [WarningView(found, "make room: dayfly forget NAME")]
     return []
+
+
+def _refused_peers(cluster: ClusterStatus) -> list[PeerView]:
+    """Return the nodes of this cluster whose link either side has refused. Clocks have their own warning."""
+    refused = [peer for peer in cluster.peers if peer.code not in ("", "clock")]
+    known = [peer for peer in refused if peer.name]
+    if known or any(peer.is_running for peer in cluster.peers):
+        return known
+    # A node without a disk knows no names after a restart. Other refusals of a nameless node may concern a
+    # stranger, but the rules are compared only between nodes of one cluster.
+    return [peer for peer in refused if peer.code == "rules"]

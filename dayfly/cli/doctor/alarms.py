@@ -8,6 +8,7 @@ from dayfly.cli.reach_words import listed
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.series import SeriesRequests
 from node.schema.notify import WarningsView
+from node.system import shell_line
 
 
 def alarm_findings(client: Client) -> Iterator[Finding]:
@@ -32,7 +33,8 @@ def _checks(client: Client) -> Iterator[Finding]:
     checks = [row.check for row in rows if row.check]
     for state in ("late", "failed"):
         if names := [check.name for check in checks if check.state == state]:
-            yield Finding("checks", "warning", f"{state}: {listed(names)}", "see dayfly list --waiting")
+            fix = f"see dayfly status {shell_line(names[:1])}"
+            yield Finding("checks", "warning", f"{state}: {listed(names)}", fix)
     for fault in sorted({check.fault for check in checks if check.fault}):
         names = [check.name for check in checks if check.fault == fault]
         yield Finding("checks", "warning", f"{listed(names)}: {fault}", "check the clock, or report again")
