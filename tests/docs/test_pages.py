@@ -104,7 +104,10 @@ def test_broadcast(tmp_path):
             assert f"\n{page.run('/listAllRecentData')}\n```" in text
             assert f"\n{page.run('md5sum')}```" in text
             assert page.run("import hashlib") == "{'result': True, 'msg': 'ok'}\n"
-            assert page.run("wrong") == '{"result":false,"msg":"Invalid data"}'
+            status, *headers, _, body = page.run("wrong").splitlines()
+            (warning,) = [header for header in headers if header.startswith("warning:")]
+            assert body == '{"result":false,"msg":"Invalid data"}'
+            assert f"\n{status}\n{warning}\n\n{body}\n" in text
             assert page.take("dayfly up") == "dayfly up --lan\n"
 
 
