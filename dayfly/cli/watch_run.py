@@ -4,6 +4,7 @@ A record counts as done only after it was printed or its sink has finished with 
 state file. So delivery across restarts is at least once.
 """
 
+import math
 import signal
 import sys
 from collections.abc import Callable
@@ -19,9 +20,9 @@ from dayfly.bridges.sink import BridgeError, SinkRunner
 from dayfly.cli.attributes import headline
 from eventbus.wakeup import Wakeup
 from node.client import Client, ReceivedRecord
+from node.client.async_watch import AsyncWatch
 from node.client.progress import Delivery, Progress
 from node.client.state_file import StateFile
-from node.client.trio_client import TrioWatch
 from node.delivery.sink import Sink
 from node.inputs.names import plain
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
@@ -30,6 +31,9 @@ from validator.series import name_in
 
 # Shortest interval between saves; one takes about 10 ms.
 STATE_EVERY_S = 0.25
+
+# Keepalives and checkpoints come every few seconds. Saving each would wear out an SD card.
+IDLE_STATE_EVERY_S = 15.0
 
 _SIGNALS = (*STOP_SIGNALS, *HANGUP_SIGNALS, *QUIT_SIGNALS)
 
@@ -56,7 +60,9 @@ def run_watch(
         end(f"--state: cannot continue from {state} ({why}); delete the file to start again", EXIT_REFUSED)
     watch = client.watch(since=since, prefix=prefix, resume=resume)
     watch.report = tell
-    run = _WatchRun(TrioWatch(watch), Progress(resume), file, as_json)
+    # Any other `since` is not saved: the next run has it on its command line, perhaps with a typo corrected.
+    progress = Progress(watch.state() if since == "now" else resume)
+    run = _WatchRun(AsyncWatch(watch), progress, file, as_json)
     try:
         trio.run(run.follow, sink, beside)
     except BaseExceptionGroup as group:
@@ -68,12 +74,13 @@ def run_watch(
 
 
 class _WatchRun:
-    def __init__(self, watch: TrioWatch, progress: Progress, state: StateFile | None, as_json: bool) -> None:
+    def __init__(self, watch: AsyncWatch, progress: Progress, state: StateFile | None, as_json: bool) -> None:
         self._watch = watch
         self._progress = progress
         self._state = state
         self._as_json = as_json
         self._changed = Wakeup()  # the state file is stale
+        self._idle_save_at_s = -math.inf
         self._save_error = ""
         self.stopped_by: int | None = None
 
@@ -99,7 +106,9 @@ class _WatchRun:
         batch = await self._watch.wait_for_batch()
         for delivery in batch:
             self._progress.begin(delivery)
-        self._changed.notify()
+        if trio.current_time() >= self._idle_save_at_s:
+            self._idle_save_at_s = trio.current_time() + IDLE_STATE_EVERY_S
+            self._changed.notify()
         return batch
 
     async def _print(self) -> None:
@@ -121,7 +130,7 @@ class _WatchRun:
     def _done(self, delivery: Delivery) -> None:
         if not delivery.done:
             self._progress.done(delivery)
-        self._changed.notify()
+            self._changed.notify()
 
     async def _follow_signals(
         self,
