@@ -1,4 +1,4 @@
-"""Carry records between a cluster and other systems: lines of text, commands, webhooks and MQTT.
+"""Carry records between a cluster and other systems: lines of text, commands, webhooks, MQTT and NATS.
 
 Bridges are clients of a node. They run in processes of their own, and a node never loads them.
 """

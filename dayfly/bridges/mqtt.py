@@ -21,7 +21,8 @@ from paho.mqtt.reasoncodes import ReasonCode
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
 from dayfly.bridges.mqtt_client import MqttClient
-from dayfly.bridges.mqtt_rules import Incoming, MqttRules, properties_of, topic_of, unshared
+from dayfly.bridges.incoming import store
+from dayfly.bridges.rules import Filters, Incoming, BridgeRules, properties_of, topic_of, unshared
 from dayfly.bridges.sink import BridgeError
 from dayfly.bridges.source import NewRecord, Report, post_with_retries
 from node.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
@@ -73,7 +74,7 @@ class MqttBridge:
         self,
         broker: Broker,
         topics: Sequence[str],
-        rules: MqttRules,
+        rules: BridgeRules,
         wall_ms: Callable[[], int],
         report: Report,
     ) -> None:
@@ -83,7 +84,7 @@ class MqttBridge:
         self._wall_ms = wall_ms
         self._report = report
         self._receives = False
-        self._filters = [unshared(topic) for topic in topics]
+        self._filters = Filters(topics)
         self._connection = _Connection()
         self._up = threading.Event()
         self._start: queue.Queue[str] | None = queue.Queue()  # gets why the start has failed, or no text
@@ -136,27 +137,19 @@ class MqttBridge:
 
     async def send(self, record: ReceivedRecord) -> Failure | None:
         """Publish a record if it belongs to a topic of the bridge. Wait until the broker has it."""
-        topic = topic_of(record.id, record.attributes.get("series", ""))
-        is_carried = self._is_carried(topic)
-        if not (
-            (is_carried or self._is_carried(record.id.rpartition("/")[0])) and self._rules.goes_out(record)
-        ):
-            return None
-        if not is_carried:  # whoever chose the filter by the id expects this record
-            return Failure(f"it is a value of {topic[:100]}, which no --topic matches", final=True)
         try:
+            topic = self._rules.outgoing_topic(record, self._filters)
+            if not topic:
+                return None
             return await trio.to_thread.run_sync(self._publish, topic, record, abandon_on_cancel=True)
         except ValueError as error:
             return Failure(str(error).rstrip("."), final=True)
-
-    def _is_carried(self, topic: str) -> bool:
-        return bool(topic) and any(paho.topic_matches_sub(wanted, topic) for wanted in self._filters)
 
     def _record_of(self, message: paho.MQTTMessage) -> Incoming | None:
         topic = message.topic
         props = message.properties
         try:
-            if not (self._receives and self._is_carried(topic)):
+            if not (self._receives and self._filters.match(topic)):
                 raise ValueError(
                     "the options do not ask for it; to leave old subscriptions, change --client-id"
                 )
@@ -176,19 +169,13 @@ class MqttBridge:
         return incoming
 
     def _post(self, client: Client, batch: list[Incoming]) -> None:
-        receipts = post_with_retries(client, lambda: self._rules.living(batch, self._wall_ms()), self._report)
-        for place, (record, *_) in enumerate(batch):
-            receipt = receipts.get(place)
-            if not receipt or receipt.status != 201:
-                self._rules.forget(record["id"])
-            # A record that comes twice has a shorter TTL the second time, so the node sees a conflict.
-            if receipt and (not receipt.code or (receipt.code == "id-conflict" and _holds(client, record))):
-                continue
-            why = receipt.detail if receipt else "it has expired meanwhile"
-            self._report(f"a message on {record['id'].rpartition('/')[0][:100]} is skipped: {why}")
+        for place, why in store(client, self._rules, batch, self._wall_ms, self._report).items():
+            topic = batch[place].record["id"].rpartition("/")[0]
+            self._report(f"a message on {topic[:100]} is skipped: {why}")
 
     def _publish(self, topic: str, record: ReceivedRecord) -> Failure | None:
         properties = properties_of(record)
+        _check_for_mqtt(topic, properties)
         self._up.wait()
         connection = self._connection
         ttl_s = (record.expires_at - self._wall_ms()) // 1000
@@ -260,11 +247,20 @@ class MqttBridge:
             self._report(f"waiting for the broker: {problem}" if problem else "the broker answers again")
 
 
-def _holds(client: Client, record: NewRecord) -> bool:
-    with suppress(NodeRefused, NodeUnreachable):
-        held = client.get(record["id"])
-        return held is not None and held.raw == record["raw"]
-    return False
+def _check_for_mqtt(topic: str, properties: list[tuple[str, str]]) -> None:
+    """Raise ValueError for a message on which mosquitto would end the connection at every try."""
+    if topic.count("/") >= 200:
+        raise ValueError("its topic has more than 200 levels")
+    texts = topic, *(text for _, text in properties)
+    points = [ord(character) for text in texts if not text.isprintable() for character in text]
+    if any(map(_is_forbidden, points)):
+        raise ValueError("its id or an attribute has a character that MQTT does not allow")
+
+
+def _is_forbidden(point: int) -> bool:
+    """Return True for controls and non-characters (MQTT 5, 1.5.4), and for U+FEFF, which disconnects paho."""
+    is_control = point < 0x20 or 0x7F <= point <= 0x9F
+    return is_control or 0xFDD0 <= point <= 0xFDEF or point == 0xFEFF or point & 0xFFFE == 0xFFFE
 
 
 def _ended(reason: ReasonCode) -> str:

@@ -3,9 +3,11 @@
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from typing import NamedTuple
 
 import trio
 
+from cluster.pacing import backoff_s
 from dayfly.bridges.scripts import as_script
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
@@ -15,6 +17,9 @@ from node.system import OWN_PROCESS_GROUP
 
 # Grace for deliveries in flight after Ctrl-C. A command then gets SIGTERM, and 5 s later SIGKILL.
 SINK_STOP_S = 5.0
+
+# The first and the longest pause before the rest of a batch is sent again.
+_BATCH_BACKOFF_S = (0.25, 5.0)
 
 
 class BridgeError(Exception):
@@ -65,6 +70,50 @@ class SinkRunner:
                 self._done(delivery)
         finally:
             self._free.release()
+
+
+class BatchSink(NamedTuple):
+    """A sink that takes up to `size_max` records at once, and reports its own failures.
+
+    `send` returns for each record whether it is done. The others are sent again, before any later record.
+    """
+
+    send: Callable[[Sequence[ReceivedRecord]], Awaitable[list[bool]]]
+    size_max: int
+
+
+class BatchRunner:
+    """Like `SinkRunner`, for a `BatchSink`. A task for each record would cost more than its delivery."""
+
+    def __init__(self, sink: BatchSink, done: Callable[[Delivery], None]) -> None:
+        self._sink = sink
+        self._done = done
+        self._running = trio.CancelScope()
+        self._sending = trio.CancelScope()
+
+    async def run(self, wait_for_batch: Callable[[], Awaitable[list[Delivery]]]) -> None:
+        size = self._sink.size_max
+        with self._running:
+            while batch := await wait_for_batch():
+                records = [(each, each.record) for each in batch if each.record is not None]
+                for start in range(0, len(records), size):
+                    await self._deliver(dict(records[start : start + size]))
+
+    def stop(self) -> None:
+        self._running.cancel()
+        self._sending.deadline = trio.current_time() + SINK_STOP_S
+
+    async def _deliver(self, waiting: dict[Delivery, ReceivedRecord]) -> None:
+        tries = 0
+        while waiting:
+            await trio.sleep(backoff_s(tries, *_BATCH_BACKOFF_S) if tries else 0)
+            tries += 1
+            with trio.CancelScope(shield=True) as self._sending:
+                results = await self._sink.send(list(waiting.values()))
+                for delivery, is_done in zip(list(waiting), results, strict=True):
+                    if is_done:
+                        del waiting[delivery]
+                        self._done(delivery)
 
 
 async def run_command(command: Sequence[str], record: ReceivedRecord) -> Failure | None:

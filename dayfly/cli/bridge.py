@@ -2,12 +2,14 @@
 
 import re
 import socket
+import ssl
+from collections.abc import Callable
 from functools import partial
 from hashlib import sha256
 from importlib.util import find_spec
 from itertools import combinations, zip_longest
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 import click
@@ -15,7 +17,7 @@ import click
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import node_options
 from dayfly.cli.watch import since_option, state_option
-from node.client import BadOption, Client
+from node.client import BadOption, Client, ReceivedRecord
 from node.client.request import secret_option
 from node.inputs.names import UNSAFE
 from node.settings.certificates import trusting
@@ -23,14 +25,20 @@ from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell
 
 if TYPE_CHECKING:
     from dayfly.bridges.mqtt import Broker
+    from dayfly.bridges.nats_connection import Servers
+    from dayfly.bridges.sink import BatchSink
+    from node.delivery.sink import Sink
 
 FILTER_BYTES_MAX = 1024
+
+# The module that each extra installs.
+_MODULES = {"mqtt": "paho", "nats": "nats"}
 
 _FILTER = re.compile(r"(([^/+#]*|\+)/)*([^/+#]*|[+#])")
 
 
 @click.command()
-@click.argument("url", metavar="mqtt://[USER@]HOST[:PORT]")
+@click.argument("url", metavar="URL")
 @click.option(
     "--topic",
     "topics",
@@ -47,20 +55,20 @@ _FILTER = re.compile(r"(([^/+#]*|\+)/)*([^/+#]*|[+#])")
     envvar="DAYFLY_BROKER_PASSWORD",
     default="",
     metavar="SECRET",
-    help="Password of USER. file:PATH reads it from a file.  [DAYFLY_BROKER_PASSWORD]",
+    help="Password of USER, or a token of NATS. file:PATH reads a file.  [DAYFLY_BROKER_PASSWORD]",
 )
-@click.option("--broker-ca", metavar="FILE", help="For mqtts://: trust the certificates in this PEM file.")
+@click.option("--broker-ca", metavar="FILE", help="For TLS: trust the certificates in this PEM file.")
 @click.option(
     "--name",
-    default="mqtt",
     metavar="WORD",
-    help="Name that marks records from this broker. Must differ for each broker.  [default: mqtt]",
+    help="Name that marks records from this broker. Must differ for each broker.  [default: mqtt or nats]",
 )
 @click.option(
     "--client-id",
     default="",
     metavar="ID",
-    help="MQTT client id, for which the broker keeps messages. Default: made from host name and options.",
+    help="MQTT client id or NATS consumer, for which the broker keeps messages. Default: made from "
+    "the options, and the name of the host (MQTT) or of the cluster (NATS).",
 )
 @since_option
 @state_option
@@ -72,56 +80,112 @@ def bridge(
     only_out: bool,
     password: str,
     broker_ca: str | None,
-    name: str,
+    name: str | None,
     client_id: str,
     since: str,
     state: Path | None,
     client: Client,
 ) -> None:
-    """Carry records to an MQTT broker, and its messages to all nodes.
+    """Carry records to MQTT or NATS, and their messages to all nodes.
 
     \b
     dayfly bridge mqtt://localhost --topic 'alerts/#' --state mqtt.json
     dayfly bridge mqtts://anna@broker.example --topic 'sensors/+' --in
+    dayfly bridge nats://one,two,three --topic 'orders/#' --state nats.json
 
-    A message on alerts/door becomes a record whose id begins with alerts/door/, and the other way round. The
-    broker must speak MQTT 5. With --state, a restart of the bridge loses no record.
+    URL is mqtt://[USER@]HOST[:PORT] for a broker with MQTT 5, or nats://[USER@]HOST[:PORT][,HOST...] for a
+    JetStream stream. For TLS, write mqtts:// or tls://.
+
+    A message on alerts/door (in NATS: alerts.door) becomes a record whose id begins with alerts/door/, and
+    the other way round. With --state, a restart of the bridge loses no record.
     """
+    protocol = "nats" if url.lower().startswith(("nats://", "tls://")) else "mqtt"
+    if name is None:
+        name = protocol
     _check(topics, name)
-    from dayfly.bridges.mqtt import MqttBridge
-    from dayfly.bridges.mqtt_rules import MqttRules, feed_prefix
+    if find_spec(_MODULES[protocol]) is None:
+        fix = f"install it in a clone with: pipx install --force '.[{protocol}]'"
+        end(f"the bridge needs the extra [{protocol}]; {fix}", EXIT_USAGE)
+    from dayfly.bridges.rules import feed_prefix
     from dayfly.bridges.sink import BridgeError
     from dayfly.cli.watch_run import run_watch
-    from node.delivery.sink import Sink
 
     receives = only_in or not only_out
     sends = only_out or not only_in
-    who = (
-        socket.gethostname(),
-        [address.node for address in client.addresses],
-        sorted(topics),
-        receives,
-        sends,
-    )
-    broker = _broker(
-        url, password, broker_ca, client_id or f"dayfly-{sha256(repr(who).encode()).hexdigest()[:16]}"
-    )
-    rules = MqttRules(name, client.show("/v1/node")["limits"]["ttl_ms"])
-    mqtt = MqttBridge(broker, topics, rules, now_ms, tell)
+    options = _Options(url, topics, receives, sends, password, broker_ca, name, client_id)
+    connect = _connect_nats if protocol == "nats" else _connect_mqtt
     try:
-        mqtt.connect(receives=receives)
+        address, sink, carry_in = connect(options, client)
     except BridgeError as error:
         end(str(error), EXIT_REFUSED)
     ways = " and ".join(way for way, is_used in (("from", receives), ("to", sends)) if is_used)
-    tell(f"carrying {', '.join(topics)} {ways} {broker.host}:{broker.port}; Ctrl-C stops")
-    if not sends:
-        mqtt.carry_in(client)
-    prefix = feed_prefix(topics)
-    run_watch(client, since, prefix, state, Sink(mqtt.send), beside=partial(mqtt.carry_in, client))
+    tell(f"carrying {', '.join(topics)} {ways} {address}; Ctrl-C stops")
+    if sends:
+        run_watch(client, since, feed_prefix(topics), state, sink, beside=carry_in)
+    else:
+        carry_in()
+
+
+class _Options(NamedTuple):
+    url: str
+    topics: tuple[str, ...]
+    receives: bool
+    sends: bool
+    password: str
+    ca: str | None
+    name: str
+    client_id: str
+
+
+class _Connected(NamedTuple):
+    address: str
+    sink: "Sink[ReceivedRecord] | BatchSink"
+    carry_in: Callable[[], None]
+
+
+def _connect_mqtt(options: _Options, client: Client) -> _Connected:
+    from dayfly.bridges.mqtt import MqttBridge
+    from dayfly.bridges.rules import BridgeRules
+    from node.delivery.sink import Sink
+
+    nodes = [address.node for address in client.addresses]
+    default_id = _id_from(
+        socket.gethostname(), nodes, sorted(options.topics), options.receives, options.sends
+    )
+    broker = _broker(options.url, options.password, options.ca, options.client_id or default_id)
+    rules = BridgeRules(options.name, client.show("/v1/node")["limits"]["ttl_ms"])
+    mqtt = MqttBridge(broker, options.topics, rules, now_ms, tell)
+    mqtt.connect(receives=options.receives)
+    return _Connected(f"{broker.host}:{broker.port}", Sink(mqtt.send), partial(mqtt.carry_in, client))
+
+
+def _connect_nats(options: _Options, client: Client) -> _Connected:
+    from dayfly.bridges.nats import IN_FLIGHT_MAX, Consumer, NatsBridge
+    from dayfly.bridges.rules import BridgeRules
+    from dayfly.bridges.sink import BatchSink
+
+    _check_for_nats(options)
+    servers = _servers(options.url, options.password, options.ca)
+    node = client.show("/v1/node")
+    topics = sorted(options.topics)
+    # The key's fingerprint is no part of the name, because the consumer must outlast a change of the key.
+    consumer = Consumer(
+        name=options.client_id or _id_from(node["cluster"], options.name, topics),
+        description=_id_from(node.get("link_keys", {}).get("key", ""), topics),
+    )
+    rules = BridgeRules(options.name, node["limits"]["ttl_ms"])
+    nats = NatsBridge(servers, consumer, topics, rules, now_ms, tell)
+    nats.connect(receives=options.receives, sends=options.sends)
+    sink = BatchSink(nats.send, IN_FLIGHT_MAX)
+    return _Connected(",".join(servers.hosts), sink, partial(nats.carry_in, client))
+
+
+def _id_from(*parts: object) -> str:
+    return f"dayfly-{sha256(repr(parts).encode()).hexdigest()[:16]}"
 
 
 def _check(topics: tuple[str, ...], name: str) -> None:
-    from dayfly.bridges.mqtt_rules import unshared
+    from dayfly.bridges.rules import unshared
 
     for topic in topics:
         if len(topic.encode(errors="replace")) > FILTER_BYTES_MAX:
@@ -139,11 +203,18 @@ def _check(topics: tuple[str, ...], name: str) -> None:
             )
     if not re.fullmatch(r"\w{1,32}", name):
         raise BadOption(f"--name: {name[:40]!r} is not valid; use up to 32 letters and digits")
-    if find_spec("paho") is None:
-        end(
-            "the bridge needs the extra [mqtt]; install it in a clone with: pipx install --force '.[mqtt]'",
-            EXIT_USAGE,
-        )
+
+
+def _check_for_nats(options: _Options) -> None:
+    for topic in options.topics:
+        if topic.startswith("$share/"):
+            raise BadOption(f"--topic: leave $share/GROUP/ out of {topic!r}; bridges to NATS always share")
+        if options.sends and topic.startswith(("#", "+")):
+            found = f"a stream for {topic!r} would also take the requests of NATS itself"
+            raise BadOption(f"--topic: {found}; begin each filter with a word, as in 'alerts/#'")
+    if not re.fullmatch("[-_A-Za-z0-9]{0,64}", options.client_id):
+        fix = "use up to 64 letters, digits, - and _"
+        raise BadOption(f"--client-id: {options.client_id[:80]!r} cannot name a consumer; {fix}")
 
 
 def _overlap(one: str, other: str) -> bool:
@@ -168,15 +239,46 @@ def _broker(url: str, password: str, ca: str | None, client_id: str) -> "Broker"
             raise ValueError
     except ValueError:
         raise BadOption(
-            "this is not the address of a broker; write mqtt://HOST or mqtts://USER@HOST"
+            "this is not the address of a broker; write mqtt://HOST or mqtts://USER@HOST, or nats://HOST"
         ) from None
     if parts.password is not None or (password and not parts.username):
         raise BadOption("to log in, write mqtt://USER@HOST and --broker-password file:PATH")
     if ca is not None and parts.scheme != "mqtts":
         raise BadOption("--broker-ca works only with mqtts://")
-    try:
-        tls = trusting(ca) if parts.scheme == "mqtts" else None
-    except ValueError as error:
-        raise BadOption(f"--broker-ca: {error}") from None
+    tls = _tls(ca) if parts.scheme == "mqtts" else None
     password = password and secret_option("--broker-password", password, keep_spaces=True)
     return Broker(parts.hostname, port, tls, unquote(parts.username or ""), password, client_id)
+
+
+def _servers(url: str, password: str, ca: str | None) -> "Servers":
+    from dayfly.bridges.nats_connection import LOGIN, Servers
+
+    # NATS's own tools repeat the scheme before each host.
+    addresses = re.sub("(?i)(nats|tls)://", "", url).split(",")
+    hosts: list[str] = []
+    user = ""
+    if re.search("//[^@]*:[^@]*@", url):
+        raise BadOption(f"to log in, {LOGIN}")
+    for address in addresses:
+        try:
+            parts = urlsplit(f"//{address.strip()}")
+            host = (parts.hostname or "").encode("idna").decode()
+            if not host or parts.path.strip("/") or parts.query:
+                raise ValueError
+            port = parts.port or 4222
+        except ValueError:
+            raise BadOption("this is not the address of NATS; write nats://HOST[:PORT][,HOST...]") from None
+        hosts.append(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
+        user = user or unquote(parts.username or "")
+    if user and not password:
+        raise BadOption(f"to log in, {LOGIN}")
+    tls = _tls(ca) if ca is not None or "tls://" in url.lower() else None
+    password = password and secret_option("--broker-password", password, keep_spaces=True)
+    return Servers(hosts, tls, user, password)
+
+
+def _tls(ca: str | None) -> ssl.SSLContext:
+    try:
+        return trusting(ca)
+    except ValueError as error:
+        raise BadOption(f"--broker-ca: {error}") from None

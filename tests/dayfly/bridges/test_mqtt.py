@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from dayfly.bridges.mqtt import Broker, MqttBridge
-from dayfly.bridges.mqtt_rules import MqttRules, properties_of, topic_of
+from dayfly.bridges.rules import BridgeRules, properties_of, topic_of
 from node.client import Client, ReceivedRecord
 from node.delivery.failure import Failure
 from tests.api.nodes import lone_node
@@ -47,7 +47,7 @@ def publish(port: int, topic: str, payload: bytes, *more: str) -> None:
 
 
 def test_a_message_gets_no_longer_life_and_no_id_under_another_topic() -> None:
-    rules = MqttRules("mqtt", 3_600_000)
+    rules = BridgeRules("mqtt", 3_600_000)
     told = {"dayfly-id": "other/1", "dayfly-expires-at": "100000"}
     batch = [rules.incoming("a", b"x", told, 500, 0), rules.incoming("a", b"x", {}, math.inf, 0)]
     assert all(each.record["id"].startswith("a/mqtt-") for each in batch)
@@ -153,7 +153,7 @@ def test_a_record_for_which_the_broker_disconnects_uses_up_its_retries() -> None
     with socket.create_server(("127.0.0.1", 0)) as server:
         threading.Thread(target=serve, args=(server,), daemon=True).start()
         address = Broker("127.0.0.1", server.getsockname()[1], None, "", "", "test")
-        mqtt = MqttBridge(address, ["a"], MqttRules("mqtt", 1), lambda: 0, print)
+        mqtt = MqttBridge(address, ["a"], BridgeRules("mqtt", 1), lambda: 0, print)
         mqtt.connect(receives=False)
         failures = [trio.run(mqtt.send, ReceivedRecord("a/1", "x", "", 0, 60_000, "", 1)) for _ in range(2)]
         mqtt._mqtt.loop_stop()
@@ -347,7 +347,7 @@ def test_a_value_goes_out_on_its_name(node, tmp_path, topic, names, expected):
 def test_a_value_that_comes_back_is_the_same_record(name):
     id, series = member(name, "IYGCnSJObD2Z")
     record = ReceivedRecord(id, "on", "", 0, 10**12, "", 2, attributes={"series": series})
-    rules, told = MqttRules("mqtt", 3_600_000), dict(properties_of(record))
+    rules, told = BridgeRules("mqtt", 3_600_000), dict(properties_of(record))
     topic = topic_of(id, series)
     assert topic == ("home" if "01hx" in name else name)  # a message for later without a name of its own
     for arrived_on in filter(None, (topic, id.rpartition("/")[0])):  # earlier releases use the second

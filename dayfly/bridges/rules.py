@@ -1,6 +1,6 @@
-"""Convert MQTT messages to records, and decide which records are sent to an MQTT broker.
+"""Convert a broker's messages to records, and decide which records are sent to it, for MQTT and NATS.
 
-The record `a/b/c` gets the MQTT topic `a/b`, and a value gets its name. Each message includes the record's id
+The record `a/b/c` gets the topic `a/b`, and a value gets its name. Each message includes the record's id
 and expiry time. So if the broker sends a record back, the cluster recognizes the duplicate, and no endless
 loop starts.
 """
@@ -38,7 +38,25 @@ class Incoming(NamedTuple):
     guessed: bool = False  # its text was read as Windows-1252
 
 
-class MqttRules:
+class Filters:
+    """Topic filters in MQTT's syntax."""
+
+    def __init__(self, topic_filters: Sequence[str]) -> None:
+        self._pattern = re.compile("|".join(_pattern_of(unshared(each)) for each in topic_filters), re.DOTALL)
+
+    def match(self, topic: str) -> bool:
+        return bool(topic and self._pattern.fullmatch(topic))
+
+
+def _pattern_of(topic_filter: str) -> str:
+    levels = [{"+": "[^/]*", "#": ".*"}.get(level, re.escape(level)) for level in topic_filter.split("/")]
+    pattern = "/".join(levels).replace("/.*", "(?:/.*)?")  # `a/#` also matches `a`.
+    if topic_filter.startswith(("+", "#")):  # No wildcard matches a leading $.
+        return rf"(?!\$){pattern}"
+    return pattern
+
+
+class BridgeRules:
     """`name` goes into the generated ids, `TOPIC/NAME-ULID`. `ttl_ms` is the cluster's TTL."""
 
     def __init__(self, name: str, ttl_ms: int) -> None:
@@ -55,8 +73,12 @@ class MqttRules:
         ttl_s: float,
         wall_ms: int,
         content_type: str = "",
+        id_suffix: str = "",
     ) -> Incoming:
-        """Convert an MQTT message to a record. Raises ValueError if the payload cannot be a record's text."""
+        """Convert a message to a record. Raises ValueError if the payload cannot be a record's text.
+
+        `id_suffix` takes the place of the ULID, if the broker can tell a redelivery from a new message.
+        """
         if not payload:
             raise ValueError("it is empty")
         if len(payload) > RAW_BYTES_MAX:
@@ -76,7 +98,7 @@ class MqttRules:
             if len(self._came_in) > CAME_IN_MAX:
                 self._came_in.popitem(last=False)
         else:
-            id = f"{topic}/{self._mark}{new_id(wall_ms)}"
+            id = f"{topic}/{self._mark}{id_suffix or new_id(wall_ms)}"
         attributes = {name: properties[key] for key, name in _ATTRIBUTES.items() if key in properties}
         ends_ms = wall_ms + ttl_s * 1000
         if re.fullmatch("[0-9]{1,15}", properties.get(_END, "")):
@@ -96,13 +118,26 @@ class MqttRules:
         """Note that a message made no new record. A later record with its id is ours, and must go out."""
         self._came_in.pop(id, None)
 
+    def outgoing_topic(self, record: ReceivedRecord, filters: Filters) -> str:
+        """Return the topic on which to publish a record, or "" if it is not for the broker.
+
+        Raises ValueError for a value whose id matches a filter but whose name does not, since the user
+        probably expects it.
+        """
+        topic = topic_of(record.id, record.attributes.get("series", ""))
+        if filters.match(topic):
+            return topic if self.goes_out(record) else ""
+        if filters.match(record.id.rpartition("/")[0]) and self.goes_out(record):
+            raise ValueError(f"it is a value of {topic[:100]}, which no --topic matches")
+        return ""
+
     def goes_out(self, record: ReceivedRecord) -> bool:
-        """Return whether to publish a record over MQTT: not if it came from the same broker."""
+        """Return whether to publish a record: not if it came from the same broker."""
         return not (self._came_in.pop(record.id, False) or self._own.fullmatch(record.id))
 
 
 def topic_of(id: str, series: str) -> str:
-    """Return a record's MQTT topic: the name of its series, or else the topic of its id."""
+    """Return a record's topic: the name of its series, or else the topic of its id."""
     # A message for later that got no name has a generated one, for which nobody can subscribe.
     if series and not _ULID.fullmatch(series):
         return name_in(id, series)
@@ -138,9 +173,9 @@ def _text(payload: bytes, content_type: str) -> tuple[str, bool]:
 
 
 def properties_of(record: ReceivedRecord) -> list[tuple[str, str]]:
-    """Return a record's id, expiry time and attributes as MQTT user properties.
+    """Return a record's id, expiry time and attributes as MQTT user properties or NATS headers.
 
-    Raises ValueError if the record is a file, or its id or an attribute is not allowed in MQTT.
+    Raises ValueError if the record is a file.
     """
     if record.attributes.get("type") == FILE_TYPE:
         raise ValueError("it is a file, and the bridge carries only texts")
@@ -148,18 +183,6 @@ def properties_of(record: ReceivedRecord) -> list[tuple[str, str]]:
         (key, record.attributes[name]) for key, name in _ATTRIBUTES.items() if name in record.attributes
     ]
     properties += [(_ID, record.id), (_END, str(record.expires_at))]
-    # mosquitto ends the connection for such messages, each time that they are sent again.
-    topic = topic_of(record.id, record.attributes.get("series", ""))
-    if topic.count("/") >= 200:
-        raise ValueError("its topic has more than 200 levels")
-    texts = topic, *(text for _, text in properties)
-    points = [ord(character) for text in texts if not text.isprintable() for character in text]
-    if any(map(_is_forbidden, points)):
-        raise ValueError("its id or an attribute has a character that MQTT does not allow")
     return properties
 
 
-def _is_forbidden(point: int) -> bool:
-    """Return True for controls and non-characters (MQTT 5, 1.5.4), and for U+FEFF, which disconnects paho."""
-    is_control = point < 0x20 or 0x7F <= point <= 0x9F
-    return is_control or 0xFDD0 <= point <= 0xFDEF or point == 0xFEFF or point & 0xFFFE == 0xFFFE

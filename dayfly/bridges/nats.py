@@ -1,0 +1,329 @@
+"""A two-way bridge to a stream of NATS JetStream.
+
+Invariants:
+
+1. A record is done only when the stream has acknowledged it, or it was reported as skipped.
+2. A message is acknowledged only when a node has stored it, it was reported as skipped, or it is not for this
+   cluster: its topic matches no filter, or a bridge with the same consumer has published it.
+3. A repeat in either direction has the same id as the first copy.
+
+nats-py needs asyncio, so its loop runs in a thread. The bridge reads JetStream's replies itself, because
+nats-py's `publish_async` never resolves a refused publish, and its `fetch` has no limit in bytes.
+"""
+
+import asyncio
+import math
+import shlex
+import threading
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from itertools import count
+from typing import Any, Final, NamedTuple, TypeVar
+from urllib.parse import unquote
+
+import msgspec
+import trio
+from nats.aio.msg import Msg
+from nats.js import api
+from nats.js.errors import NotFoundError
+
+from dayfly.bridges import nats_names
+from dayfly.bridges.incoming import store
+from dayfly.bridges.nats_connection import ANSWER_S, TROUBLE, Connection, Servers
+from dayfly.bridges.rules import BridgeRules, Filters, Incoming, properties_of
+from dayfly.bridges.sink import BridgeError
+from dayfly.bridges.source import Report
+from node.client import Client, ReceivedRecord
+from validator import RAW_BYTES_MAX
+
+# Messages that wait for their acknowledgement, in each direction.
+IN_FLIGHT_MAX: Final = 256
+# After this time, the stream delivers an unacknowledged message again, perhaps to another bridge.
+ACK_WAIT_S: Final = 10
+
+_PULL_S: Final = 2
+_PAUSE_S: Final = 1
+# The wait for an acknowledgement allows for an uplink that is this slow.
+_BYTES_PER_S_MIN: Final = 50_000
+
+_ORIGIN: Final = "dayfly-bridge"
+
+# JetStream's `err_code`: the message or its headers are too large; the account, server or stream is full.
+_TOO_LARGE: Final = (10054, 10097)
+_FULL: Final = (10002, 10023, 10077)
+_LIMIT_REACHED: Final = ("Message Size Exceeds MaxBytes", "Batch Completed")
+
+_Result = TypeVar("_Result")
+
+
+class Consumer(NamedTuple):
+    """The durable consumer of a cluster's bridges. `description` differs between clusters and filters."""
+
+    name: str
+    description: str
+
+
+class _Refusal(msgspec.Struct):
+    err_code: int = 0
+    description: str = ""
+
+
+class _Ack(msgspec.Struct):
+    stream: str = ""
+    seq: int = 0
+    error: _Refusal | None = None
+
+
+_ACK: Final = msgspec.json.Decoder(_Ack)
+
+
+class NatsBridge:
+    def __init__(
+        self,
+        servers: Servers,
+        consumer: Consumer,
+        topics: Sequence[str],
+        rules: BridgeRules,
+        wall_ms: Callable[[], int],
+        report: Report,
+    ) -> None:
+        self._hosts = ",".join(servers.hosts)
+        self._consumer = consumer
+        self._filters = Filters(topics)
+        self._subjects = nats_names.subjects_for(topics)
+        self._rules = rules
+        self._wall_ms = wall_ms
+        self._report = report
+        self._out = Connection(servers)
+        self._in = Connection(servers)
+        self._problems: dict[Connection, str] = {}
+        self._skipped = count(1)
+        self._receives = False
+        self._stream = ""  # It is empty while the consumer has to be looked up.
+        self._awaited = 0  # The open pull may still bring so many messages.
+        self._loop = asyncio.new_event_loop()
+        threading.Thread(target=self._loop.run_forever, daemon=True).start()
+
+    def connect(self, *, receives: bool, sends: bool) -> None:
+        """Check the login and the stream, or raise BridgeError. Later trouble is reported and waited out."""
+        self._receives = receives
+        connection = self._out
+        try:
+            if sends:
+                self._run(self._out.open())
+                self._run(self._out.find_stream(self._subjects, takes_all=True))
+            connection = self._in
+            if receives:
+                self._run(self._join_consumer())
+        except TROUBLE as error:
+            raise BridgeError(f"cannot use NATS at {self._hosts}: {connection.explain(error)}") from None
+
+    # --- out --------------------------------------------------------------------------------------------
+
+    async def send(self, records: Sequence[ReceivedRecord]) -> list[bool]:
+        """Try once to publish the records that belong to the bridge. Return for each whether it is done."""
+        return await trio.to_thread.run_sync(lambda: self._run(self._send(records)), abandon_on_cancel=True)
+
+    async def _send(self, records: Sequence[ReceivedRecord]) -> list[bool]:
+        keys = [nats_names.message_id(record.id, record.raw.encode()) for record in records]
+        waiting = dict(zip(keys, records, strict=True))
+        try:
+            await self._out.open()
+            for key, record in list(waiting.items()):
+                if not await self._publish(key, record):
+                    del waiting[key]
+            if waiting:
+                await self._await_acks(waiting)
+                self._announce(self._out, "")
+        except TROUBLE as error:
+            self._announce(self._out, self._out.explain(error))
+        return [key not in waiting for key in keys]
+
+    async def _publish(self, key: str, record: ReceivedRecord) -> bool:
+        """Publish a record under this message id. Return False if it is not to be carried."""
+        try:
+            topic = self._rules.outgoing_topic(record, self._filters)
+            if not topic:
+                return False
+            headers = {"Nats-Msg-Id": key}
+            headers |= {name: nats_names.header_value(text) for name, text in properties_of(record)}
+        except ValueError as error:
+            self._skip(record.id, str(error))
+            return False
+        if self._receives:
+            headers[_ORIGIN] = self._consumer.name
+        # The server counts the headers too, and ends the connection for a message that is too large.
+        client = self._out.client
+        lines = "\r\n".join(["NATS/1.0", *map(": ".join, headers.items()), "", ""])
+        if len(lines.encode()) + record.size > client.max_payload:
+            self._skip(record.id, f"it is larger than the server's max_payload of {client.max_payload} bytes")
+            return False
+        await client.publish(
+            nats_names.subject_of(topic), record.raw.encode(), f"{self._out.inbox}.{key}", headers
+        )
+        return True
+
+    async def _await_acks(self, waiting: dict[str, ReceivedRecord]) -> None:
+        """Remove from `waiting` what the stream has stored or can never store. Raise if anything is left."""
+        timeout_s = ANSWER_S + max(record.size for record in waiting.values()) / _BYTES_PER_S_MIN
+        refusals: dict[str, _Refusal] = {}
+        while len(refusals) < len(waiting):
+            for reply in await self._out.next_replies(timeout_s):
+                key = reply.subject.rpartition(".")[2]
+                ack = _ack_in(reply)
+                if key not in waiting or ack is None:
+                    continue
+                if ack.error is None:
+                    del waiting[key]
+                    refusals.pop(key, None)
+                else:
+                    refusals[key] = ack.error
+        if not refusals:
+            return
+        stream = await self._out.find_stream(self._subjects, takes_all=True)
+        for key, refusal in refusals.items():
+            if refusal.err_code in _TOO_LARGE or 0 < (stream.max_bytes or 0) < waiting[key].size:
+                self._skip(waiting.pop(key).id, f"it is too large for the stream ({refusal.description})")
+        if waiting:
+            refusal = refusals[next(iter(waiting))]
+            if refusal.err_code in _FULL:
+                fix = (
+                    f"make room, or raise its limits with: nats stream edit {shlex.quote(stream.name or '')}"
+                )
+                raise BridgeError(f"the stream {stream.name} is full ({refusal.description}); {fix}")
+            raise BridgeError(f"the stream {stream.name} takes no records ({refusal.description})")
+
+    # --- in ---------------------------------------------------------------------------------------------
+
+    def carry_in(self, client: Client) -> None:
+        """Post the stream's messages for ever, if the bridge receives. May raise NodeRefused."""
+        messages: list[Msg] = []
+        while self._receives:
+            try:
+                messages = self._run(self._acknowledge_and_pull(messages))
+            except TROUBLE as error:
+                self._announce(self._in, self._in.explain(error))
+                messages = []
+                self._stream = ""
+                time.sleep(_PAUSE_S)
+                continue
+            self._announce(self._in, "")
+            carried = [(message, record) for message in messages if (record := self._record_of(message))]
+            batch = [record for _, record in carried]
+            for place, why in store(client, self._rules, batch, self._wall_ms, self._report).items():
+                self._skip(_name_of(carried[place][0]), why)
+
+    async def _join_consumer(self) -> None:
+        """Find the stream, and create the consumer unless another bridge has done so."""
+        await self._in.open()
+        stream = await self._in.find_stream(self._subjects, takes_all=False)
+        assert stream.name is not None
+        if stream.retention == api.RetentionPolicy.WORK_QUEUE:
+            raise BridgeError(
+                f"the stream {stream.name} is a work queue, which the bridge would empty; add --out"
+            )
+        jetstream = self._in.client.jetstream(timeout=ANSWER_S)
+        name, description = self._consumer
+        try:
+            info = await jetstream.consumer_info(stream.name, name)
+        except NotFoundError:
+            info = await jetstream.add_consumer(
+                stream.name,
+                durable_name=name,
+                description=description,
+                deliver_policy=api.DeliverPolicy.NEW,
+                ack_policy=api.AckPolicy.EXPLICIT,
+                ack_wait=ACK_WAIT_S,
+                filter_subjects=self._subjects,  # Servers before 2.10 ignore this, and deliver all subjects.
+            )
+            self._report(f"created the consumer {name}; it begins with the next message of {stream.name}")
+        if info.config.description != description:
+            self._report(
+                f"warning: the consumer {name} was made for other topics or another cluster key. Bridges "
+                "that share it divide the messages, so give each cluster its own --client-id"
+            )
+        self._stream = stream.name
+        self._awaited = 0
+
+    async def _acknowledge_and_pull(self, done: list[Msg]) -> list[Msg]:
+        """Acknowledge these messages, and return the next ones, if any arrive soon."""
+        if not self._stream or not self._in.client.is_connected:
+            await self._join_consumer()
+        client = self._in.client
+        for message in done:
+            await client.publish(message.reply)  # `message.ack` would use a connection that may have ended.
+        if self._awaited <= 0:
+            self._awaited = IN_FLIGHT_MAX
+            pull = {
+                "batch": IN_FLIGHT_MAX,
+                "max_bytes": 2 * max(client.max_payload, RAW_BYTES_MAX),
+                "expires": _PULL_S * 10**9,
+            }
+            subject = f"$JS.API.CONSUMER.MSG.NEXT.{self._stream}.{self._consumer.name}"
+            await client.publish(subject, msgspec.json.encode(pull), f"{self._in.inbox}.pull")
+        replies = await self._in.next_replies(_PULL_S + ANSWER_S)
+        messages = [reply for reply in replies if reply.reply]
+        self._awaited -= len(messages)
+        for status in (reply.headers or {} for reply in replies if not reply.reply):
+            self._awaited = 0
+            text = status.get("Description", "no server has it")
+            # A pull ends as planned when it expires, or has reached `max_bytes`.
+            if status.get("Status") != "408" and text not in _LIMIT_REACHED and not messages:
+                raise BridgeError(f"the consumer {self._consumer.name} delivers nothing ({text})")
+        return messages
+
+    def _record_of(self, message: Msg) -> Incoming | None:
+        headers = {name.lower(): unquote(text) for name, text in (message.headers or {}).items()}
+        topic = nats_names.topic_in(message.subject)
+        if headers.get(_ORIGIN) == self._consumer.name or not self._filters.match(topic):
+            return None
+        stored = message.metadata
+        suffix = nats_names.id_suffix(stored.stream, stored.sequence.stream, stored.timestamp)
+        try:
+            incoming = self._rules.incoming(
+                topic,
+                message.data,
+                headers,
+                math.inf,
+                self._wall_ms(),
+                headers.get("content-type", ""),
+                suffix,
+            )
+        except ValueError as error:
+            self._skip(_name_of(message), str(error))
+            return None
+        if incoming.guessed:
+            self._report(f"{_name_of(message)} is not UTF-8, and is read as Windows-1252")
+        return incoming
+
+    # --- both directions --------------------------------------------------------------------------------
+
+    def _run(self, work: Coroutine[Any, Any, _Result]) -> _Result:
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+
+    def _skip(self, what: str, why: str) -> None:
+        self._report(f"{what} is skipped: {why} ({next(self._skipped)} skipped so far)")
+
+    def _announce(self, connection: Connection, problem: str) -> None:
+        """Report a direction's problem when it begins, changes or ends."""
+        if problem != self._problems.get(connection, ""):
+            self._problems[connection] = problem
+            way = "to" if connection is self._out else "from"
+            text = f"waiting to carry {way} NATS: {problem}" if problem else f"carrying {way} NATS again"
+            self._report(text.replace("\n", " "))
+
+
+def _ack_in(reply: Msg) -> _Ack | None:
+    """Return the stream's answer to a publish, or None for the reply of some other subscriber."""
+    if reply.headers and reply.headers.get("Status") == "503":
+        return _Ack(error=_Refusal(description="it has no leader"))
+    try:
+        ack = _ACK.decode(reply.data)
+    except ValueError:
+        return None
+    # A duplicate without a sequence number has a first copy that is not stored yet, and may never be.
+    return ack if ack.error or (ack.stream and ack.seq) else None
+
+
+def _name_of(message: Msg) -> str:
+    return f"message {message.metadata.sequence.stream} on {message.subject[:100]}"

@@ -1,0 +1,246 @@
+"""The bridge to JetStream, with real NATS servers. `DAYFLY_TEST_LONG=1` carries 50,000 records each way."""
+
+import asyncio
+import os
+import signal
+import ssl
+from collections import Counter
+from contextlib import suppress
+
+import nats
+import pytest
+
+from node.client import Client
+from tests.api.nodes import lone_node
+from tests.certificates import make_certificate
+from tests.dayfly.bridges.nats_servers import STREAM, nats_servers
+from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
+from tests.forked import run_forked
+from tests.processes import ROOT, cluster, wait_until
+from tests.programs import running
+
+pytestmark = pytest.mark.heavy
+
+
+@pytest.fixture
+def node():
+    with lone_node() as node:
+        yield node
+
+
+@pytest.fixture
+def servers(tmp_path):
+    with nats_servers(tmp_path) as servers:
+        yield servers
+
+
+def words(node, url, *more):
+    return ["bridge", url, "--topic", "a/#", "--node", node.url, "--since", "all", *map(str, more)]
+
+
+def bridge(node, url, *more):
+    return running(*COMMAND, *words(node, url, *more))
+
+
+def refusal(node, url, *more):
+    done = dayfly(*words(node, url, *more))
+    assert done.code in (1, 2)
+    assert "hidden" not in done.err
+    return done.err
+
+
+def texts(node):
+    return sorted(record.raw for record in Client(node.url).list(prefix="a/"))
+
+
+def consumer(servers):
+    (only,) = servers.api(f"CONSUMER.LIST.{STREAM}")["consumers"]
+    return only
+
+
+def wait_for_acks(servers):
+    def is_done():
+        state = consumer(servers)
+        return state["num_pending"] == state["num_ack_pending"] == 0
+
+    wait_until(is_done, "the bridges have acknowledged all messages", 200)
+
+
+def test_two_clusters_share_a_stream_and_names_stay_text(node, servers):
+    servers.stream()
+    servers.publish("a", b"old")
+    id, title = "a/b.c *//>/ü 1 ", "100% Nats-Expected-Stream: other"
+    with (
+        lone_node() as far,
+        bridge(node, servers.url) as one,
+        bridge(far, servers.url, "--client-id", "far") as two,
+    ):
+        one.wait_for("Ctrl-C")
+        two.wait_for("Ctrl-C")
+        Client(node.url).post("out\r\n", id=id, attributes={"title": title}, ttl=600)
+        wait_until(lambda: texts(far), "the record is in the other cluster")
+        servers.publish("a.door", b"in")
+        wait_until(lambda: texts(node) == texts(far) == ["in", "out\r\n"], "both have the message")
+        sent, got = Client(node.url).get(id), Client(far.url).get(id)
+        assert got.attributes["title"] == title
+        assert int(got.attributes["ttl"]) < 600
+        far.post("last", "a/2")
+        wait_until(lambda: "last" in texts(node), "the last record has come")
+        assert "skipped" not in one.log.read_text() + two.log.read_text()
+    _, out, _, _ = servers.messages()
+    assert out.subject == "a.b%2Ec%20%2A.%.%3E"
+    assert out.headers["dayfly-expires-at"] == str(sent.expires_at)
+
+
+def test_a_full_stream_loses_nothing_even_if_the_bridge_restarts(node, servers, tmp_path):
+    servers.stream(max_msgs=20)
+    node.post_batch([str(n) for n in range(30)], "a/")
+    options = "--out", "--state", tmp_path / "state"
+    with bridge(node, servers.url, *options) as first:
+        first.wait_for("the stream S is full (maximum messages exceeded); make room")
+        first.process.send_signal(signal.SIGTERM)
+        assert first.process.wait() == 0
+    with bridge(node, servers.url, *options) as second:
+        second.wait_for("is full")
+        servers.stream("UPDATE", max_msgs=100)
+        second.wait_for("carrying to NATS again")
+        wait_until(lambda: servers.count() == 30, "the rest arrives")
+    assert sorted(int(message.data) for message in servers.messages()) == list(range(30))
+
+
+def test_a_message_is_acknowledged_only_when_a_node_has_it_and_a_redelivery_makes_no_record(node, servers):
+    servers.stream()
+    with bridge(node, servers.url, "--in", "--client-id", "home") as first:
+        first.wait_for("Ctrl-C")
+        node.kill()
+        servers.publish("a.door", b"open")
+        first.wait_for("waiting")
+        assert consumer(servers)["num_ack_pending"] == 1
+        node.start().wait_ready()
+        wait_for_acks(servers)
+    assert texts(node) == ["open"]
+
+    servers.api(f"CONSUMER.DELETE.{STREAM}.home")
+    from_the_start = {"durable_name": "home", "ack_policy": "explicit", "deliver_policy": "all"}
+    servers.api(f"CONSUMER.DURABLE.CREATE.{STREAM}.home", stream_name=STREAM, config=from_the_start)
+    with bridge(node, servers.url, "--in", "--client-id", "home") as second:
+        second.wait_for("give each cluster its own --client-id")
+        wait_for_acks(servers)
+        assert texts(node) == ["open"]
+        # A new stream has the same sequence numbers.
+        servers.api(f"STREAM.DELETE.{STREAM}")
+        second.wait_for("nats stream add")
+        servers.stream()
+        second.wait_for("created the consumer")
+        servers.publish("a.door", b"open")
+        wait_until(lambda: texts(node) == ["open", "open"], "the new message is a new record")
+
+
+def test_what_can_never_be_carried_is_named_and_counted(node, servers):
+    servers.stream(max_msg_size=1000)
+    node.post("x" * (2**20 - 10), "a/huge")
+    node.post("x" * 1000, "a/large")
+    node.post("out", "a/small")
+    with bridge(node, servers.url) as program:
+        wait_until(servers.count, "the small record arrives")
+        for payload in (b"\x00\xff\xfe\x80", b"", b"in"):
+            servers.publish("a.b", payload)
+        wait_for_acks(servers)
+        program.wait_for("(4 skipped so far)")
+        for line in (
+            "a/huge is skipped: it is larger than the server's max_payload",
+            "a/large is skipped: it is too large for the stream",
+            "message 2 on a.b is skipped: it is not UTF-8",
+            "message 3 on a.b is skipped: it is empty",
+        ):
+            program.wait_for(line)
+    assert "in" in texts(node)
+
+
+def test_a_wrong_set_up_gets_the_cause_and_the_fix(node, servers):
+    assert "\nnats stream add A --subjects 'a,a.>' --discard new --defaults\n" in refusal(node, servers.url)
+    servers.stream(subjects=["a.>"], retention="workqueue")
+    assert "nats stream edit S --subjects 'a.>,a'" in refusal(node, servers.url)
+    assert "is a work queue" in refusal(node, servers.url, "--in")
+    assert "offers no TLS" in refusal(node, f"tls://{servers.hosts}")
+    assert "--broker-password" in refusal(node, f"nats://me:hidden@{servers.hosts}")
+    assert "--broker-password" in refusal(node, f"nats://hidden@{servers.hosts}")
+    assert "cannot name a consumer" in refusal(node, servers.url, "--client-id", "a.b")
+    without_extra = {"dayfly.cli.bridge._MODULES": {"nats": "not_installed"}}
+    done = run_forked(
+        words(node, servers.url), input=b"", cwd=ROOT, env=ENVIRONMENT, timeout=60, constants=without_extra
+    )
+    assert b"pipx install --force '.[nats]'" in done.stderr
+    ((port, server),) = servers.programs.items()
+    server.process.kill()
+    server.process.wait()
+    assert "nothing listens there" in refusal(node, servers.url)
+    with running("nats-server", "-a", "127.0.0.1", "-p", port, port=port):
+        assert "JetStream is off" in refusal(node, servers.url)
+
+
+@pytest.mark.parametrize(
+    ("options", "login", "user"),
+    [
+        (("--user", "me", "--pass", "hidden"), {"user": "me", "password": "hidden"}, "me@"),
+        (("--auth", "hidden"), {"token": "hidden"}, ""),
+    ],
+)
+def test_a_login_over_tls(node, tmp_path, options, login, user):
+    certificate, key = make_certificate(tmp_path)
+    options += ("--tls", "--tlscert", certificate, "--tlskey", key)
+    with nats_servers(
+        tmp_path, *options, tls=ssl.create_default_context(cafile=certificate), **login
+    ) as servers:
+        servers.stream()
+        url, trust = f"tls://{user}{servers.hosts}", ("--broker-ca", certificate)
+        assert "check --broker-ca" in refusal(node, url, "--broker-password", "hidden")
+        assert "refused the login" in refusal(node, url, *trust, "--broker-password", "hidden2")
+        node.post("out", "a/1")
+        with bridge(node, url, *trust, "--broker-password", "hidden"):
+            wait_until(servers.count, "the record arrives")
+
+
+def publish_all(servers, payloads):
+    async def publish(jetstream, rest):
+        for text in rest:
+            while True:
+                with suppress(nats.errors.Error):
+                    await jetstream.publish("a.in", text.encode(), headers={"Nats-Msg-Id": text})
+                    break
+                await asyncio.sleep(0.5)
+
+    rest = iter(payloads)
+    servers.call(lambda nc: asyncio.gather(*(publish(nc.jetstream(), rest) for _ in range(50))))
+
+
+def test_each_record_arrives_once_although_the_leader_a_node_and_a_bridge_are_killed(tmp_path):
+    count = 50_000 if os.environ.get("DAYFLY_TEST_LONG") else 800
+    outgoing, incoming = ([f"{way} {n}" for n in range(count)] for way in ("out", "in"))
+    with nats_servers(tmp_path, count=3) as servers, cluster() as nodes:
+        first, second, third = nodes.start(3)
+        servers.stream()
+        # The bridge that survives begins with the server and the node that do not.
+        leader = int(servers.info()["cluster"]["leader"])
+        with (
+            bridge(first, f"nats://127.0.0.1:{leader},{servers.hosts}", "--node", second.url) as survivor,
+            bridge(second, servers.url) as victim,
+        ):
+            survivor.wait_for("Ctrl-C")
+            victim.wait_for("Ctrl-C")
+            for part, process in enumerate(
+                (servers.programs[leader].process, first.process, victim.process, None)
+            ):
+                publish_all(servers, incoming[part::4])
+                third.post_batch(outgoing[part::4], f"a/out/{part}-")
+                if process is not None:
+                    process.kill()
+                    process.wait()
+            wait_until(
+                lambda: min(servers.count(), second.records, third.records) >= 2 * count, "all arrive", 200
+            )
+            wait_for_acks(servers)
+            assert "skipped" not in survivor.log.read_text()
+        once = Counter(outgoing + incoming)
+        assert Counter(message.data.decode() for message in servers.messages()) == once
+        assert Counter(texts(second)) == Counter(texts(third)) == once
