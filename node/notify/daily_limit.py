@@ -56,8 +56,8 @@ class DailyCount:
     def __init__(self, rule: Rule) -> None:
         self.is_limited = is_ntfy_sh(rule.url)
         self._every_ms = rule.every_ms
-        # A receipt can be applied twice, and a large summary has several, so this holds node and time.
-        self._requests: dict[int, set[tuple[str, int]]] = {}
+        # A receipt can be applied twice, and a large summary has several, so the key is node and time.
+        self._requests: dict[int, dict[tuple[str, int], int]] = {}
 
     @property
     def heartbeats(self) -> int:
@@ -68,12 +68,12 @@ class DailyCount:
         is_heartbeat = self._every_ms and not receipt.test
         if not self.is_limited or is_heartbeat:
             return
-        self._requests.setdefault(receipt.at // DAY_MS, set()).add((receipt.node, receipt.at))
+        self._requests.setdefault(receipt.at // DAY_MS, {})[receipt.node, receipt.at] = receipt.requests
         self._requests = {day: made for day, made in self._requests.items() if day >= wall_ms // DAY_MS}
 
     def today(self, wall_ms: int) -> int:
         """Return how many requests other than heartbeats were made since midnight."""
-        return len(self._requests.get(wall_ms // DAY_MS, ()))
+        return sum(self._requests.get(wall_ms // DAY_MS, {}).values())
 
 
 class DailyLimit(NamedTuple):

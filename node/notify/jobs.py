@@ -111,6 +111,7 @@ def receipts_for(
             bucket.level,
             job.test,
             is_remembered=True,
+            requests=1 if job.message.outdated_alarm is None else 2,
             states=tuple(sent for sent in states if not is_about_health(sent.name)),
             health_states=tuple(sent for sent in states if is_about_health(sent.name)),
         )

@@ -92,6 +92,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
         states: what the message has said, for `crossings`.
         health_states: the same for the troubles of running nodes, which release 0.4.0 would take for checks.
         missed: why some recipient of the URL has not got the message; empty if all have.
+        requests: 2 if an earlier alarm was deleted at ntfy too.
     """
 
     node: str
@@ -104,6 +105,7 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
     is_remembered: bool = field(default=False, name="told")
     states: tuple[SentState, ...] = field(default=(), name="words")
     missed: str = ""
+    requests: int = 1
     health_states: tuple[SentState, ...] = ()
 
 

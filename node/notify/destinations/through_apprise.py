@@ -149,8 +149,9 @@ async def _run(total_s: float, **job: object) -> _Outcome:
 
 
 def _start_limiter() -> trio.CapacityLimiter:
-    if _starts.get(None) is None:
-        _starts.set(trio.CapacityLimiter(STARTS_MAX))
+    with suppress(LookupError):
+        return _starts.get()
+    _starts.set(trio.CapacityLimiter(STARTS_MAX))
     return _starts.get()
 
 

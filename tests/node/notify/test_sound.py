@@ -104,6 +104,13 @@ def test_notices_about_a_name_that_is_no_check_sound_and_are_replaced_too(phone_
     assert phone.shown == ["recovered"] * 2
 
 
+def test_a_deletion_counts_in_the_budget_of_ntfy_sh_on_every_node():
+    house = house_with_job(every(DAY_S), url="ntfy+https://ntfy.sh/topic")
+    report(house, "first", "second", "", "third")
+    for host in house.first:
+        assert host.forwarder.senders["phone"].daily_count.today(host.wall_ms()) == 5
+
+
 async def test_an_alarm_counts_as_sent_if_the_deletion_is_refused():
     with hook() as (url, requests):  # It answers a DELETE with 501.
         assert await send(f"ntfy+{url}", message(alarm="new", outdated_alarm="old")) is None
