@@ -667,5 +667,17 @@ def failover(faults: tuple[str, ...], systems: tuple[str, ...], seconds: int, **
         run_on_hosts(f"failover, {fault}", cases, **report)
 
 
+@bench.command()
+@click.option("--records", default=50_000, show_default=True, type=click.IntRange(1_000, 900_000))
+@reported
+def bridge(records: int, **report: Any) -> None:
+    """Measure the bridge to NATS beside a bare publisher. This needs nats-server."""
+    from scripts.benches.bridge import bridge_cases  # needs the packages for tests
+
+    if shutil.which("nats-server") is None:
+        raise click.UsageError("nats-server is not installed")
+    run_cases("bridge", bridge_cases(records), compared=["records_per_s", "cpu_us"], **report)
+
+
 if __name__ == "__main__":
     bench(prog_name="bench.py")
