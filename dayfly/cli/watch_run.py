@@ -16,7 +16,7 @@ import click
 import msgspec
 import trio
 
-from dayfly.bridges.sink import BridgeError, SinkRunner
+from dayfly.bridges.sink import BatchRunner, BatchSink, BridgeError, SinkRunner
 from dayfly.cli.attributes import headline
 from eventbus.wakeup import Wakeup
 from node.client import Client, ReceivedRecord
@@ -43,7 +43,7 @@ def run_watch(
     since: str,
     prefix: str,
     state: Path | None,
-    sink: Sink[ReceivedRecord] | None,
+    sink: Sink[ReceivedRecord] | BatchSink | None,
     *,
     as_json: bool = False,
     beside: Callable[[], None] | None = None,
@@ -84,11 +84,17 @@ class _WatchRun:
         self._save_error = ""
         self.stopped_by: int | None = None
 
-    async def follow(self, sink: Sink[ReceivedRecord] | None, beside: Callable[[], None] | None) -> None:
+    async def follow(
+        self, sink: Sink[ReceivedRecord] | BatchSink | None, beside: Callable[[], None] | None
+    ) -> None:
         await self._save()
         if self._save_error:
             sys.exit(EXIT_REFUSED)
-        runner = None if sink is None else SinkRunner(sink, self._done, _report_failure)
+        runner: SinkRunner | BatchRunner | None = None
+        if isinstance(sink, BatchSink):
+            runner = BatchRunner(sink, self._done)
+        elif sink is not None:
+            runner = SinkRunner(sink, self._done, _report_failure)
         try:
             with self._watch:
                 async with trio.open_nursery() as nursery:
@@ -135,7 +141,7 @@ class _WatchRun:
     async def _follow_signals(
         self,
         nursery: trio.Nursery,
-        runner: SinkRunner | None,
+        runner: SinkRunner | BatchRunner | None,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         with trio.open_signal_receiver(*_SIGNALS) as signals:
