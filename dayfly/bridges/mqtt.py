@@ -10,7 +10,6 @@ import socket
 import ssl
 import threading
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 import trio
@@ -20,12 +19,12 @@ from paho.mqtt.properties import Properties
 from paho.mqtt.reasoncodes import ReasonCode
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
-from dayfly.bridges.mqtt_client import MqttClient
 from dayfly.bridges.incoming import store
-from dayfly.bridges.rules import Filters, Incoming, BridgeRules, properties_of, topic_of, unshared
+from dayfly.bridges.mqtt_client import MqttClient
+from dayfly.bridges.rules import BridgeRules, Filters, Incoming, properties_of, unshared
 from dayfly.bridges.sink import BridgeError
-from dayfly.bridges.source import NewRecord, Report, post_with_retries
-from node.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
+from dayfly.bridges.source import Report
+from node.client import Client, ReceivedRecord
 from node.delivery.failure import Failure
 from node.inputs.duration import DAY_S
 

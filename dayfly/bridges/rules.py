@@ -184,5 +184,3 @@ def properties_of(record: ReceivedRecord) -> list[tuple[str, str]]:
     ]
     properties += [(_ID, record.id), (_END, str(record.expires_at))]
     return properties
-
-

@@ -13,7 +13,7 @@ import click
 
 from dayfly.cli.commands import SECTIONS, LazyCommands
 from dayfly.cli.near_misses import warn_of_misspelt_variables
-from dayfly.cli.stray_words import warn_of_split_values
+from dayfly.cli.stray_words import warn_of_stray_words
 from node.settings.folders import ForeignHome, state_folder
 from node.settings.sources import ConfigError
 from node.system import outlast_readers
@@ -91,7 +91,7 @@ def _warn_of_mistakes(command: click.Command, args: list[str]) -> None:
     """Find the subcommand that `args` name, and warn of the likely mistakes in its input."""
     while isinstance(command, click.Group) and args and args[0] in command.commands:
         command, args = command.commands[args[0]], args[1:]
-    warn_of_split_values(command, args)
+    warn_of_stray_words(command, args)
     warn_of_misspelt_variables(command, args)
 
 

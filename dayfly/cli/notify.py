@@ -110,7 +110,9 @@ def add(
     The exit code is 4 if a node has not confirmed the destination.
     """
     if click.get_current_context().args:
-        raise BadOption("give one NAME and one URL; put quotes around a URL with spaces")
+        raise BadOption(
+            "give one NAME and one URL; put quotes around a URL with spaces, and --prefix before each prefix"
+        )
     secret = "" if secret is None else secret_option("--secret", secret)
     new = NewRule(_read_url(url), secret=secret, test=not no_test, **settings)
     response = _ask(wanted, "PUT", f"/{name}", new)

@@ -1,7 +1,6 @@
-"""Warn of a time or a size that the shell has split into several words, as in `--ttl 12 hours`.
+"""Warn of words that were meant for an option, such as `hours` in `--ttl 12 hours`.
 
-The option gets only the first word, and commands with a free text take the others as that text. Scripts may
-rely on this, so it is no error.
+Commands with a free text take such words as that text. Scripts may rely on this, so it is no error.
 """
 
 import math
@@ -20,9 +19,26 @@ from node.terminal import warn
 _WORDS_MAX = 7
 
 
-def warn_of_split_values(command: click.Command, args: Sequence[str]) -> None:
-    """Warn of each option whose value and the words after it make one time or size."""
+def warn_of_stray_words(command: click.Command, args: Sequence[str]) -> None:
+    _warn_of_long_dashes(command, args)
+    _warn_of_split_values(command, args)
+
+
+def _warn_of_long_dashes(command: click.Command, args: Sequence[str]) -> None:
+    """Warn of an option whose two hyphens a chat or a word processor has turned into a dash."""
+    flags = {flag for param in command.params for flag in param.opts}
+    for word in takewhile(lambda word: word != "--", args):
+        typed = word.partition("=")[0]
+        if typed.startswith(("\N{EN DASH}", "\N{EM DASH}")) and f"--{typed[1:]}" in flags:
+            warn(f"{typed!r} has a long dash, so it is no option; write --{typed[1:]}")
+
+
+def _warn_of_split_values(command: click.Command, args: Sequence[str]) -> None:
+    """Warn of each option whose value and the words after it make one time, size or list of tags."""
     for flag, metavar, words in _options_in(command, args):
+        if flag == "--tag" and words[0].endswith(",") and len(words) > 1:
+            fix = shell_line([flag, words[0] + words[1]])
+            warn(f"{flag} gets {words[0]!r} without {words[1]!r}; write {fix}")
         check = _CHECK_BY_METAVAR.get(metavar.partition("|")[0])
         if check is None:
             continue

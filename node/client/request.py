@@ -20,6 +20,7 @@ from node.client.trust import shared_context, trust_version
 from node.http_client.connection import basic_auth, http_connection
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.retry_after import asked_pause_s
+from node.http_client.untrusted import why_untrusted
 from node.settings.values import secret_text
 
 PORT_DEFAULT = 8080
@@ -217,7 +218,7 @@ def connect(address: NodeAddress, connection: http.client.HTTPConnection) -> soc
         connection.connect()
         return connection.sock
     except ssl.SSLCertVerificationError as error:
-        why = f"the certificate of {address.node} is not trusted ({error.verify_message})"
+        why = f"the certificate of {address.node} is not trusted ({why_untrusted(error)})"
         raise NodeUnreachable(f"{why}; name a file with trusted certificates in --ca") from None
     except ssl.SSLError:
         why = f"{address.node} does not answer in HTTPS; if it uses plain HTTP, write http:// in the address"

@@ -1,5 +1,7 @@
 """Likely mistakes in a prefix of ids. None is an error, because an id may have any of these characters."""
 
+import re
+
 from node.system import shell_line
 
 
@@ -12,7 +14,7 @@ def prefix_warning(prefix: str, option: str, *, repeatable: bool = False, makes_
         makes_ids: whether the prefix goes before new ids, instead of selecting records.
     """
     if _looks_like_list(prefix):
-        parts = [part.strip().rstrip("*") for part in prefix.split(",") if part.strip()]
+        parts = [part.strip().rstrip("*") for part in re.split(",|(?<=/) ", prefix) if part.strip()]
         fixes = [shell_line([option, part]) for part in parts]
         if not option.startswith("--"):  # It is a field of a file or of a request.
             return f"{prefix!r} is one prefix; for several, give {option} once for each, without commas"
@@ -22,13 +24,15 @@ def prefix_warning(prefix: str, option: str, *, repeatable: bool = False, makes_
     if "*" in prefix or prefix.endswith("/#"):  # MQTT's wildcard is #.
         start = prefix.partition("*")[0].removesuffix("#")
         return f"the prefix {prefix!r} is no pattern; write {shell_line([option, start])}"
+    if re.fullmatch(r"/[\w-]+/?", prefix):  # This is how a topic stands in a URL.
+        return f"a topic's ids begin without a slash; write {shell_line([option, prefix.strip('/') + '/'])}"
     if makes_ids and "/" not in prefix and prefix[-1:].isalnum():
         return f"without a slash, {prefix!r} is no topic; write {shell_line([option, prefix + '/'])}"
     return ""
 
 
 def _looks_like_list(prefix: str) -> bool:
-    """Return True for `a/, b/` and `a,b`, but not for a name such as `Smith, John/`."""
-    if "/," in prefix or "*," in prefix:
+    """Return True for `a/,b/`, `a/ b/` and `a,b`, but not for a name such as `Smith, John/`."""
+    if "/," in prefix or "*," in prefix or "/ " in prefix:
         return True
     return "," in prefix.strip(",") and "/" not in prefix and prefix.split() == [prefix]

@@ -30,8 +30,8 @@ from node.client.series import SeriesRequests
 from node.inputs.names import plain
 from node.inputs.text import NotText, decode, sniff
 from node.new_id import new_id, new_ids
-from node.system import END_OF_INPUT
-from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell
+from node.system import END_OF_INPUT, shell_line
+from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell, warn
 from validator import RAW_BYTES_MAX
 
 
@@ -199,8 +199,12 @@ def set_value(
     this name. It also ends a check of this name, with a warning, unless that has --values.
     """
     query = waiting_query(wait, timeout)
+    value = _text(words, None)
+    if not value and "=" in name:
+        fix = shell_line(["dayfly", "set", *name.split("=", 1)])
+        warn(f"{name!r} is only a name; write {fix}")
     with SeriesRequests(client.ask, now_ms).ask_set(
-        name, _text(words, None), attributes, ttl, key_file, query
+        name, value, attributes, ttl, key_file, query
     ) as response:
         response.read()
     _print_receipt(response, name, wait, as_json)

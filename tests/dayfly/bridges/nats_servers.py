@@ -31,7 +31,9 @@ class Servers:
 
         async def connected():
             port = next(port for port, program in self.programs.items() if program.process.poll() is None)
-            async with await nats.connect(f"127.0.0.1:{port}", connect_timeout=30, **self.login) as connection:
+            async with await nats.connect(
+                f"127.0.0.1:{port}", connect_timeout=30, **self.login
+            ) as connection:
                 return await work(connection)
 
         return asyncio.run(connected())
@@ -80,8 +82,26 @@ def nats_servers(folder, *options, count=1, **login):
     programs = {}
     with ExitStack() as stack:
         for port, route in routes.items():
-            command = ["nats-server", "-a", "127.0.0.1", "-p", port, "-n", port, "-js", "-sd", folder / str(port)]
+            command = [
+                "nats-server",
+                "-a",
+                "127.0.0.1",
+                "-p",
+                port,
+                "-n",
+                port,
+                "-js",
+                "-sd",
+                folder / str(port),
+            ]
             if count > 1:
-                command += ["--cluster_name", "test", "--cluster", route, "--routes", ",".join(routes.values())]
+                command += [
+                    "--cluster_name",
+                    "test",
+                    "--cluster",
+                    route,
+                    "--routes",
+                    ",".join(routes.values()),
+                ]
             programs[port] = stack.enter_context(running(*command, *options, port=port))
         yield Servers(programs, login)
