@@ -7,6 +7,7 @@ has gone. The TLS handshake and each write have timeouts of their own.
 """
 
 import math
+import re
 import ssl
 from typing import Any, Final
 
@@ -36,6 +37,9 @@ FAST_WAIT_S: Final = 0.05
 
 # `write_timeout_s` applies to each piece of this size.
 WRITE_BYTES: Final = 64 * 1024
+
+# The Python client sends this header with each request.
+_PREFERS_HEALTH: Final = re.compile(rb"\r\nprefer: [^\r]{0,100}health\r\n")
 
 
 class ClientConnection:
@@ -189,6 +193,8 @@ class ClientConnection:
                 data = await receive_some(self._stream, self._receive_bytes(), expected=is_first)
                 self._may_write_now, is_first = True, False
                 if data and self._http.between_requests and not self._http.finished:
+                    if self._is_abandoned(data):
+                        return False
                     if self._slot.subscriber is not None and not await self._slot.resume():
                         return False
                     data = await self._answer_posts(data)
@@ -205,6 +211,19 @@ class ClientConnection:
             if not data:
                 return self._http.answering
             del data  # while we wait for more, do not keep a text that may be retracted
+
+    def _is_abandoned(self, data: bytes) -> bool:
+        """Return whether the Python client has taken this request to another node while this one was frozen.
+
+        It then resets the connection. Other clients may reset it and still expect their request to run.
+        """
+        if not _PREFERS_HEALTH.search(data):
+            return False
+        try:
+            self._transport.socket.getpeername()
+        except OSError:
+            return True
+        return False
 
     def _receive_bytes(self) -> int:
         if self._http.is_in_large_upload:

@@ -3,7 +3,7 @@
 A request is in one of three phases, which differ in what a silent node costs:
 
 - Before it is sent, it leaves a node that `NodeHealth.is_lost`.
-- After it is sent, it leaves that node only with `Repeat.ANY_TIME`, because a frozen node runs the request
+- After it is sent, it leaves that node only with `Repeat.ANY_TIME`, because a frozen node may run the request
   when it thaws. Any other request waits `timeout_s`, so it makes sure beforehand that the node answers.
 - While its body is read, the same holds until the caller asks to `wait_patiently`.
 """
@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from cluster.system import NO_LINGER, tune
 from node.client.health import QUIET_S, NodeHealth
 from node.client.patient_socket import PatientSocket
 from node.client.policy import is_node_unwell
@@ -225,6 +226,9 @@ class Exchange:
     def _leave_if_lost(self) -> None:
         if self.health.is_lost(self.address, self.addresses):
             self._note_failure()
+            if self._connection is not None:
+                # A reset ends the retransmissions, and tells a node that thaws to skip the request.
+                tune(self._connection.sock.plain, socket.SOL_SOCKET, "SO_LINGER", NO_LINGER)
             raise NodeLost(f"no node answers at {self.address.node} (it has failed a probe)")
 
     def _note_failure(self) -> None:

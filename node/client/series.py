@@ -13,6 +13,7 @@ from node.client.encoding import attribute_headers, decoded_text, with_query
 from node.client.request import LISTING_LIMIT, BadOption, NodeResponse
 from node.http_client.errors import NodeRefused
 from node.inputs.duration import duration_s
+from node.inputs.text import guess_warning
 from node.new_id import new_member
 from node.schema.records import ReceivedRecord
 from node.schema.results import Plan, Series
@@ -122,7 +123,9 @@ class SeriesRequests:
         id, _ = new_member(name, self._posting_ms(query))
         fields = {**own_fields(attributes, ttl), "id": id}
         with self._ask("PUT", path, _text(raw), fields, headers=headers) as response:
-            return response.decode(Plan)
+            plan = response.decode(Plan)
+        guess = "" if isinstance(raw, str) else guess_warning(raw)
+        return msgspec.structs.replace(plan, warning=". ".join(filter(None, (plan.warning, guess))))
 
     def ask_retract(self, name: str, query: Mapping[str, object]) -> AbstractContextManager[NodeResponse]:
         return self._ask("DELETE", with_query(series_path(name), query))

@@ -1,5 +1,6 @@
 """A request passes a node in trouble. The two nodes are not linked, so each shows what it took."""
 
+from contextlib import contextmanager
 from unittest.mock import patch
 
 import pytest
@@ -9,6 +10,7 @@ from click.testing import CliRunner
 from api.errors import PROBLEMS
 from dayfly.cli.main import cli
 from node.client import Client, NodeRefused, exchange
+from node.client.health import NodeHealth
 from node.client.trio_client import TrioClient
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly
@@ -25,13 +27,16 @@ def nodes():
         yield full.url, well.url
 
 
+@contextmanager
 def first_refuses(nodes, status, code, detail):
     def send(address, *request, send=exchange.send_unchecked):
         if address.node == nodes[0]:
             raise NodeRefused(status, code, detail)
         return send(address, *request)
 
-    return patch.object(exchange, "send_unchecked", send)
+    # A probe would show that the first node is full, and the request would never meet the refusal.
+    with patch.object(exchange, "send_unchecked", send), patch.object(NodeHealth, "check_best"):
+        yield
 
 
 @pytest.mark.parametrize(

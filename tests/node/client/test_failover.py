@@ -13,6 +13,7 @@ from node.client.health import PROBE_S, QUIET_S
 from tests.api.nodes import lone_node
 from tests.node.client.mock_node import mock_node
 from tests.processes import cluster, wait_until
+from tests.relay import relay_to
 
 # With this `timeout_s`, only a probe can end the wait for a silent node.
 ENDLESS_S = 3600
@@ -43,20 +44,32 @@ def health(node):
 
 
 def test_a_frozen_node_is_left_once_and_its_late_request_changes_nothing():
-    with cluster() as c:
-        first, *_ = nodes = c.start(3)
-        client = Client(*(each.url for each in nodes), timeout_s=ENDLESS_S)
+    """The relay hides the client's reset, as a proxy does, so the thawed node runs the request."""
+    with cluster() as c, relay_to(c.start(3)[0].port) as relay:
+        first, second, third = nodes = c.nodes
+        client = Client(relay.url, second.url, third.url, timeout_s=ENDLESS_S)
         client.set("flag", "0", wait="all", wait_s=30)
         with frozen(first):
             for value in "123":
                 client.set("flag", value)
-            assert client.transport.health.order(client.addresses)[-1].node == first.url
-        wait_until(lambda: serving(client) == first.url, "the client is back")
+            assert client.transport.health.order(client.addresses)[-1].node == relay.url
+        wait_until(lambda: serving(client) == relay.url, "the client is back")
 
         def histories():
             return {"".join(record.raw for record in Client(each.url).history("flag")) for each in nodes}
 
         wait_until(lambda: histories() == {"3210"}, "all nodes have each value once, in order")
+
+
+def test_a_thawed_node_skips_abandoned_requests(node):
+    """Otherwise a value whose short life has ended on the other nodes would come back as the newest."""
+    with lone_node() as first, ThreadPoolExecutor() as threads:
+        clients = [Client(first.url, node.url, timeout_s=ENDLESS_S) for _ in ("kept", "new")]
+        serving(clients[0])
+        with frozen(first):
+            list(threads.map(lambda client: client.set("brief", "x", ttl="10s"), clients))
+        wait_until(lambda: first.get("/v1/node")["clients"]["connections_open"] == 1, "the others have ended")
+        assert first.records == 0
 
 
 def test_a_request_that_must_not_run_late_is_not_sent_to_a_frozen_node(node):
