@@ -63,6 +63,23 @@ def test_start_tells_when_a_node_listens() -> None:
 
 
 @pytest.mark.heavy
+def test_client_tells_what_a_post_costs() -> None:
+    figures = summary(bench("client", "--posts", "100", "--json"), 2)["median"]
+    assert figures["node_http_to_kept_ratio"] > 0
+    assert figures["client_https_to_http_ratio"] > 0
+
+
+@pytest.mark.heavy
+@pytest.mark.skipif(os.geteuid() != 0, reason="the hosts need root")
+def test_failover_counts_lost_and_repeated_records() -> None:
+    need("nats-server")
+    systems = ("--system", "jetstream", "--system", "dayfly")
+    ended = bench("failover", "--fault", "black-holed", *systems, "--seconds", "1", "--json")
+    figures = summary(ended, 4)["median"]
+    assert figures["records"] > figures["lost"] == figures["repeated"] == 0
+
+
+@pytest.mark.heavy
 def test_token_compares_a_private_node_with_an_open_one() -> None:
     figures = summary(bench("token", "--posts", "500", "--json"), 2)["median"]
     assert figures["token_to_plain"] == pytest.approx(figures["token_cpu_us"] / figures["plain_cpu_us"], 0.01)
