@@ -6,6 +6,7 @@ and somebody asks, so a slow program slows down its node and needs no more memor
 """
 
 import math
+import os
 import threading
 import time
 from collections import deque
@@ -37,7 +38,8 @@ class Prefetch(Generic[_T]):
         self._slot: list[_T] | None = None
         self._error: BaseException | None = None
         self._is_closed = False
-        self._thread: threading.Thread | None = None
+        self._started_in = 0  # a process id, because no thread survives a fork
+        self._readers: dict[int, threading.Thread] = {}  # by process id
         # Unlike a `Condition`, a `SimpleQueue` is safe against Ctrl-C and in a finalizer.
         self._requests = SimpleQueue[None]()
         self._wakers = set[Callable[[], None]]()
@@ -46,9 +48,9 @@ class Prefetch(Generic[_T]):
         """Return whether a batch or the end has come. If not, have the thread read on."""
         if self._slot is not None or self._is_closed:
             return True
-        if self._thread is None or not self._thread.is_alive():  # No thread survives a fork.
-            self._thread = threading.Thread(target=self._run, name="dayfly watch", daemon=True)
-            self._thread.start()
+        if self._started_in != os.getpid():
+            threading.Thread(target=self._run, name="dayfly watch", daemon=True).start()
+            self._started_in = os.getpid()
         if self._requests.empty():
             self._requests.put(None)
         return False
@@ -95,6 +97,10 @@ class Prefetch(Generic[_T]):
         self._wake()
 
     def _run(self) -> None:
+        # After Ctrl-C within `Thread.start`, `poll` starts a second thread. Only one may read.
+        thread = threading.current_thread()
+        if self._readers.setdefault(os.getpid(), thread) is not thread:
+            return
         try:
             with closing(self._batches):
                 while not self._is_closed:

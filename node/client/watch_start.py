@@ -7,7 +7,7 @@ holds with an earlier time stamp are old. Whatever arrives after the first conta
 
 import math
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 import msgspec
@@ -69,23 +69,23 @@ class Start:
             elapsed_ms = self._elapsed_ms()
             clock = response.decode(_Clock)
         start_ms = clock.wall_ms - elapsed_ms
-
-        def is_old(record: ReceivedRecord) -> bool:
-            return record.time_stamp < start_ms or (record.id, record.time_stamp) in self._posted
-
+        old = list[ReceivedRecord]()
         query = {"since": start_ms - BEFORE_NOW_MS, "prefix": prefix, "limit": LISTING_LIMIT}
         with streams.get(with_query("/v1/records", query)) as response:
             page = response.decode(RecordPage)
-        old = [record for record in page.records if is_old(record)]
-        if page.more:  # Ask for the rest at once, because behind a load balancer the pages would never end.
-            path = with_query("/v1/records", {"since": page.next, "prefix": prefix})
-            with streams.get(path, {"accept": NDJSON}) as response:
-                old += [record for _, record in response.items(ReceivedRecord) if is_old(record)]
+        cursor = page.next
+        has_new = False
+        for record in _all_records(streams, page, prefix):
+            is_old = record.time_stamp < start_ms or (record.id, record.time_stamp) in self._posted
+            if is_old:
+                old.append(record)
+            if not has_new:
+                cursor = record.cursor
+                has_new = not is_old
         # A cursor is `BOOT.SEQ.TIME` (api/feeds/cursor.py).
-        boot, seq, floor = page.next.split(".")
-        first_new = next((record for record in page.records if not is_old(record)), None)
-        if first_new is not None:
-            seq = str(int(first_new.cursor.split(".")[1]) - 1)
+        boot, seq, floor = cursor.split(".")
+        if has_new:
+            seq = str(int(seq) - 1)
         if not clock.ready:
             # The node cannot list what it has yet to copy. It leaves that out if the time has 15 digits.
             floor = f"{start_ms:015}"
@@ -93,3 +93,13 @@ class Start:
 
     def _elapsed_ms(self) -> int:
         return math.ceil((time.monotonic() - self._called_s) * 1000)
+
+
+def _all_records(streams: Streams, first: RecordPage, prefix: str) -> Iterator[ReceivedRecord]:
+    """Yield a listing. Its rest comes in one response, because behind a load balancer pages never end."""
+    yield from first.records
+    if first.more:
+        path = with_query("/v1/records", {"since": first.next, "prefix": prefix})
+        with streams.get(path, {"accept": NDJSON}) as response:
+            for _, record in response.items(ReceivedRecord):
+                yield record

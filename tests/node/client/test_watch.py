@@ -134,3 +134,23 @@ def test_a_checkpoint_spares_the_replay_on_another_node():
         with relay_to(second.port) as relay, Client(relay.url).watch(resume=saved(watch.state())) as resumed:
             assert resumed.next(30).id == "new"
             assert relay.passed < 100_000
+
+
+def test_ctrl_c_while_the_thread_starts_makes_no_second_reader(node, monkeypatch):
+    starting = []
+
+    def interrupted(thread):
+        starting.append(thread)
+        raise KeyboardInterrupt
+
+    with Client(node.url).watch(prefix="starts/") as watch:
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", interrupted)
+            with pytest.raises(KeyboardInterrupt):
+                next(watch)
+        assert watch.next(0) is None
+        starting[0].start()
+        for _ in range(20):
+            assert watch.next(0) is None
+        node.post("x", "starts/1")
+        assert watch.next(30).id == "starts/1"
