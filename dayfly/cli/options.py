@@ -17,6 +17,7 @@ from dayfly.cli.connect.known import KnownAddress
 from node.client import Client, NodeRefused
 from node.client.request import NODE_DEFAULT, node_url
 from node.system import shell_line
+from node.terminal import warn
 
 Command = Callable[..., None]
 
@@ -74,6 +75,7 @@ class NodeSettings:
         else:
             nodes = [usual_node(or_demo=self.or_demo, quiet=quiet)]
         client = Client(*nodes)
+        client.transport.warn = warn
         client.addresses = [
             KnownAddress(node_url(each), self.user, self.token, self.ca, self.named, self.only_given)
             for each in nodes
