@@ -353,8 +353,8 @@ class Client:
     ) -> Definition:
         """State the check `name` as `expect` does, but report nothing.
 
-        A new check is watched from now. An existing one keeps its runs, and a changed schedule counts from
-        its last report.
+        A new check is watched from now. An existing one keeps its runs, and a changed period counts from
+        its last report. A changed calendar counts from now.
         """
         when = When(within, cron, grace, tz, remind, values, failures, keep_output)
         return self._checks.define(name, when, raw, attributes or {}, ttl)

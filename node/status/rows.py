@@ -80,7 +80,7 @@ def _turns_note(last_runs: dict[str, Run]) -> str:
     note = f"{_listed(list(last_runs))} take turns"
     failed = [sender for sender, run in last_runs.items() if run.has_failed]
     if failed:
-        note += f"; the last run of {_listed(failed)} failed"
+        return f"{_listed(failed)} failed last time; {note}"
     return note
 
 

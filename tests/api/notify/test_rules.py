@@ -116,3 +116,11 @@ async def test_a_list_in_one_prefix_is_kept_with_a_warning(key_file):
         added = await adding.add_rule(it.node, "hook", NewRule(**RULE, prefixes=["alerts/,b/"]))
         assert added.rule.prefixes == ["alerts/,b/"]
         assert added.warnings[0].endswith("write --prefix alerts/ --prefix b/")
+
+
+async def test_a_name_without_a_topic_gets_no_warning_if_a_destination_takes_its_alarms(key_file):
+    async with site(key_file=key_file) as it:
+        assert await it.status(ADMIN, "PUT /v1/notify/phone", RULE | {"prefixes": ["log"]}) == 200
+        it.node.forwarder.follow(has_key=True)
+        assert b"no phone" not in (await it.ask(ADMIN, "PUT /v1/series/logrotate?in=1h&back=b", "x")).body
+        assert b"no phone" in (await it.ask(ADMIN, "PUT /v1/series/scrub?in=1h&back=b", "x")).body

@@ -66,7 +66,7 @@ async def test_hosts_that_take_turns_are_noted_and_stored_once():
             await ping(it, "0", host="web")
         shown = await row(it)
         assert shown["state"] == "up"
-        assert shown["text"] == "db.example and web take turns; the last run of db.example failed"
+        assert shown["text"] == "db.example failed last time; db.example and web take turns"
         assert it.node.cluster.registry.table.get("report/a/b").value.count(b"db.example") == 1
         for _ in range(30):
             await ping(it, "0", host="web")
