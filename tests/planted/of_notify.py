@@ -1,13 +1,30 @@
 """Planted bugs in forwarding. Most go in where a sender appends to its log."""
 
+import dataclasses
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
 from msgspec.structs import replace
 
-from node.notify import backlog, settling
+from cluster.membership.clock_disputes import ClockDisputes
+from cluster.membership.suspicions import Suspicions
+from node import spare_file
+from node.checks import origins
+from node.delivery.failure import Failure
+from node.notify import backlog, settling, troubles
 from node.notify.notification_log import NotificationLog, Ticket
-from tests.planted.bug import Bug
-from tests.planted.of_plans import story
+from node.notify.open_alerts import OpenAlerts
+from node.notify.rate_limit import LeakyBucket
+from node.notify.told import ToldEntries
+from node.scheduling.false_alarms import FalseAlarms
+from tests.node import test_spare_file
+from tests.planted.bug import Bug, Catcher
+from tests.planted.of_plans import instead, story
+from tests.sim.clocks import test_stories as clocks
+from tests.sim.members import test_fleet as fleet
 from tests.sim.notify import test_last_word as last_word
 from tests.sim.notify import test_stories as stories
+from tests.sim.notify.household import HouseholdRun
 
 
 def no_settling(patch):
@@ -43,7 +60,117 @@ def no_crossings(patch):
     patch.setattr("node.notify.crossings.Crossings.take", lambda self, now: [])
 
 
+def corrections_ignore_pauses(patch):
+    patch.setattr(troubles.CurrentState, "is_paused", False)
+
+
+def gateways_deliver_nothing(patch):
+    fail = OpenAlerts.fail
+    patch.setattr(
+        OpenAlerts,
+        "fail",
+        lambda self, failure, now: fail(
+            self, dataclasses.replace(failure, unconnected=failure.unconnected or failure.status == 502), now
+        ),
+    )
+
+
+def the_winner_gives_way(patch):
+    verdict = ClockDisputes.verdict
+    patch.setattr(
+        ClockDisputes, "verdict", lambda self, now: "lost" if not verdict(self, now) and self.pending else ""
+    )
+
+
+def spare_files_have_every_key(patch):
+    decode = spare_file.decode
+    patch.setattr(spare_file, "decode", lambda data: replace(decode(data), keys=["one", "two"]))
+
+
+def restore_with_another_key():
+    with TemporaryDirectory() as folder:
+        test_spare_file.test_only_a_file_of_an_accepted_cluster_key_is_restored(Path(folder), ["two"], 0)
+
+
+def run_households():
+    for seed in range(12):
+        HouseholdRun(seed).run()
+
+
+HOUSEHOLDS = Catcher("tests/sim/notify/household.py (12 seeds)", run_households)
+
 BUGS = (
+    Bug(
+        "what was told is not noted",
+        "a correction repeats for ever",
+        instead(ToldEntries, "confirm", lambda *arguments: None),
+        HOUSEHOLDS,
+        "without bound|does not end",
+    ),
+    Bug(
+        "a rate limit never opens",
+        "after its first message, a category stays silent",
+        instead(LeakyBucket, "allowed", lambda self, wall_ms: 0 if self.at else 1),
+        HOUSEHOLDS,
+        "does not end",
+    ),
+    Bug(
+        "a laptop's alarms count",
+        "a laptop that comes home accuses punctual and paused jobs",
+        instead(origins, "is_unconfirmed", lambda *arguments: False),
+        HOUSEHOLDS,
+        "false alarm",
+    ),
+    Bug(
+        "corrections ignore pauses",
+        "a paused check rings",
+        corrections_ignore_pauses,
+        story(last_word.test_trouble_that_has_expired_unsent_is_not_made_up_during_a_pause),
+        "during a pause",
+    ),
+    Bug(
+        "no maybe before a request",
+        "a failure whose sender has died never gets its end",
+        instead(ToldEntries, "begin", lambda *arguments: None),
+        story(last_word.test_trouble_whose_sender_dies_before_the_answer_gets_its_end),
+        "wrong last word",
+    ),
+    Bug(
+        "a 502 means that nothing has arrived",
+        "a failure that has passed a gateway never gets its end",
+        gateways_deliver_nothing,
+        story(
+            last_word.test_only_trouble_that_may_have_arrived_gets_its_end,
+            Failure("502", away=True, status=502),
+            ["weekly is no longer watched"],
+        ),
+        "wrong last word",
+    ),
+    Bug(
+        "false alarms stay",
+        "the alarm of a node that was cut off is never retracted",
+        instead(FalseAlarms, "is_false", lambda *arguments: False),
+        story(stories.test_an_alarm_that_proves_false_is_corrected_once),
+    ),
+    Bug(
+        "the wrong clock wins",
+        "after a power cut, the node with the right time refuses posts",
+        the_winner_gives_way,
+        story(clocks.test_after_a_power_cut_one_node_goes_on_and_the_other_recovers, 0, -172_800, 0),
+    ),
+    Bug(
+        "no suspicions",
+        "in a large cluster, a dead node counts as reached for long",
+        instead(Suspicions, "suspect", lambda *arguments: []),
+        story(fleet.test_a_dead_node_is_soon_unreached_by_all_and_reported),
+    ),
+    Bug(
+        "a spare file outlives its key",
+        "entries from before a rekey come back",
+        spare_files_have_every_key,
+        Catcher("tests/node/test_spare_file.py (another key)", restore_with_another_key),
+        "another key",
+    ),
     Bug(
         "clocks order crossed messages",
         "after a split, the phone ends on a failure although the check is up",
