@@ -31,6 +31,7 @@ Each question has one module:
     starts          How long did a run take, by its pings? Which runs have not ended?
     outputs         When is a failure's output kept, and erased?
     held_failures   What becomes of a failure during a pause?
+    origins         Has only a laptop that was away raised an alert?
     future_reports  What if a wrong clock has stamped the last report?
     recovery        When is a recovery posted?
     schedule        When is the next report due?

@@ -33,5 +33,6 @@ Every node runs these stages for each rule:
                     crossings          the messages of two senders whose order is unknown
 
 `RuleSender._decide` in `sender` puts them in order. It returns a job, or one of the `reasons` not to send.
+`RuleSender._held` has all reasons for which single items wait while others go.
 `forwarder` runs the senders of all rules. Only `driver` and `destinations` do I/O.
 """
