@@ -23,6 +23,7 @@ class Failure(Exception):
         status: the HTTP status that the receiver gave, or that stands for the failure; 0 if there is none.
         unconnected: no connection was made, so nothing can have arrived.
         partial: other recipients of the same URL have taken the item, so it must not be sent again.
+        timed_out: the receiver was too slow. Unless it is `unconnected`, it may have taken the item.
     """
 
     reason: str
@@ -32,6 +33,7 @@ class Failure(Exception):
     status: int = 0
     unconnected: bool = False
     partial: bool = False
+    timed_out: bool = False
 
     def __str__(self) -> str:
         return self.reason

@@ -19,6 +19,8 @@ DOWN_ATTRIBUTES: Final = {"priority": "high", "tags": DOWN_TAG}
 
 # The end of the text by which a machine reports itself, because it misses several others.
 LOST_CONTACT: Final = "has lost contact with all other machines"
+# The end of the only recovery that is news even without a notice before it.
+NEW_DISK: Final = "is back, with a new disk"
 
 
 class Absence(Struct, frozen=True):
@@ -75,7 +77,7 @@ def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:
 
 def new_disk_notice(old_id: str, name: str, replaced_ms: int, time_stamp: int) -> Draft:
     """Return the notice that a machine has retired its earlier member. Its id is the same at any time."""
-    text = f"{name} is back, with a new disk"
+    text = f"{name} {NEW_DISK}"
     return _draft(f"{old_id} replaced", name, replaced_ms, text, {"tags": RECOVERED_TAG}, time_stamp)
 
 

@@ -117,7 +117,7 @@ async def _send(
             connect_s=connect_s,
         )
     except Exception as error:  # its text may have the URL
-        return Failure(f"internal error ({type(error).__name__})", away=True, status=500)
+        return Failure(f"internal error ({type(error).__name__})", away=True)
 
 
 class _ForwardingLog:

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from cluster.protocol.engine_io import Now
 from node.checks.messages import token_of
 from node.delivery.failure import Failure
+from node.members.notices import NEW_DISK
 from node.notify import delay_notes
 from node.notify.backlog import LATE_MS, Backlog, Item
 from node.notify.context import NodeContext
@@ -195,7 +196,7 @@ class OpenAlerts:
         return self._troubles.has_run_since(item.name, item.time_stamp)
 
     def _is_unheard_recovery(self, item: Item, now: Now) -> bool:
-        if RECOVERED_TAG not in tags_in(item.record.attributes) or item.record.raw.endswith("a new disk"):
+        if RECOVERED_TAG not in tags_in(item.record.attributes) or item.record.raw.endswith(NEW_DISK):
             return False
         if self._has_earlier_sender or self._told.may_have_heard_trouble(item.name):
             return False

@@ -105,7 +105,7 @@ class RetryState:
         failed_at = max(ticket.taken, self.last_success_ms + 1)
         pause_ms = round(min(failure.pause_s, RETRY_AFTER_S_MAX) * 1000)
         unanswered = 0
-        if failure.away and not failure.status and not failure.unconnected:
+        if failure.timed_out and not failure.unconnected:
             last = self._unanswered()
             unanswered = 1 if last is None else last.unanswered + 1
         return replace(

@@ -118,7 +118,7 @@ async def _ask(
 ) -> Answer | Failure:
     with trio.move_on_after(total_s):
         return await over_http.ask(rule, request, wall_ms, connect_s)
-    return Failure(f"{rule.shown_url} does not answer (timed out)", away=True)
+    return Failure(f"{rule.shown_url} does not answer (timed out)", away=True, timed_out=True)
 
 
 def _deletion(rule: Rule, series: str) -> over_http.Request:

@@ -103,7 +103,8 @@ def _failure_in(outcome: _Outcome, rule: Rule) -> Failure | None:
         return Failure(reason.strip(), status=outcome.mail_status)
     if outcome.is_silent:
         reason = f"{rule.shown_url} does not answer ({outcome.error})"
-        return Failure(reason, away=True, unconnected=outcome.unconnected)
+        timed_out = "timed out" in outcome.error
+        return Failure(reason, away=True, unconnected=outcome.unconnected, timed_out=timed_out)
     if outcome.error:
         return Failure(
             f"{rule.shown_url} failed: {outcome.error}",

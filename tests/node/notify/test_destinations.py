@@ -256,6 +256,15 @@ async def test_a_send_that_hangs_is_ended(receiver, monkeypatch, scheme):
     assert "does not answer (timed out)" in (await send(f"{scheme}://{receiver.host}/hang")).reason
 
 
+@pytest.mark.parametrize("scheme", ["http", pytest.param("json", marks=pytest.mark.heavy)])
+async def test_a_request_whose_answer_is_late_may_have_arrived(receiver, monkeypatch, scheme):
+    monkeypatch.setattr(destinations.over_http, "READ_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(destinations.through_apprise, "READ_TIMEOUT_S", 1.0)
+    failure = await send(f"{scheme}://{receiver.host}/hang")
+    assert failure.timed_out, failure
+    assert not failure.unconnected
+
+
 @pytest.mark.parametrize("scheme", ["ntfy+http", "json"])
 async def test_a_probe_only_connects_and_a_failure_says_if_it_could_not(receiver, scheme):
     assert await send(f"{scheme}://{receiver.host}/topic", message(is_probe=True)) is None

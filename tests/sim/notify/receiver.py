@@ -69,7 +69,7 @@ class Receiver:
                 self.got[rule].append(Delivery(world.now_s, host, job.message, [i.record for i in job.items]))
                 self.on_accept(host)
             if self.loses_answers or host.address in world.dark:
-                answer(ANSWER_S, Failure("no answer", away=True))
+                answer(ANSWER_S, Failure("no answer", away=True, timed_out=True))
             else:
                 answer(way_s + self.thinks_s, refusal)
 

@@ -100,7 +100,7 @@ def test_one_lost_answer_after_many_refusals_causes_no_long_pause(monkeypatch):
     receiver.refusals["phone"] = FORBIDDEN
     record = cluster.post(cluster.first[0])
     cluster.run(100)
-    receiver.refusals["phone"] = Failure("no answer", away=True)
+    receiver.refusals["phone"] = Failure("no answer", away=True, timed_out=True)
     cluster.run(50)
     receiver.refusals.clear()
     cluster.wait_for(record, 62)

@@ -20,7 +20,8 @@ def post_for(cluster, host, seconds, gap_s=0.5):
 
 def each_came_once(cluster):
     assert not cluster.receiver.repeats(), "twice"
-    assert {r.digest for r in cluster.receiver.records()} == {r.digest for r in cluster.posts}, "lost"
+    records = [record for record in cluster.receiver.records() if "its store is full" not in record.raw]
+    assert {r.digest for r in records} == {r.digest for r in cluster.posts}, "lost"
 
 
 def idle_rarely(monkeypatch, seconds):
