@@ -58,7 +58,7 @@ async def ask(rule: Rule, request: Request, wall_ms: Callable[[], int], connect_
     except OSError as error:
         unconnected = not any(endpoint.has_connected for endpoint in tried)
         reason = f"{rule.shown_url} does not answer ({cause_of(error)})"
-        return Failure(reason, away=True, unconnected=unconnected, timed_out=isinstance(error, TimeoutError))
+        return Failure(reason, away=True, unconnected=unconnected, timed_out="timed out" in cause_of(error))
     except (http.client.HTTPException, ValueError) as error:
         return Failure(f"{rule.shown_url} gave no valid answer ({cause_of(error)})", away=True)
     if answer.is_success:
