@@ -12,6 +12,7 @@ nats-py's `publish_async` never resolves a refused publish, and its `fetch` has 
 """
 
 import asyncio
+import logging
 import math
 import shlex
 import threading
@@ -36,8 +37,10 @@ from dayfly.bridges.source import Report
 from node.client import Client, ReceivedRecord
 from validator import RAW_BYTES_MAX
 
-# Messages that wait for their acknowledgement, in each direction.
-IN_FLIGHT_MAX: Final = 256
+# Publishes that wait for their acknowledgement.
+IN_FLIGHT_MAX: Final = 1_000
+# Messages of one pull. By default, all bridges of a consumer may hold 1,000 together.
+PULL_MAX: Final = 256
 # After this time, the stream delivers an unacknowledged message again, perhaps to another bridge.
 ACK_WAIT_S: Final = 10
 
@@ -51,6 +54,11 @@ _ORIGIN: Final = "dayfly-bridge"
 # JetStream's `err_code`: the message or its headers are too large; the account, server or stream is full.
 _TOO_LARGE: Final = (10054, 10097)
 _FULL: Final = (10002, 10023, 10077)
+# A copy with the same id, usually from another bridge, is not yet stored.
+_IN_PROCESS: Final = 10158
+# That is normal, and reported only if it lasts for more tries than this.
+_QUIET_TRIES: Final = 5
+
 _LIMIT_REACHED: Final = ("Message Size Exceeds MaxBytes", "Batch Completed")
 
 _Result = TypeVar("_Result")
@@ -98,11 +106,13 @@ class NatsBridge:
         self._in = Connection(servers)
         self._problems: dict[Connection, str] = {}
         self._skipped = count(1)
+        self._refused_tries = 0
         self._receives = False
         self._stream = ""  # It is empty while the consumer has to be looked up.
         self._awaited = 0  # The open pull may still bring so many messages.
         self._loop = asyncio.new_event_loop()
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
+        logging.getLogger("nats.aio.client").addFilter(self._explain_bad_subject)
 
     def connect(self, *, receives: bool, sends: bool) -> None:
         """Check the login and the stream, or raise BridgeError. Later trouble is reported and waited out."""
@@ -134,7 +144,8 @@ class NatsBridge:
                     del waiting[key]
             if waiting:
                 await self._await_acks(waiting)
-                self._announce(self._out, "")
+                if not waiting:
+                    self._announce(self._out, "")
         except TROUBLE as error:
             self._announce(self._out, self._out.explain(error))
         return [key not in waiting for key in keys]
@@ -164,7 +175,7 @@ class NatsBridge:
         return True
 
     async def _await_acks(self, waiting: dict[str, ReceivedRecord]) -> None:
-        """Remove from `waiting` what the stream has stored or can never store. Raise if anything is left."""
+        """Remove from `waiting` what the stream has stored or can never store. Raise at other refusals."""
         timeout_s = ANSWER_S + max(record.size for record in waiting.values()) / _BYTES_PER_S_MIN
         refusals: dict[str, _Refusal] = {}
         while len(refusals) < len(waiting):
@@ -178,14 +189,16 @@ class NatsBridge:
                     refusals.pop(key, None)
                 else:
                     refusals[key] = ack.error
+        self._refused_tries = self._refused_tries + 1 if refusals else 0
+        if self._refused_tries <= _QUIET_TRIES or self._problems.get(self._out):
+            refusals = {key: each for key, each in refusals.items() if each.err_code != _IN_PROCESS}
         if not refusals:
             return
         stream = await self._out.find_stream(self._subjects, takes_all=True)
         for key, refusal in refusals.items():
             if refusal.err_code in _TOO_LARGE or 0 < (stream.max_bytes or 0) < waiting[key].size:
                 self._skip(waiting.pop(key).id, f"it is too large for the stream ({refusal.description})")
-        if waiting:
-            refusal = refusals[next(iter(waiting))]
+        for refusal in (each for key, each in refusals.items() if key in waiting):
             if refusal.err_code in _FULL:
                 fix = (
                     f"make room, or raise its limits with: nats stream edit {shlex.quote(stream.name or '')}"
@@ -253,9 +266,9 @@ class NatsBridge:
         for message in done:
             await client.publish(message.reply)  # `message.ack` would use a connection that may have ended.
         if self._awaited <= 0:
-            self._awaited = IN_FLIGHT_MAX
+            self._awaited = PULL_MAX
             pull = {
-                "batch": IN_FLIGHT_MAX,
+                "batch": PULL_MAX,
                 "max_bytes": 2 * max(client.max_payload, RAW_BYTES_MAX),
                 "expires": _PULL_S * 10**9,
             }
@@ -273,10 +286,11 @@ class NatsBridge:
         return messages
 
     def _record_of(self, message: Msg) -> Incoming | None:
-        headers = {name.lower(): unquote(text) for name, text in (message.headers or {}).items()}
+        headers = message.headers or {}
         topic = nats_names.topic_in(message.subject)
         if headers.get(_ORIGIN) == self._consumer.name or not self._filters.match(topic):
             return None
+        headers = {name.lower(): unquote(text) for name, text in headers.items()}
         stored = message.metadata
         suffix = nats_names.id_suffix(stored.stream, stored.sequence.stream, stored.timestamp)
         try:
@@ -295,6 +309,16 @@ class NatsBridge:
         if incoming.guessed:
             self._report(f"{_name_of(message)} is not UTF-8, and is read as Windows-1252")
         return incoming
+
+    def _explain_bad_subject(self, line: logging.LogRecord) -> bool:
+        """Replace the traceback with which nats-py stops reading at a subject that is not UTF-8."""
+        error = line.exc_info[1] if line.exc_info else None
+        if not isinstance(error, UnicodeDecodeError):
+            return True
+        subject = error.object[:100].decode(errors="backslashreplace")
+        fix = f"delete that message with: nats stream rmm {shlex.quote(self._stream)}"
+        self._report(f"nothing comes in behind the subject {subject}, which is not UTF-8; {fix}")
+        return False
 
     # --- both directions --------------------------------------------------------------------------------
 
@@ -321,8 +345,10 @@ def _ack_in(reply: Msg) -> _Ack | None:
         ack = _ACK.decode(reply.data)
     except ValueError:
         return None
-    # A duplicate without a sequence number has a first copy that is not stored yet, and may never be.
-    return ack if ack.error or (ack.stream and ack.seq) else None
+    # NATS 2.10 answers "duplicate" with the sequence number 0 even if it has refused the first copy.
+    if ack.stream and not ack.seq and ack.error is None:
+        return _Ack(error=_Refusal(_IN_PROCESS, "it holds their ids until its duplicate window has passed"))
+    return ack if ack.stream or ack.error else None
 
 
 def _name_of(message: Msg) -> str:

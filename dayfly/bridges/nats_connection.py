@@ -143,6 +143,7 @@ class Connection:
             error_cb=self._note_error,
             connect_timeout=ANSWER_S,
             ping_interval=ANSWER_S,
+            skip_subject_validation=True,  # `nats_names` has encoded them.
             allow_reconnect=False,
             max_reconnect_attempts=1,  # This also limits the first connect, and 0 would mean for ever.
             reconnect_time_wait=0,

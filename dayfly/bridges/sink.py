@@ -1,6 +1,7 @@
 """Run a sink for the records of a watch, and the sink that is a command."""
 
 import os
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import NamedTuple
@@ -9,6 +10,7 @@ import trio
 
 from cluster.pacing import backoff_s
 from dayfly.bridges.scripts import as_script
+from eventbus.wakeup import Wakeup
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
 from node.delivery.failure import Failure
@@ -20,6 +22,7 @@ SINK_STOP_S = 5.0
 
 # The first and the longest pause before the rest of a batch is sent again.
 _BATCH_BACKOFF_S = (0.25, 5.0)
+_READ_AHEAD_BYTES = 256 * 1024
 
 
 class BridgeError(Exception):
@@ -88,20 +91,44 @@ class BatchRunner:
     def __init__(self, sink: BatchSink, done: Callable[[Delivery], None]) -> None:
         self._sink = sink
         self._done = done
+        self._queue = deque[tuple[Delivery, ReceivedRecord]]()
+        self._queued_bytes = 0
+        self._has_ended = False
+        self._arrived = Wakeup()
+        self._taken = Wakeup()
         self._running = trio.CancelScope()
         self._sending = trio.CancelScope()
 
     async def run(self, wait_for_batch: Callable[[], Awaitable[list[Delivery]]]) -> None:
-        size = self._sink.size_max
         with self._running:
-            while batch := await wait_for_batch():
-                records = [(each, each.record) for each in batch if each.record is not None]
-                for start in range(0, len(records), size):
-                    await self._deliver(dict(records[start : start + size]))
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._read_ahead, wait_for_batch)
+                while self._queue or not self._has_ended:
+                    if not self._queue:
+                        await self._arrived.take()
+                    count = min(len(self._queue), self._sink.size_max)
+                    batch = dict(self._queue.popleft() for _ in range(count))
+                    self._queued_bytes -= sum(record.size for record in batch.values())
+                    self._taken.notify()
+                    await self._deliver(batch)
 
     def stop(self) -> None:
         self._running.cancel()
         self._sending.deadline = trio.current_time() + SINK_STOP_S
+
+    async def _read_ahead(self, wait_for_batch: Callable[[], Awaitable[list[Delivery]]]) -> None:
+        """Collect the next batch while one is sent, because a watch returns few records at a time."""
+        while batch := await wait_for_batch():
+            records = [(each, each.record) for each in batch if each.record is not None]
+            self._queue += records
+            self._queued_bytes += sum(record.size for _, record in records)
+            self._arrived.notify()
+            if not records:  # Behind a record that is stuck, keepalives would pile up without bound.
+                await self._taken.take()
+            while len(self._queue) >= self._sink.size_max or self._queued_bytes >= _READ_AHEAD_BYTES:
+                await self._taken.take()
+        self._has_ended = True
+        self._arrived.notify()
 
     async def _deliver(self, waiting: dict[Delivery, ReceivedRecord]) -> None:
         tries = 0

@@ -4,6 +4,7 @@ Both send the same texts and headers. The time is that between the stream's firs
 """
 
 import io
+import os
 import tempfile
 import time
 from collections.abc import Callable
@@ -57,7 +58,10 @@ def _bare(servers: Servers, records: int, _: Path) -> Figures:
 
     before_s = time.process_time()
     servers.call(publish)
-    return {"cpu_us": (time.process_time() - before_s) / records * 1e6}
+    return {
+        "cpu_us": (time.process_time() - before_s) / records * 1e6,
+        "peak_mb": rss_mb(os.getpid(), peak=True),
+    }
 
 
 def _bridge(options: list[str], servers: Servers, records: int, folder: Path) -> Figures:

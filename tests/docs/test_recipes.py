@@ -3,7 +3,6 @@
 import json
 import re
 import shlex
-import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
@@ -11,6 +10,7 @@ from contextlib import AbstractContextManager
 import pytest
 
 from tests.api.nodes import lone_node
+from tests.dayfly.bridges.nats_servers import nats_servers
 from tests.dayfly.commands import COMMAND
 from tests.docs.pages import examples
 from tests.foreign import need
@@ -31,7 +31,7 @@ def node() -> Iterator[NodeProcess]:
 
 
 def recipe(name: str, addresses: dict[str, object]) -> str:
-    text = re.findall(rf"^### {name}\n.*?```\w+\n(.*?)```", PAGE, re.DOTALL | re.MULTILINE)[0]
+    text = re.findall(rf"^###? {name}\n.*?```\w+\n(.*?)```", PAGE, re.DOTALL | re.MULTILINE)[0]
     return re.sub("|".join(addresses) or "(?!)", lambda found: str(addresses[found[0]]), str(text))
 
 
@@ -120,21 +120,21 @@ def test_ntfy(node: NodeProcess) -> None:
             wait_for_record(node, "phone/")
 
 
-def test_nats(node: NodeProcess) -> None:
-    need("socat")
-    port = free_port()
-    with (
-        running("nats-server", "-a", "127.0.0.1", "-p", port, port=port),
-        socket.create_connection(("127.0.0.1", port), 60) as client,
-        client.makefile(encoding="utf-8") as lines,
-    ):
-        client.sendall(b"CONNECT {}\r\nSUB alerts 1\r\nPING\r\n")
-        assert "PONG\n" in lines
-        node.post("the next", "alerts/2")
-        with shell(node, recipe("NATS", {"4222": port})) as watch:
-            assert f"{TEXT}\n" in lines
-            assert "the next\n" in lines
-            assert not watch.log.read_text()
+def test_nats(node, tmp_path):
+    """NATS's own command is not installed, so the test creates the stream through the API."""
+    *_, create, bridge = recipe("When you outgrow Dayfly", {}).splitlines()
+    line = f"cd {tmp_path}; {bridge} --since all\n"
+    with nats_servers(tmp_path) as servers:
+        line = line.replace("nats://localhost", servers.url)
+        with shell(node, line) as refused:
+            refused.wait_for(create)
+        servers.stream(subjects=shlex.split(create)[5].split(","))
+        node.post(TEXT, "orders/eu/17")
+        with shell(node, line):
+            wait_until(servers.count, "the stream has the record")
+            assert servers.messages()[0].subject == "orders.eu"
+            servers.publish("orders.paid", b"hello")
+            wait_for_record(node, "orders/paid/")
 
 
 def test_one_of_two_watchers_acts(installed, tmp_path):

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+import socket
 import ssl
 from collections import Counter
 from contextlib import suppress
@@ -155,6 +156,35 @@ def test_what_can_never_be_carried_is_named_and_counted(node, servers):
         ):
             program.wait_for(line)
     assert "in" in texts(node)
+
+
+def test_only_an_answer_with_a_sequence_number_counts(node, servers):
+    """A subscriber stands in for NATS 2.10, which calls the retry of a refused message a duplicate."""
+    servers.stream()
+
+    async def answer(connection):
+        publishes = await connection.subscribe("a")
+        await connection.flush()
+        node.post("out", "a/1")
+        for reply in (b'{"stream":"S","seq":0,"duplicate":true}', b'{"stream":"S","seq":1}'):
+            message = await publishes.next_msg(60)
+            assert message.data == b"out"
+            await message.respond(b"{}")
+            await message.respond(reply)
+
+    with bridge(node, servers.url, "--out") as program:
+        program.wait_for("Ctrl-C")
+        servers.api(f"STREAM.DELETE.{STREAM}")
+        servers.call(answer)
+
+
+def test_a_subject_that_nats_py_cannot_read_is_named(node, servers):
+    servers.stream()
+    (port,) = servers.programs
+    with bridge(node, servers.url) as program, socket.create_connection(("127.0.0.1", port)) as publisher:
+        program.wait_for("Ctrl-C")
+        publisher.sendall(b"CONNECT {}\r\nPUB a.k\xfcche 1\r\nx\r\n")
+        program.wait_for(r"a.k\xfcche, which is not UTF-8; delete that message")
 
 
 def test_a_wrong_set_up_gets_the_cause_and_the_fix(node, servers):
