@@ -23,7 +23,6 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from node.node import Node
-from storage.sums import SUM_MASK, digest_int
 from validator import Record
 
 VERSION: Final = 1
@@ -166,7 +165,8 @@ class Survey:
             number = bisect_right(self.bounds, record.time_stamp - record.cut_ms) - 1
             if 0 <= number < len(self.counts):
                 self.counts[number] -= 1
-                self.sums[number] = (self.sums[number] - digest_int(record.key)) & SUM_MASK
+                # This is the arithmetic of `Items.sum_ids`.
+                self.sums[number] = (self.sums[number] - int.from_bytes(record.digest, "little")) % 2**256
 
     def checkpoint(self, secret: bytes) -> Checkpoint:
         """Return the checkpoint of a reader that has all the old records."""

@@ -6,12 +6,10 @@ switch. Otherwise `Fanout` does.
 """
 
 import secrets
-from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field
-from typing import Annotated, Final, Self
+from dataclasses import dataclass
+from typing import Final, Self
 
-import msgspec
 import structlog
 import trio
 from cachetools import LRUCache
@@ -27,6 +25,7 @@ from api.feeds.feed import ChunkCache, Feed, Prefix
 from api.feeds.outgoing import Outgoing
 from api.feeds.reader import Reader as Reader
 from api.feeds.resume import CHECKPOINT_EVERY_S, Checkpoints
+from api.feeds.statistics import FeedStatistics as FeedStatistics
 from api.feeds.watches import WatchIndex
 from api.http.limits import HttpLimits
 from api.http.state import CURRENT_SLOT
@@ -99,32 +98,6 @@ class FeedLimits:
             return cls(feeds_max, per_address_max)
         # Enough for an office behind one NAT, while it takes eight addresses to fill the node.
         return cls(feeds_max, max(per_address_max, feeds_max // 8), spares_loopback=True)
-
-
-CountByKind = Annotated[
-    Counter[str],
-    msgspec.Meta(extra_json_schema={"type": "object", "additionalProperties": {"type": "integer"}}),
-]
-
-
-@dataclass(slots=True)
-class FeedStatistics:
-    """Counters of the feeds, which send new records to clients. Most are kept for each kind of feed, such as
-    `sse`.
-
-    Attributes:
-        open: how many feeds are open now.
-        opened: how many feeds were opened since the start of the node.
-        cut: how many feeds ended because the client did not read.
-        records: how many records were sent.
-        refused: how many clients were refused because too many feeds were open.
-    """
-
-    open: CountByKind = field(default_factory=Counter[str])
-    opened: CountByKind = field(default_factory=Counter[str])
-    cut: CountByKind = field(default_factory=Counter[str])
-    records: CountByKind = field(default_factory=Counter[str])
-    refused: int = 0
 
 
 class Feeds:

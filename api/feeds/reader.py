@@ -11,18 +11,18 @@ A revoked token cancels the task, which ends the second state at once.
 
 import math
 from collections.abc import AsyncGenerator, Callable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 import trio
 
+from api.feeds.fanout import Fanout
 from api.feeds.feed import Chunk, Feed, Prefix
-from api.feeds.outgoing import SMALL_BYTES_MAX
-from api.feeds.watches import Watch
+from api.feeds.outgoing import SMALL_BYTES_MAX, Outgoing
+from api.feeds.resume import Checkpoints
+from api.feeds.statistics import FeedStatistics
+from api.feeds.watches import Watch, WatchIndex
 from api.http.exchange import SendNow
 from eventbus import Wakeup
-
-if TYPE_CHECKING:
-    from api.feeds.hub import Feeds
 
 # The other kinds send records only.
 KINDS_WITH_NOTICES: Final = ("sse", "ndjson", "ws")
@@ -39,6 +39,20 @@ class KeepAlive(NamedTuple):
 _NO_KEEP_ALIVE: Final = KeepAlive(bytes, math.inf)
 
 
+class Hub(Protocol):
+    """What all readers of a node share. `api.feeds.hub.Feeds` implements it."""
+
+    closing: bool
+    due: dict["Reader", None]
+    watches: WatchIndex
+    outgoing: Outgoing
+    fanout: Fanout
+    checkpoints: Checkpoints
+    statistics: FeedStatistics
+
+    def remove(self, reader: "Reader", cut_at: str | None) -> None: ...
+
+
 class Reader:
     """A client that counts as an open feed until `close`.
 
@@ -46,7 +60,7 @@ class Reader:
         has_unsent: `deliver` has left bytes in the connection. The task must flush them, then `release`.
     """
 
-    def __init__(self, feeds: "Feeds", kind: str, address: str) -> None:
+    def __init__(self, feeds: Hub, kind: str, address: str) -> None:
         self.feeds = feeds
         self.kind = kind
         self.address = address

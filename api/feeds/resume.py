@@ -52,7 +52,7 @@ class Checkpoints:
         self._chunks = chunks
         self._subscribers: dict[Feed, _Subscriber] = {}
         self._rounds = 0
-        self._surveys: TTLCache[Span, Survey] = TTLCache(SURVEYS_KEPT, SURVEY_KEPT_MS, node.wall_ms)
+        self._surveys: TTLCache[Span, Survey] = TTLCache(SURVEYS_KEPT, SURVEY_KEPT_MS, timer=node.wall_ms)
 
     @property
     def are_wanted(self) -> bool:

@@ -67,7 +67,7 @@ async def require_comparable(node: Node, start: Position, checkpoint: str) -> No
         await require_ready(node)
     except Problem:
         # A node that only waits for its peers copies nothing, and may be the reader's last one.
-        if node.cluster.engine.membership.peers:
+        if node.cluster.linked():
             raise
 
 

@@ -79,10 +79,8 @@ async def test_a_node_compares_unless_it_is_copying(monkeypatch):
         target = f"?since={last['cursor']}&prefix=a/&checkpoint={last['checkpoint']}"
         monkeypatch.setattr(Node, "ready", False)
         assert (await (await second.stream(target)).event())["partial"]
-        monkeypatch.setattr(ClusterService, "least_offsets_ms", lambda _: [0])
-        with monkeypatch.context() as linked:
-            linked.setitem(second.node.cluster.engine.membership.peers, b"peer", None)
-            refused = await (await second.get(f"/v1/stream{target}")).answer()
+        monkeypatch.setattr(ClusterService, "linked", lambda _: ["peer"])
+        refused = await (await second.get(f"/v1/stream{target}")).answer()
         assert json.loads(refused.body)["code"] == "catching-up"
 
 
