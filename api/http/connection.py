@@ -193,7 +193,8 @@ class ClientConnection:
                 data = await receive_some(self._stream, self._receive_bytes(), expected=is_first)
                 self._may_write_now, is_first = True, False
                 if data and self._http.between_requests and not self._http.finished:
-                    if self._is_abandoned(data):
+                    self._slot.repeats_requests = _PREFERS_HEALTH.search(data) is not None
+                    if self._is_abandoned():
                         return False
                     if self._slot.subscriber is not None and not await self._slot.resume():
                         return False
@@ -212,12 +213,12 @@ class ClientConnection:
                 return self._http.answering
             del data  # while we wait for more, do not keep a text that may be retracted
 
-    def _is_abandoned(self, data: bytes) -> bool:
+    def _is_abandoned(self) -> bool:
         """Return whether the Python client has taken this request to another node while this one was frozen.
 
         It then resets the connection. Other clients may reset it and still expect their request to run.
         """
-        if not _PREFERS_HEALTH.search(data):
+        if not self._slot.repeats_requests:
             return False
         try:
             self._transport.socket.getpeername()

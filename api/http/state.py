@@ -27,6 +27,10 @@ from node.waiting import AWAITED_RECORDS_MAX
 # requests waits this long, and again as long as others have become subscribers meanwhile.
 PLACE_WAIT_S: Final = 0.5
 
+# A flood of connections must not displace a publisher at work. So a connection that was used within this time
+# yields only to its own address, unless its client repeats requests.
+IN_USE_S: Final = 2.0
+
 # A WebSocket may always hold this much, so that others cannot keep it from subscribing.
 HELD_BYTES_FREE: Final = 4096
 
@@ -115,15 +119,18 @@ class ServerState:
         """At a limit, close the connection that has been idle longest. Then return what `full` does."""
         limits = self.limits
         if address and self.connections_by_address.count(address) >= limits.connections_per_address_max:
-            self._close_longest_idle(counted_address(address))
+            self._close_longest_idle(address, only_own=True)
         elif self.statistics.connections_open >= limits.connections_max or self.full(None) is not None:
-            self._close_longest_idle(None)
+            self._close_longest_idle(address, only_own=False)
         return self.full(address)
 
-    def _close_longest_idle(self, counted: str | None) -> None:
-        """Close a kept connection of the address `counted`, or with None of any address."""
+    def _close_longest_idle(self, address: str | None, *, only_own: bool) -> None:
+        """Close a kept connection for a new one from `address`. With `only_own`, it has the same address."""
+        counted = None if address is None else counted_address(address)
+        now_s = trio.current_time()
         for slot, end in self.kept.items():
-            if (counted is None or slot.counted == counted) and end():
+            is_spare = slot.repeats_requests or now_s - slot.kept_s >= IN_USE_S
+            if (slot.counted == counted or (is_spare and not only_own)) and end():
                 slot.close()
                 return
 
@@ -224,6 +231,8 @@ class ClientSlot:
         subscriber: the address that it counts against as a subscriber.
         counted: the `counted_address` of the connection itself; None for a trusted proxy.
         expects_request: the current request only prepares the next, so the connection is not idle after it.
+        repeats_requests: the client is the Python client, which repeats a request if its connection closes.
+        kept_s: when the connection last became idle.
     """
 
     __slots__ = (
@@ -233,6 +242,8 @@ class ClientSlot:
         "expects_request",
         "holder",
         "is_closed",
+        "kept_s",
+        "repeats_requests",
         "sender",
         "subscriber",
     )
@@ -244,6 +255,8 @@ class ClientSlot:
         self.subscriber: str | None = None
         self.counted = None if self._own is None else counted_address(self._own)
         self.expects_request = False
+        self.repeats_requests = False
+        self.kept_s = 0.0
         self.is_closed = False
 
     async def open(self) -> bool:
@@ -261,6 +274,7 @@ class ClientSlot:
         """Offer the place of this idle connection to new ones. For `end`, see `ServerState.kept`."""
         if self.subscriber is None and not self.expects_request:
             self._state.kept[self] = end
+            self.kept_s = trio.current_time()
             self._state.waiting.released(self._own or TOTAL)
         self.expects_request = False
 

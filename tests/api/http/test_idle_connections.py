@@ -30,6 +30,19 @@ async def test_an_address_at_its_limit_closes_only_its_own():
         assert (await own.rest(), (await other.ask(GET)).status) == (b"", 200)
 
 
+async def test_another_address_displaces_no_publisher_at_work(monkeypatch):
+    monkeypatch.setattr("api.http.state.IN_USE_S", 3600)
+    async with running(PlainApp(), HttpLimits(connections_max=2)) as server:
+        publisher, repeating = await server.client(), await server.client()
+        await publisher.ask(GET)
+        await repeating.ask(GET[:-2] + b"prefer: health\r\n\r\n")
+        await server.client("127.0.0.2")
+        assert await repeating.rest() == await (await server.client("127.0.0.3")).rest() == b""
+        assert (await publisher.ask(GET)).status == 200
+        monkeypatch.setattr("api.http.state.IN_USE_S", 0)
+        assert (await (await server.client("127.0.0.3")).ask(GET)).status == 200
+
+
 async def test_a_waiting_connection_gets_the_place_of_one_that_becomes_idle(monkeypatch):
     monkeypatch.setattr("api.http.state.PLACE_WAIT_S", 3600)
     async with running(PlainApp(), HttpLimits(requests_max=1)) as server:

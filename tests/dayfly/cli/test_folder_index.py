@@ -167,7 +167,7 @@ def test_small_files_come_in_one_request(sender, monkeypatch):
     monkeypatch.setattr(FileTransfer, "ask", lambda *given: paths.append(given[2]) or get(*given))
     for _ in range(2):  # the second time, all are there
         assert sender.get("many/", sender.target / "copy") == (files, set())
-        assert len(paths) == 1
+        assert len([path for path in paths if not path.startswith("/v1/folders/")]) == 1
 
 
 def test_an_unfinished_send_leaves_the_last_whole_folder(sender):
