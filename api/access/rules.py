@@ -409,7 +409,7 @@ class Access:
         """Log the refusals of pings and of the two original routes, whose senders may never see the cause."""
         reason = problem.detail[:CAUSE_CHARS_MAX]
         if path in ORIGINAL_PATHS and self._causes_logged.allows(clock(), (path, reason)):
-            _log.warning("refused a request", code=problem.code, path=path, reason=reason)
+            _log.info("refused a request", code=problem.code, path=path, reason=reason)
         if not _as_routed(path).startswith(PING_PATHS_PREFIX):
             return
         if self._pings_logged.allows(clock(), (path[:200], problem.code)):
