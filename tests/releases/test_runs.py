@@ -1,10 +1,18 @@
-"""A node of 37ad6a8f, which has checks but no runs, shares a cluster with this release."""
+"""This release shares a cluster with 0.3.0, whose checks have no runs, or 0.4.0, which has no senders."""
 
+import shutil
+import signal
 import time
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
+from cluster.registry.table import RegistryTable
 from node.client import Client, NodeRefused
+from node.data.saved_registry import SavedRegistry
 from tests.processes import cluster, wait_until
 from tests.releases.test_checks import checks, texts
 from tests.releases.wheels import unpack
@@ -52,3 +60,47 @@ def test_it_erases_nothing_and_does_not_ring_falsely(tmp_path):
         wait_until(lambda: texts(old, "due/") == texts(new, "due/") == ["shorter"], "one alarm has rung")
         assert len(checks(old)["due/longer"]["results"]) == 1
         assert at_new.pause("*", "1h").unconfirmed == ["old"]
+
+
+def saved_report(data_dir):
+    """Return the entry that a running node has saved. Reading may repair the files, so it reads a copy."""
+    with TemporaryDirectory() as copy:
+        for path in data_dir.glob("registry*"):
+            with suppress(FileNotFoundError):
+                shutil.copy(path, copy)
+        return RegistryTable(SavedRegistry(Path(copy)).read()).get("report/jobs/a")
+
+
+def test_a_node_without_senders_neither_loses_nor_doubles_runs(tmp_path):
+    with cluster() as c:
+        new = c.add("--name", "new", "--data-dir", str(tmp_path / "new"))
+        c.code = unpack(tmp_path / "code", "59659068")
+        old = c.add("--name", "old", "--data-dir", str(tmp_path / "old"))
+        c.wait_linked()
+        clients = Client(new.url), Client(old.url)
+
+        def have_runs(count):
+            return all(len(client.check("jobs/a").runs) == count for client in clients)
+
+        def old_has_the_union():
+            # A node saves a peer's report only with its next other change.
+            clients[1].define("jobs/other", "1h", f"{time.monotonic()}")
+            entry = saved_report(tmp_path / "old")
+            return entry is not None and b"senders" in entry.value and b",5000," in entry.value
+
+        clients[0].define("jobs/a", "1h")
+        wait_until(lambda: checks(old), "the old has the check")
+        for number in range(6):
+            taker, other = clients[number % 2], clients[1 - number % 2]
+            taker.expect("jobs/a", "1h", run_id=f"{number}", run_time=number)
+            wait_until(partial(have_runs, number + 1), "both have the run")
+            other.report("jobs/a", run_id=f"{number}", run_time=number)
+        wait_until(old_has_the_union, "the registries are compared", 120)
+        for client in clients:
+            assert [run.run_time_ms for run in client.check("jobs/a").runs] == list(range(0, 6000, 1000))
+        assert [bool(run.host) for run in clients[0].check("jobs/a").runs] == [True, False] * 3
+        union = saved_report(tmp_path / "old")
+        for node in (new, old):
+            node.signal(signal.SIGTERM)
+            assert node.process.wait(60) == 0
+        assert saved_report(tmp_path / "new") == saved_report(tmp_path / "old") == union
