@@ -14,7 +14,6 @@ import msgspec
 from msgspec.structs import replace
 
 from node.client.checks import CheckRequests, RunFacts, When
-from node.client.download import destination, save_file, write_file
 from node.client.encoding import (
     decoded_text,
     is_small_utf8,
@@ -469,6 +468,8 @@ class Client:
             NodeUnreachable: no node sent the right bytes.
             OSError: the file exists, or cannot be written.
         """
+        from node.client.download import destination, save_file, write_file  # slow import
+
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress, self.transport)
         file = transfer.retry(lambda: transfer.availability(id, newest=not exact))
         if isinstance(to, str | Path):

@@ -14,8 +14,9 @@ import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
 from enum import Enum, auto
+
+import msgspec
 
 from cluster.system import NO_LINGER, tune
 from node.client.health import QUIET_S, NodeHealth
@@ -47,8 +48,7 @@ class Repeat(Enum):
     ANY_TIME = auto()  # It may run twice, and late. Only such a request uses a kept connection.
 
 
-@dataclass(frozen=True, slots=True)
-class Request:
+class Request(msgspec.Struct, frozen=True):
     """A request that `is_long`, such as a watch or a transfer, neither waits for others nor delays them."""
 
     method: str
@@ -63,8 +63,7 @@ class NodeLost(NodeSilent):
     """The client has left a silent node for another that answers."""
 
 
-@dataclass(slots=True, kw_only=True)
-class Exchange:
+class Exchange(msgspec.Struct, kw_only=True):
     """Call `open` once.
 
     Attributes:

@@ -15,8 +15,9 @@ import time
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import dataclass
 from enum import IntEnum, auto
+
+import msgspec
 
 from node.client.request import BadOption, NodeAddress, connect, send_unchecked, trouble_in
 from node.http_client.errors import NodeUnreachable
@@ -44,8 +45,7 @@ class State(IntEnum):
     FAILED = auto()  # It did not answer.
 
 
-@dataclass(slots=True)
-class _Known:
+class _Known(msgspec.Struct):
     """The times are those of `time.monotonic`."""
 
     state: State = State.WELL
