@@ -34,7 +34,7 @@ http {
 }
 """
 
-IDS = [f"r/{number}" for number in range(2500)]
+IDS = [f"r/{batch}/{number}" for batch in range(50) for number in range(50)]
 
 # In the long form, the node would cut a reader that left its response unread.
 PAUSE_S, TEXT_BYTES = (60, 20_000) if os.environ.get("DAYFLY_TEST_LONG") else (0, 1)
@@ -44,9 +44,8 @@ PAUSE_S, TEXT_BYTES = (60, 20_000) if os.environ.get("DAYFLY_TEST_LONG") else (0
 def nodes():
     with cluster() as c:
         c.start(3)
-        client = Client(c.nodes[0].url)
-        for id in IDS:
-            client.post("x" * TEXT_BYTES, id=id)
+        for batch in range(50):
+            c.nodes[0].post_batch(["x" * TEXT_BYTES] * 50, f"r/{batch}/")
         c.wait_equal(len(IDS))
         yield c.nodes
 
