@@ -77,7 +77,8 @@ def measure_resume(records: int, step: Step) -> Figures:
                 post(second)
             killed.kill()
             if killed is second:
-                second.start().wait_ready()
+                second.start()
+                wait_until(lambda: second.answers, "the node has read its journal", 600)
             reader.repeats = 0
             figures[f"{name}_s"] = follow(second)
             figures[f"{name}_repeats"] = reader.repeats
@@ -101,7 +102,7 @@ class _Day:
     def run(self, seconds: int, *, is_reading: bool = True) -> None:
         for left in reversed(range(seconds)):
             self.world.now_ms += 1000
-            ttl_s = self.rng.randrange(60, DAY_S) if self.rng.random() < 0.2 else 0
+            ttl_s = self.rng.choice([60, 600, 3600]) if self.rng.random() < 0.2 else 0
             self.rng.choice(self.world.hosts).post(ttl_s=ttl_s)
             for host in self.world.hosts:
                 host.send()

@@ -1,0 +1,175 @@
+"""A page of another origin follows a cluster, with `docs/examples/follow.mjs` and with an `EventSource`."""
+
+import json
+import signal
+import socket
+import subprocess
+import threading
+from contextlib import contextmanager
+
+import pytest
+
+from cluster.keys.cluster_key import ClusterKey
+from dayfly import Client
+from dayfly.cli.connect.local import running_nodes
+from tests.foreign import javascript, need
+from tests.processes import ROOT, cluster, free_port, wait_until
+from tests.programs import wait_for_port
+from tests.releases.wheels import unpack
+
+pytestmark = pytest.mark.heavy
+
+MODULE = ROOT / "docs/examples/follow.mjs"
+NGINX = "/usr/sbin/nginx"
+CONFIG = """
+daemon off; master_process off; pid nginx.pid; error_log stderr crit;
+events {}
+http {
+    access_log off;
+    client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
+    upstream nodes { %s }
+    server {
+        listen 127.0.0.1:%d;
+        location = /page { default_type text/html; return 200 "<title>page</title>"; }
+        location = /follow.mjs { default_type text/javascript; alias "%s"; }
+        location / { proxy_pass http://nodes; proxy_set_header Host $http_host; }
+    }
+}
+"""
+
+FOLLOW = """async ([name, nodes, token]) => {
+  const { follow } = await import("/follow.mjs");
+  const ids = (window[name] = []);
+  (async () => {
+    for await (const record of follow(nodes, { prefix: "a/", since: "all", token })) ids.push(record.id);
+  })().catch((error) => ids.push(error.message));
+}"""
+
+BARE = """([url, token]) => {
+  const auth = encodeURIComponent(btoa(`Bearer ${token}`));
+  Object.assign(window, { sent: [], framed: [] });
+  const source = new EventSource(`${url}/v1/stream?since=all&auth=${auth}`);
+  source.addEventListener("record", (e) => sent.push(JSON.parse(e.data).id));
+  const socket = new WebSocket(`${url.replace("http", "ws")}/v1/ws?auth=${auth}`);
+  socket.onopen = () => socket.send(JSON.stringify({ op: "subscribe", since: "all" }));
+  socket.onmessage = (e) => framed.push(JSON.parse(e.data).id);
+  return auth;
+}"""
+
+
+@contextmanager
+def page_behind_nginx(browser, folder, port, nodes):
+    """Serve an empty page and the module, and pass all else to the nodes by round robin."""
+    need(NGINX)
+    servers = "".join(f"server 127.0.0.1:{node.port} fail_timeout=1s;" for node in nodes)
+    (folder / "config").write_text(CONFIG % (servers, port, MODULE))
+    with subprocess.Popen([NGINX, "-p", folder, "-e", "stderr", "-c", "config"]) as nginx:
+        try:
+            wait_for_port(port)
+            with browser.new_page() as page:
+                page.goto(f"http://127.0.0.1:{port}/page")
+                yield page
+        finally:
+            nginx.kill()
+
+
+def wait_for(page, id, *names):
+    for name in names:
+        page.wait_for_function(f"{name}.includes({id!r})", polling=100, timeout=90_000)
+
+
+@pytest.mark.timeout(400)
+def test_each_record_comes_once_through_restarts_and_a_frozen_node(browser, tmp_path, monkeypatch):
+    monkeypatch.setattr("node.client.stream.SILENCE_S", 6.0)  # A watch with one address is more patient.
+    port, posted, watched = free_port(), [], []
+    url = f"http://127.0.0.1:{port}"
+    with (
+        cluster("--http-origin", url) as c,
+        page_behind_nginx(browser, tmp_path, port, c.start(3)) as page,
+        Client(url).watch(since="all", prefix="a/") as watch,
+    ):
+
+        def post_and_wait(node):
+            for _ in range(10):
+                posted.append(node.post("äö€" * 2000, f"a/{len(posted):03}")["id"])
+            wait_for(page, posted[-1], "balanced", "direct")
+            wait_until(lambda: posted[-1] in watched, "the watch goes on", 120)
+
+        threading.Thread(target=lambda: [watched.append(record.id) for record in watch], daemon=True).start()
+        page.evaluate(FOLLOW, ["balanced", [url]])
+        page.evaluate(FOLLOW, ["direct", [node.url for node in c.nodes]])
+        post_and_wait(c.nodes[0])
+        for number, node in enumerate(c.nodes):
+            node.signal(signal.SIGTERM)
+            node.process.wait(60)
+            post_and_wait(c.nodes[number - 1])
+            post_and_wait(node.start().wait_ready())
+            c.wait_linked()
+        idlest, _, busiest = sorted(
+            c.nodes, key=lambda n: n.get("/v1/node")["feeds"]["open"].get("ndjson", 0)
+        )
+        busiest.signal(signal.SIGSTOP)
+        post_and_wait(idlest)
+        busiest.signal(signal.SIGCONT)
+        post_and_wait(busiest)
+
+        def received():
+            return [sorted(ids) for ids in (*page.evaluate("[balanced, direct]"), watched)]
+
+        wait_until(lambda: all(len(ids) >= len(posted) for ids in received()), "all records have come")
+        assert received() == [posted] * 3
+
+
+def test_a_page_logs_in_and_its_event_source_outlives_a_restart(browser, tmp_path):
+    port, key = free_port(), tmp_path / "key"
+    key.touch(0o600)
+    key.write_text(ClusterKey(b"k" * 32).line)
+    with cluster("--http-origin", f"http://127.0.0.1:{port}", "--private", "--log-level", "debug") as c:
+        node = c.add(
+            "--key-file", str(key), "--data-dir", str(tmp_path / "data"), multicast=False
+        ).wait_ready()
+        (admin,) = (local.token for local in running_nodes() if local.pid == node.pid)
+        headers = {"authorization": f"Bearer {admin}", "content_type": "application/json"}
+        rights = json.dumps({"name": "page", "read": ["a/"], "post": ["a/"]})
+        token = node.ask("POST", "/v1/admin/tokens", rights, **headers).json()["token"]
+        login = {"authorization": f"Bearer {token}"}
+        with (
+            page_behind_nginx(browser, tmp_path, port, [node]) as page,
+            socket.create_server(("127.0.0.1", 0)) as silent,
+        ):
+            auth = page.evaluate(BARE, [node.url, token])
+            page.evaluate(FOLLOW, ["followed", [node.url], token])
+            page.evaluate(FOLLOW, ["refused", [node.url], "wrong"])
+            node.post_batch(["x"], "a/before", **login)
+            wait_for(page, "a/before0", "sent", "framed", "followed")
+            page.wait_for_function("refused[0]?.includes('401')", polling=100)
+            node.kill()
+            # While the node waits for this peer, it does not know which tokens are valid.
+            node.arguments += ["--join", f"127.0.0.1:{silent.getsockname()[1]}", "--join-timeout", "9s"]
+            node.start()
+            wait_for_port(node.port)
+            assert node.ask("GET", "/v1/records", **login).status == 503
+            node.wait_ready().post_batch(["x"], "a/after", **login)
+            wait_for(page, "a/after0", "sent", "followed")
+        assert token not in node.log.read_text()
+        assert auth[:30] not in node.log.read_text()
+
+
+IN_NODE_JS = """import(process.argv[1]).then(async ({ follow }) => {
+  const ids = [], stop = new AbortController();
+  for await (const record of follow(JSON.parse(process.argv[2]), { since: "all", signal: stop.signal })) {
+    if (ids.push(record.id) === 5) setTimeout(() => stop.abort(), 10);
+  }
+  console.log(JSON.stringify(ids));
+})"""
+
+
+def test_node_js_leaves_a_full_node_for_one_of_the_last_release(tmp_path):
+    with cluster() as c:
+        full = c.add("--records-max", "3", multicast=False)
+        c.code = unpack(tmp_path, "59659068")
+        old = c.add(multicast=False)
+        full.wait_ready().post_batch(["x"] * 3, "a/")
+        old.wait_ready().post_batch(["x"] * 5, "a/")
+        urls = json.dumps([f"http://127.0.0.1:{free_port()}", full.url, old.url])
+        assert javascript(IN_NODE_JS, MODULE, urls) == [f"a/{number}" for number in range(5)]
