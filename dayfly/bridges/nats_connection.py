@@ -122,6 +122,8 @@ class Connection:
                 return "it offers no TLS; give it a certificate, or write nats:// without --broker-ca"
             case ConnectionRefusedError():
                 return "nothing listens there; start nats-server, or check the port"
+            case errors.StaleConnectionError() | errors.ConnectionClosedError():
+                return "the connection has ended"
             case TimeoutError():
                 return "it does not answer"
         if "authorization violation" in text.lower():

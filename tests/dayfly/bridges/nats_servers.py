@@ -71,7 +71,8 @@ class Servers:
 
         async def read(connection):
             js = connection.jetstream(timeout=30)
-            return [await js.get_msg(STREAM, state["first_seq"] + n) for n in range(state["messages"])]
+            reader = await js.subscribe("", stream=STREAM, ordered_consumer=True)
+            return [await reader.next_msg(60) for _ in range(state["messages"])]
 
         return self.call(read)
 
