@@ -31,6 +31,7 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "bad-ttl": (400, "The lifetime of the record is not allowed"),
     "empty-field": (400, "A required field is empty"),
     "expired": (400, "The record has already expired"),
+    "invalid-record": (400, "A validator of this cluster refuses the record"),
     "unsigned": (400, "The record has no signature, and this node cannot sign it"),
     "auth-required": (401, "A password or token is required"),
     "bad-origin": (403, "Web pages of other sites cannot use this node"),

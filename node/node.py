@@ -25,6 +25,7 @@ from cluster.service import ClusterService
 from cluster.sync.negentropy import fingerprint
 from eventbus import EventBus, RecordExpired
 from node.admission import Admission, PostedRecord, Submission, is_hidden, is_reserved
+from node.admission.custom_validators import CustomValidators
 from node.checks.checks import Checks
 from node.data.clock_watch import ClockWatch
 from node.data.commits import Commits
@@ -63,7 +64,7 @@ from node.version import VERSION
 from node.waiting import Waiters
 from storage import Kind, Store, StoreLimits, StoreStatistics, candidates_of, durability_of, open_store
 from storage.files import BlobStore
-from validator import Record, Verdict, default_chain, key_bound
+from validator import Record, Validator, Verdict, default_chain, key_bound
 from validator.series_note import SeriesNote, note_id, read_note
 
 _log = structlog.get_logger("dayfly.node")
@@ -93,6 +94,7 @@ class Node(StoreReplica):
 
     Args:
         store: None for a store in memory. The caller closes it.
+        validators: a program's own, which run after the built-in ones.
 
     Attributes:
         name: by default two random words, or with `--lan` the host name.
@@ -100,7 +102,11 @@ class Node(StoreReplica):
     """
 
     def __init__(
-        self, config: Config, clock: Callable[[], Now] = system_clock, store: Store | None = None
+        self,
+        config: Config,
+        clock: Callable[[], Now] = system_clock,
+        store: Store | None = None,
+        validators: Iterable[Validator] = (),
     ) -> None:
         self.config = config
         self.id = secrets.token_bytes(16)
@@ -114,9 +120,12 @@ class Node(StoreReplica):
         self._chain = default_chain(
             config.ttl_ms, read_signature(config.validator, config.validator_key_file)
         )
+        self._custom = CustomValidators(validators)
         if store is None:
             store = open_store(config.ttl_ms, StoreLimits(config.records_max, config.bytes_max))
-        admission = Admission(store, self._chain, self.bus, config.ttl_ms, lambda: self.cluster.old_peer)
+        admission = Admission(
+            store, self._chain, self.bus, config.ttl_ms, lambda: self.cluster.old_peer, self._custom
+        )
         # Hot path: each record reads the wall clock more than once, and rarely needs the monotonic one.
         super().__init__(store, admission, _wall_ms if clock is system_clock else lambda: clock().wall_ms)
         self.series = Values(
@@ -227,7 +236,8 @@ class Node(StoreReplica):
     @property
     def rules(self) -> str:
         """The validators and the TTL. Nodes link only if these strings are equal."""
-        return f"{self._chain.name} ttl={self.config.ttl_ms}ms"
+        names = "+".join([self._chain.name, *self._custom.names])
+        return f"{names} ttl={self.config.ttl_ms}ms"
 
     def verdict_on(self, posted: PostedRecord) -> Verdict | None:
         """Return why a post would be invalid. Nothing is stored, and no refusal is counted."""

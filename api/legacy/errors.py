@@ -18,6 +18,7 @@ _GOSSIP_MSG_BY_CODE: Final[dict[str, str]] = {
     "bad-id": "Invalid data",
     "bad-signature": "Invalid data",
     "empty-field": "Invalid data",
+    "invalid-record": "Invalid data",
     "unsigned": "Invalid data",
 }
 

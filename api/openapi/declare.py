@@ -31,7 +31,7 @@ ACCESS: Final = ("auth-required", "forbidden", "too-many")
 
 # Refusals of a posted record.
 RECORD: Final = (
-    *("bad-id", "bad-signature", "bad-time", "empty-field", "expired", "unsigned"),
+    *("bad-id", "bad-signature", "bad-time", "empty-field", "expired", "invalid-record", "unsigned"),
     *("id-conflict", "store-full", "not-durable", "wrong-clock"),
 )
 

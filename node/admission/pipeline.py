@@ -13,6 +13,7 @@ from cluster.broadcast.dissemination import large_among
 from cluster.protocol.messages import WireRecord
 from cluster.protocol.replica import Admitted
 from eventbus import Event, EventBus, RecordRetracted, RecordStored, RecordSuperseded
+from node.admission.custom_validators import CustomValidators
 from node.admission.file_conflicts import FileConflicts, veto_id
 from node.admission.posts import RESERVED_PREFIXES, OwnRecord, PostedRecord, PostResult, Submission, is_hidden
 from node.admission.series_order import SeriesOrder
@@ -68,6 +69,7 @@ class Admission:
 
     Args:
         old_peer: names a peer that is too old for attributes and tombstones, or returns "".
+        custom: a program's own validators, which run after `chain`.
 
     Attributes:
         totals: records since the start, by outcome.
@@ -86,11 +88,13 @@ class Admission:
         bus: EventBus,
         ttl_ms: int,
         old_peer: Callable[[], str] = lambda: "",
+        custom: CustomValidators | None = None,
     ) -> None:
         self._store = store
         journal = durability_of(store)
         self._from_peer = journal.from_peer if isinstance(journal, JournalStore) else nullcontext
         self._chain = chain
+        self._custom = custom or CustomValidators()
         self._ttl_ms = ttl_ms
         self._old_peer = old_peer
         self._bus = bus
@@ -203,9 +207,15 @@ class Admission:
         error = self._store.trouble
         return self._full("not-durable", f"{error}; nothing was stored") if error else None
 
-    def dry_run(self, posted: PostedRecord, wall_ms: int) -> Record | Submission:
-        """Return the record that a post with attributes would be now, or its refusal. Store nothing."""
-        return self.write_error(wall_ms) or self._validate((posted,), [wall_ms], wall_ms)[0]
+    def dry_run(self, posted: PostedRecord, wall_ms: int, *, is_alert: bool = False) -> Record | Submission:
+        """Return the record that a post with attributes would be now, or its refusal. Store nothing.
+
+        Args:
+            is_alert: it is a check's alarm, failure or recovery, which custom validators do not judge.
+        """
+        return (
+            self.write_error(wall_ms) or self._validate((posted,), [wall_ms], wall_ms, is_alert=is_alert)[0]
+        )
 
     def make_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Record | Submission:
         """Return the record that `store_own` would store, or its refusal."""
@@ -276,11 +286,13 @@ class Admission:
         return [RecordStored(answer.seq, note, "")] if isinstance(answer, Inserted) else []
 
     def _validate(
-        self, posts: Sequence[PostedRecord], stamps: list[int], wall_ms: int
+        self, posts: Sequence[PostedRecord], stamps: list[int], wall_ms: int, *, is_alert: bool = False
     ) -> list[Record | Submission]:
         made = self._make(posts, stamps, wall_ms)
         records = [record for record in made if isinstance(record, Record)]
         verdicts = self._chain.check_many(records, wall_ms)
+        if self._custom.names and not is_alert:
+            verdicts = _check_accepted(self._custom.check_posted, records, verdicts, wall_ms)
         if not self._store.trouble and verdicts.count(ACCEPT) == len(posts):
             return made
         checked = iter(zip(records, verdicts, strict=True))
@@ -428,6 +440,8 @@ class Admission:
             else:
                 new.append(record)
         verdicts = self._chain.check_many(new, wall_ms)
+        if self._custom.names:
+            verdicts = _check_accepted(self._custom.check_relayed, new, verdicts, wall_ms)
         if verdicts.count(ACCEPT) == len(new):
             return new
         for record, verdict in zip(new, verdicts, strict=True):
@@ -495,6 +509,16 @@ class Admission:
             first = limit = self._last_ms
         rising = range(first, min(first + count, limit))
         return [*rising, *[limit] * (count - len(rising))]
+
+
+def _check_accepted(
+    check: Callable[[Record, int], Verdict], records: list[Record], verdicts: list[Verdict], wall_ms: int
+) -> list[Verdict]:
+    """Return the verdicts after a further check of the records that were accepted so far."""
+    return [
+        check(record, wall_ms) if verdict.outcome is Outcome.ACCEPT else verdict
+        for record, verdict in zip(records, verdicts, strict=True)
+    ]
 
 
 def _conflict(what: str, other_way: str = "") -> Verdict:

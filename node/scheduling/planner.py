@@ -197,7 +197,7 @@ class Planner:
             notice = _recovery_notice(posted, request.report_id, request.back)
         notice_record: Record | None = None
         if notice is not None:
-            checked = self._admission.dry_run(_as_member(name, notice, planned), wall_ms)
+            checked = self._admission.dry_run(_as_member(name, notice, planned), wall_ms, is_alert=True)
             if isinstance(checked, Submission):
                 return checked
             notice_record = checked
@@ -420,7 +420,7 @@ class Planner:
         self, name: str, posted: PostedRecord, planned: int, due_ms: int, wall_ms: int, *, expects: bool
     ) -> Plan | Submission:
         """Return the plan for a message, or the refusal. Nothing is stored."""
-        message = self._admission.dry_run(_as_member(name, posted, planned), wall_ms)
+        message = self._admission.dry_run(_as_member(name, posted, planned), wall_ms, is_alert=expects)
         if isinstance(message, Submission):
             if message.verdict is not None and message.verdict.code == "unsigned":
                 return replace(message, verdict=plan_errors.UNSIGNED)
