@@ -3,7 +3,6 @@
 from functools import cache, partial
 from typing import cast
 
-import structlog
 from quart import Blueprint, Response, has_websocket_context, request, websocket
 from quart_trio import QuartTrio
 from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
@@ -41,11 +40,12 @@ from api.series import routes as series_routes
 from api.statistics import ServerStatistics
 from api.status import routes as status_routes
 from api.websockets import routes as websocket_routes
+from eventbus.log import Logger
 from node.data.saved_secret import saved_secret
 from node.files.files import FileError
 from node.node import Node
 
-_log = structlog.get_logger("dayfly.api")
+_log = Logger("dayfly.api")
 
 
 def create_app(

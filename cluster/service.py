@@ -6,7 +6,6 @@ from contextlib import suppress
 from random import Random
 from typing import assert_never
 
-import structlog
 import trio
 
 from cluster.address import format_address, is_loopback
@@ -55,9 +54,10 @@ from cluster.status import ClusterStatus, LinksView, known_addresses, lost_names
 from cluster.sync.negentropy import fingerprint
 from cluster.tokens.service import Tokens
 from eventbus import EventBus, PeerDown, PeerUp
+from eventbus.log import Logger
 from eventbus.wakeup import Wakeup
 
-_log = structlog.get_logger("dayfly.cluster")
+_log = Logger("dayfly.cluster")
 
 # This text is part of the protocol: by it, nodes of every release tell a stopped peer from a lost one.
 LEAVING = "the node is shutting down"

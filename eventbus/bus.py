@@ -5,15 +5,15 @@ Listeners are called directly, so a new record reaches peers and clients without
 
 from collections.abc import Callable, Sequence
 
-import structlog
 import trio
 
 from eventbus.events import Event
+from eventbus.log import Logger
 
 # Must not publish new records, and must do slow work in a task of its own.
 Listener = Callable[[Sequence[Event]], None]
 
-_log = structlog.get_logger("dayfly.eventbus")
+_log = Logger("dayfly.eventbus")
 
 
 class EventBus:

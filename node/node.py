@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from random import Random
 
-import structlog
 import trio
 
 from cluster.address import format_address
@@ -24,6 +23,7 @@ from cluster.protocol.engine_io import Now
 from cluster.service import ClusterService
 from cluster.sync.negentropy import fingerprint
 from eventbus import EventBus, RecordExpired
+from eventbus.log import Logger
 from node.admission import Admission, PostedRecord, Submission, is_hidden, is_reserved
 from node.admission.custom_validators import CustomValidators
 from node.checks.checks import Checks
@@ -67,7 +67,7 @@ from storage.files import BlobStore
 from validator import Record, Validator, Verdict, default_chain, key_bound
 from validator.series_note import SeriesNote, note_id, read_note
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # Expired records deleted between two checkpoints: about 2 ms of work.
 SWEEP_RECORDS = 250

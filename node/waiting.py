@@ -12,18 +12,18 @@ from contextlib import ExitStack
 from types import TracebackType
 from typing import Self
 
-import structlog
 import trio
 
 from cluster.broadcast.dissemination import large_among
 from cluster.protocol.engine_io import Now
 from cluster.protocol.messages import CONFIRM_DIGESTS_MAX
 from cluster.service import ClusterService
+from eventbus.log import Logger
 from eventbus.wakeup import Wakeup
 from node.reach import PeerReach, Reach
 from validator import Record
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # A handoff takes a round trip and a half plus the transfer, so this covers links down to about 3 Mbit/s.
 HANDOFF_S = 2.0

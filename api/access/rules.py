@@ -15,8 +15,6 @@ from hashlib import sha256
 from ipaddress import IPv4Network, IPv6Network
 from typing import Final
 
-import structlog
-
 from api.access.browser import CURRENT_HEADERS, LOGIN_BYTES_MAX, has_small_body, wants_page
 from api.access.credentials import Credentials as Credentials
 from api.access.credentials import Headers as Headers
@@ -34,6 +32,7 @@ from api.errors import CAUSE_CHARS_MAX, ORIGINAL_PATHS, Problem
 from api.statistics import ServerStatistics
 from cluster.pacing import LogLimit
 from cluster.tokens.entry import holds_token, is_token
+from eventbus.log import Logger
 
 # Default for one address; one core stores about twice as many. Local clients are exempt, because they could
 # use up the core in other ways.
@@ -62,7 +61,7 @@ _ADMIN_LABEL: Final = "the administrator's"
 
 _NDJSON: Final = b"application/x-ndjson"
 
-_log: structlog.stdlib.BoundLogger = structlog.get_logger("api.access.rules")
+_log = Logger("api.access.rules")
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,17 +4,16 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Final
 
-import structlog
-
 from api.access.grant import Grant
 from api.errors import Problem
 from cluster.tokens.entry import Entry
 from eventbus import Wakeup
+from eventbus.log import Logger
 
 # Whether the current request came unencrypted from another machine. Set like `CURRENT_GRANT`.
 CAME_PLAIN: Final = ContextVar[bool]("came_plain", default=False)
 
-_log: structlog.stdlib.BoundLogger = structlog.get_logger("api.access.unencrypted")
+_log = Logger("api.access.unencrypted")
 
 
 class Unencrypted:

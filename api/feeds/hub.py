@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, Self
 
-import structlog
 import trio
 from cachetools import LRUCache
 
@@ -38,6 +37,7 @@ from eventbus import (
     RecordStored,
     Wakeup,
 )
+from eventbus.log import Logger
 from node.admission import RUN_AHEAD_MS_MAX
 from node.node import Node
 
@@ -68,7 +68,7 @@ SOURCE_NAMES_MAX: Final = 1000
 
 _RETRY_LATER = {"retry-after": "5"}
 
-_log: structlog.stdlib.BoundLogger = structlog.get_logger("api.feeds.hub")
+_log = Logger("api.feeds.hub")
 
 
 @dataclass(frozen=True, slots=True)

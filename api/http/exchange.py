@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple, cast
 
-import structlog
 import trio
 from hypercorn.config import Config
 from hypercorn.protocol.events import Data, Event, Request, StreamClosed
@@ -33,6 +32,7 @@ from api.access.grant import current_grant
 from api.access.grant_watcher import GrantWatcher, ended
 from api.errors import Problem
 from api.http.state import HeldMessages, ServerState
+from eventbus.log import Logger
 
 # The `reason` of a disconnect event if the server dropped a client that had stopped reading.
 CUT: Final = "slow"
@@ -56,7 +56,7 @@ FLUSH: Final = cast("ASGISendEvent", {"type": "dayfly.flush"})
 # Writes without blocking. On False some bytes are left in the connection, and the next send flushes them.
 SendNow = Callable[[bytes], bool]
 
-_log: structlog.stdlib.BoundLogger = structlog.get_logger("api.http.server")
+_log = Logger("api.http.server")
 
 
 class Exchange(NamedTuple):

@@ -18,7 +18,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-import structlog
 import trio
 from hypercorn.app_wrappers import ASGIWrapper
 from hypercorn.typing import ASGIFramework
@@ -31,6 +30,7 @@ from api.http.state import ServerState
 from api.statistics import ServerStatistics
 from cluster.links.transport import listening_socket
 from cluster.pacing import LogLimit
+from eventbus.log import Logger
 from node.system import inherit_options, limit_unacknowledged, open_files_max
 
 # After a restart, all subscribers connect at once.
@@ -42,7 +42,7 @@ ACCEPTS_MAX: Final = 64
 # File descriptors for everything but HTTP, such as three connections to each of 64 peers.
 FILES_RESERVED: Final = 256
 
-_log: structlog.stdlib.BoundLogger = structlog.get_logger("api.http.server")
+_log = Logger("api.http.server")
 
 
 async def serve(

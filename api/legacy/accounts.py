@@ -9,7 +9,6 @@ import secrets
 from typing import Final
 
 import msgspec
-import structlog
 from quart import Response, request
 
 from api.access.browser import LOGIN_BYTES_MAX
@@ -25,9 +24,10 @@ from api.ntfy.old_login import is_old_login
 from api.openapi.declare import JSON
 from cluster.tokens.entry import KEY_BYTES, Entry
 from cluster.tokens.service import TableError
+from eventbus.log import Logger
 from node.node import Node
 
-_log = structlog.get_logger("dayfly.api")
+_log = Logger("dayfly.api")
 
 
 class SignedIn(msgspec.Struct, frozen=True):

@@ -4,7 +4,6 @@ from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
-import structlog
 import trio
 from hypercorn.typing import HTTPScope, WebsocketScope
 from quart import Response
@@ -30,8 +29,9 @@ from api.ntfy.series import Series
 from api.websockets.listen import send_feed
 from api.websockets.socket import Closed, Socket
 from cluster.pacing import LogLimit
+from eventbus.log import Logger
 
-_log = structlog.get_logger("dayfly.ntfy")
+_log = Logger("dayfly.ntfy")
 
 # Also the interval of WebSocket pings. The ntfy app gives up after 77 s; more events would drain a phone's
 # battery.

@@ -6,14 +6,14 @@ from collections.abc import Callable
 from contextlib import suppress
 
 import ifaddr
-import structlog
 import trio
 
 from cluster.address import is_loopback
 from cluster.discovery.beacon import BEACON_BYTES, Beacon, BeaconCodec
 from cluster.system import bind_to_group, join_group
+from eventbus.log import Logger
 
-_log = structlog.get_logger("dayfly.discovery")
+_log = Logger("dayfly.discovery")
 
 LOOPBACK_INTERFACE = "127.0.0.1"
 

@@ -12,7 +12,6 @@ from contextlib import suppress
 from random import Random
 from typing import Final, NamedTuple, Protocol, TypeVar
 
-import structlog
 import trio
 
 from cluster.files.batches import BATCH_BYTES, SMALL_BYTES_MAX
@@ -25,9 +24,10 @@ from cluster.links.transport import LinkError, send_now
 from cluster.membership.topology import Topology
 from cluster.protocol.codec import FrameError, encode
 from cluster.protocol.messages import NEXT_CHUNK, AskChunk, ChunkAnswer, Have, Message, OpenLine
+from eventbus.log import Logger
 from eventbus.wakeup import Wakeup
 
-_log = structlog.get_logger("dayfly.cluster")
+_log = Logger("dayfly.cluster")
 
 # The values of `Hello.line`: the role of the dialler.
 ASKS, ANSWERS = "asks", "answers"

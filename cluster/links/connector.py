@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Awaitable, Callable
 
-import structlog
 import trio
 from cachetools import LRUCache
 from msgspec.structs import replace
@@ -19,8 +18,9 @@ from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import DialFailed
 from cluster.protocol.messages import Hello
 from cluster.protocol.replica import Replica
+from eventbus.log import Logger
 
-_log = structlog.get_logger("dayfly.cluster")
+_log = Logger("dayfly.cluster")
 
 # Concurrent inbound handshakes. Further connections are closed at once.
 HANDSHAKES_MAX = 64

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from typing import TypeVar
 
 import msgspec
-import structlog
 import trio
 
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
@@ -21,8 +20,9 @@ from cluster.links.frames import FrameStream
 from cluster.links.handshake import HANDSHAKE_TIMEOUT_S, INVITE_SUFFIX, Invited
 from cluster.links.transport import LinkError, dial
 from cluster.protocol.engine_io import Now
+from eventbus.log import Logger
 
-_log = structlog.get_logger("dayfly.cluster")
+_log = Logger("dayfly.cluster")
 
 VERSION = 1
 

@@ -1,14 +1,14 @@
 """Log links that open, end or are missing, at a bounded rate."""
 
-import structlog
 import trio
 
 from cluster.links.link import Link
 from cluster.membership.peers import LINKS_MAX
 from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import ReportReady
+from eventbus.log import Logger
 
-_log = structlog.get_logger("dayfly.cluster")
+_log = Logger("dayfly.cluster")
 
 # Lines a minute, so that peers that reconnect all the time cannot fill the disk.
 LINKS_LOGGED_MAX = 2 * LINKS_MAX

@@ -10,7 +10,6 @@ from functools import partial
 from math import inf
 from typing import Generic, Protocol
 
-import structlog
 import trio
 
 from cluster.config import ClusterConfig
@@ -23,9 +22,10 @@ from cluster.tables.confirmation import Confirmation, is_complete, summarise
 from cluster.tables.exchange import Exchange
 from cluster.tables.polls import NOT_SAVED, Answer
 from cluster.tables.table import E
+from eventbus.log import Logger
 from eventbus.wakeup import Wakeup
 
-_log = structlog.get_logger("dayfly.cluster")
+_log = Logger("dayfly.cluster")
 
 # A change waits so long for a starting node to become ready.
 READY_S = 4.0

@@ -3,8 +3,6 @@
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
-import structlog
-
 from cluster.config import ClusterConfig
 from cluster.engine.engine import Engine
 from cluster.membership.roster import Roster
@@ -16,10 +14,11 @@ from cluster.tables.confirmation import Confirmation
 from cluster.tables.service import Disk, TableService
 from cluster.tokens.entry import Entry
 from cluster.tokens.table import ENTRIES_MAX
+from eventbus.log import Logger
 
 __all__ = ["Confirmation", "NoTableError", "TableError", "TableFullError", "Tokens"]
 
-_log = structlog.get_logger("dayfly.cluster")
+_log = Logger("dayfly.cluster")
 
 
 class TableError(Exception):

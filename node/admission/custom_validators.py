@@ -13,15 +13,14 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-import structlog
-
 from cluster.pacing import LogLimit
+from eventbus.log import Logger
 from node.admission.posts import is_hidden
 from validator import ACCEPT, Outcome, Record, Validator, Verdict
 from validator.label import CONTROL
 from validator.series import is_notice, is_planned
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # The names are a part of the rules in a link's handshake, which may have 256 characters.
 NAMES_CHARS_MAX: Final = 160

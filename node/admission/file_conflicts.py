@@ -16,8 +16,7 @@ from collections.abc import Callable
 from hashlib import sha256
 from typing import Final, Protocol
 
-import structlog
-
+from eventbus.log import Logger
 from node.admission.posts import PostResult, Submission, is_reserved
 from node.new_id import make_id
 from storage import Store
@@ -26,7 +25,7 @@ from validator.label import label_error
 from validator.manifest import FILE_TYPE, manifest_of
 from validator.series import member, name_of
 
-_log = structlog.get_logger("dayfly.files")
+_log = Logger("dayfly.files")
 
 VETO_PREFIX: Final = ".later/veto-v1/"
 

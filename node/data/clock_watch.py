@@ -11,19 +11,19 @@ from it again when the clock is set back.
 
 from collections.abc import Callable, Iterator, Sequence
 
-import structlog
 import trio
 
 from cluster.protocol.engine_io import Now
 from cluster.protocol.messages import WireRecord
 from cluster.service import ClusterService
 from eventbus import Event, EventBus, PeerDown, PeerUp, RecordStored
+from eventbus.log import Logger
 from node.admission import Admission, is_hidden
 from node.system import suspended_s
 from storage import Inserted, Store, durability_of
 from validator import FUTURE_MS_MAX, Record, key_bound
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # Records that are less far ahead reach the peers by themselves, a few minutes late.
 FAR_AHEAD_MS = 10 * FUTURE_MS_MAX

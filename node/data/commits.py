@@ -2,14 +2,14 @@
 
 from contextlib import suppress
 
-import structlog
 import trio
 
 from eventbus import Wakeup
+from eventbus.log import Logger
 from storage import JournalWriter, Writer
 from storage.journal.writer import DISK_ANSWER_S_MAX
 
-_log = structlog.get_logger("dayfly.journal")
+_log = Logger("dayfly.journal")
 
 
 class Commits:

@@ -5,16 +5,16 @@ import math
 import time
 from pathlib import Path
 
-import structlog
 import trio
 
+from eventbus.log import Logger
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature
 from storage import JournalReport, JournalStore, StoreLimits, StoreUnusable, open_store
 from storage.data_dir import SIGNATURE_NAME, read_text, replace_file
 from validator import Outcome, SignatureValidator
 
-_log = structlog.get_logger("dayfly.journal")
+_log = Logger("dayfly.journal")
 
 # Records rechecked between two points of cancellation: 8 ms with Ed25519, 0.3 s at the largest size.
 CHECK_RECORDS = 100

@@ -4,13 +4,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-import structlog
-
 from cluster.address import parse_address
 from cluster.saving import Saver
+from eventbus.log import Logger
 from storage import PEERS_NAME, read_peers, write_peers
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # An empty file that exists while the node has peers that it cannot dial, such as homes behind NAT.
 CALLERS_NAME = "callers"

@@ -13,12 +13,12 @@ from typing import Annotated, Final, Literal
 from zlib import crc32
 
 import msgspec
-import structlog
 
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.loss import Loss, mark_of
 from cluster.registry.shares import kind_of
 from cluster.registry.table import REPORT, RULE
+from eventbus.log import Logger
 from node.data import registry_format
 from node.data.registry_format import NO_MARK, Content
 from node.data.saved_tokens import UNREADABLE
@@ -32,7 +32,7 @@ from storage.data_dir import (
     replace_file,
 )
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # The log is folded in when it is longer than this and than the snapshot, so the bytes written stay linear.
 LOG_BYTES_MIN: Final = 1024 * 1024

@@ -3,8 +3,7 @@
 import secrets
 from pathlib import Path
 
-import structlog
-
+from eventbus.log import Logger
 from node.settings.folders import state_folder
 from node.settings.key_files import KeyFileError, open_secret
 from storage.data_dir import replace_file
@@ -12,7 +11,7 @@ from storage.data_dir import replace_file
 FILE_NAME = "session-secret-1"  # the number is the version of the format
 SECRET_BYTES = 32
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 
 def saved_secret(data_dir: Path | None) -> bytes:

@@ -11,13 +11,13 @@ from hashlib import sha256
 from pathlib import Path
 
 import msgspec
-import structlog
 
 from cluster.tokens.entry import Entry
+from eventbus.log import Logger
 from storage import system
 from storage.data_dir import TOKENS_NAME, replace_file
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 VERSION = 1
 

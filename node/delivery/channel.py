@@ -10,11 +10,11 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
-import structlog
 import trio
 
 from cluster.pacing import LogLimit
 from eventbus import Event, RecordStored, Wakeup
+from eventbus.log import Logger
 from node.admission import is_hidden
 from node.delivery.failure import Failure
 from node.delivery.sink import Sink
@@ -43,7 +43,7 @@ PLANNED_AGE_MS_MAX: Final = 3_600_000
 # How long a stopping node goes on sending.
 _DRAIN_S: Final = 1.0
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 
 class Notice(NamedTuple):

@@ -10,16 +10,16 @@ The copy has the same `sent_ms`, so it never displaces a later index. The origin
 import math
 from random import Random
 
-import structlog
 import trio
 
+from eventbus.log import Logger
 from node.files.files import File, FileError
 from node.files.folders import announced_until
 from node.files.indexes import index_files, read_index, write_index
 from node.files.snapshots import Lookups, take_snapshot
 from node.files.uploads import Uploads
 
-_log = structlog.get_logger("dayfly.files")
+_log = Logger("dayfly.files")
 
 # The pause between rounds. The longest one bounds the harm of a clock that jumps, or of a machine's sleep.
 _PAUSE_S_MIN = 1.0

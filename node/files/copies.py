@@ -16,7 +16,6 @@ from hashlib import sha256
 from pathlib import Path
 from typing import TypeVar, TypeVarTuple
 
-import structlog
 import trio
 
 from cluster.files.availability import (
@@ -30,12 +29,13 @@ from cluster.files.availability import (
 )
 from cluster.files.swarm import Swarm
 from eventbus import Wakeup
+from eventbus.log import Logger
 from node.files.kept import Kept
 from storage.files import Blob, BlobStore, Damaged, NoSpace, Reservation, save_whole
 from storage.system import remove_folder
 from validator.manifest import CHUNK_BYTES, Manifest
 
-_log = structlog.get_logger("dayfly.files")
+_log = Logger("dayfly.files")
 
 DISK_THREADS_MAX = 8
 

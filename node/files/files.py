@@ -12,12 +12,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-import structlog
 import trio
 
 from cluster.files.availability import COMPLETE
 from cluster.service import ClusterService
 from eventbus import Event, EventBus, RecordStored, Wakeup
+from eventbus.log import Logger
 from node.admission import is_reserved
 from node.admission.file_conflicts import as_version
 from node.files.copies import Content, Copies
@@ -31,7 +31,7 @@ from storage.journal.grace import CLEAN_AFTER_S
 from validator import Record, key_bound
 from validator.manifest import FILE_TYPE, Manifest, manifest_of
 
-_log = structlog.get_logger("dayfly.files")
+_log = Logger("dayfly.files")
 
 # Each tracked file takes about 3 KB of memory. A folder of 20,000 files must fit twice, to be renewed.
 FILES_MAX = 50_000

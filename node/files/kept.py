@@ -8,13 +8,13 @@ import math
 from collections.abc import Callable
 from pathlib import Path
 
-import structlog
 import trio
 
 from eventbus import Wakeup
+from eventbus.log import Logger
 from storage.files import BlobStore, Reservation
 
-_log = structlog.get_logger("dayfly.files")
+_log = Logger("dayfly.files")
 
 # Between comparisons with the journal. Longer with thousands of folders.
 PRUNE_EVERY_S = 0.25

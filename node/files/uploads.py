@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Self
 
 import msgspec
-import structlog
 import trio
 from msgspec.structs import replace
 
 from cluster.files.swarm import ASKED_PEERS_MAX, FETCHED_FILES_MAX
+from eventbus.log import Logger
 from node.admission import Admission, PostedRecord, PostResult, Submission, is_reserved
 from node.files.copies import Content, space_error
 from node.files.files import FILES_MAX, TOO_MANY_FILES, File, FileError, Files
@@ -29,7 +29,7 @@ from storage.files.blob import BYTES_NAME
 from validator import Record
 from validator.manifest import CHUNK_BYTES, FILE_BYTES_MAX, FILE_NAME_BYTES_MAX, FILE_TYPE, Manifest
 
-_log = structlog.get_logger("dayfly.files")
+_log = Logger("dayfly.files")
 
 # The KIND of an upload's folder in the `BlobStore`.
 UPLOAD_KIND = "upload"

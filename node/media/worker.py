@@ -5,11 +5,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-import structlog
 import trio
 from msgspec.structs import replace
 
 from cluster.protocol.engine_io import Now
+from eventbus.log import Logger
 from node.admission import Admission, OwnRecord, PostedRecord, PostResult, Submission
 from node.files.files import FileError
 from node.files.uploads import PostedFile, Uploads
@@ -21,7 +21,7 @@ from node.system import confines_programs
 from node.waiting import Histogram
 from validator.manifest import CHUNK_BYTES, Manifest, parse_manifest
 
-_log = structlog.get_logger("dayfly.media")
+_log = Logger("dayfly.media")
 
 # A job needs this much free disk, plus twice the video's size.
 JOB_FREE_BYTES: Final = 1024**3

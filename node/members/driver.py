@@ -5,7 +5,6 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
-import structlog
 import trio
 
 from cluster.pacing import LogLimit
@@ -14,11 +13,12 @@ from cluster.registry.machines import MEMBERS_MAX, Enrolment
 from cluster.saving import Saver
 from cluster.service import ClusterService
 from eventbus import Wakeup
+from eventbus.log import Logger
 from node.data.saved_registry import read_member_id, write_member_id
 from node.members.monitor import RETRY_S, Monitor
 from node.settings.config import Config
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 
 def enrolment_of(config: Config, data_dir: Path | None, name: str, new_id: str) -> Enrolment | None:

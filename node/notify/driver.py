@@ -2,13 +2,13 @@
 
 from collections.abc import Callable, Mapping, Sequence
 
-import structlog
 import trio
 
 from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import Now
 from cluster.service import ClusterService
 from eventbus import Event, EventBus, RecordStored, Wakeup
+from eventbus.log import Logger
 from node.delivery.failure import Failure
 from node.notify.context import ClusterState, NodeContext
 from node.notify.forwarder import Forwarder
@@ -18,7 +18,7 @@ from node.notify.reasons import Reason
 from node.notify.rule import Rule
 from node.notify.sender import RuleSender
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # A stopping node waits so long for its open requests, or the next sender would repeat them.
 FINISH_S = 1.0

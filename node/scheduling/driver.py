@@ -2,15 +2,15 @@
 
 from collections.abc import Callable
 
-import structlog
 import trio
 
 from cluster.protocol.engine_io import Now
 from cluster.service import ClusterService
 from eventbus import Wakeup
+from eventbus.log import Logger
 from node.scheduling.scheduler import Scheduler
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 
 async def run_scheduler(scheduler: Scheduler, cluster: ClusterService, clock: Callable[[], Now]) -> None:

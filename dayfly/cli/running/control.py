@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import structlog
 import trio
 
 from api.routes.admin import ReloadError
@@ -18,6 +17,7 @@ from cluster.address import format_address
 from dayfly.cli.connect.local import VERSION, LocalNode, proof, registered
 from dayfly.cli.health import WILDCARDS
 from dayfly.cli.running.members import Members
+from eventbus.log import Logger
 from node.node import Node
 from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.settings.config import Config, is_stream
@@ -25,7 +25,7 @@ from node.settings.folders import ForeignHome
 from node.settings.sources import SettingText, read_setting
 from node.settings.tokens_file import comma_warning, read_tokens_file
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # A node notices this late that its file is gone.
 FILE_CHECK_S = 2.0

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from urllib.parse import urlsplit
 
 import msgspec
-import structlog
 import trio
 
 from cluster.address import WILDCARD_HOSTS, format_address, is_loopback
@@ -14,6 +13,7 @@ from cluster.discovery.multicast import own_addresses
 from cluster.tokens.access import NodeAccess, anonymous_prefixes
 from dayfly.cli.peer_words import Peer, anonymous_rights, open_peers, unknown_peers
 from eventbus import Event, PeerUp
+from eventbus.log import Logger
 from node.inputs.names import plain
 from node.logs import log_output
 from node.media.programs import NO_ENCODING
@@ -22,7 +22,7 @@ from node.settings.config import Config
 from node.settings.exposure import client_urls, exposed_endpoints, is_local_only, phone_urls
 from node.system import confines_programs
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # Nodes that are reached through others appear without an event.
 PEERS_CHECK_S = 10.0

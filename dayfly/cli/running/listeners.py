@@ -6,7 +6,6 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
-import structlog
 import trio
 
 from api import (
@@ -28,6 +27,7 @@ from api.trouble import trouble_of
 from cluster.address import format_address
 from cluster.system import error_text
 from dayfly.cli.running.control import Control
+from eventbus.log import Logger
 from node.data.saved_unencrypted import keep_unencrypted, read_unencrypted
 from node.inputs.duration import DAY_S
 from node.node import Node
@@ -35,7 +35,7 @@ from node.schema.node import UpstreamStatistics
 from node.settings.certificates import CERTIFICATE_FILE, EXPIRY_WARNING_DAYS
 from node.settings.config import Config
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 
 class StartError(Exception):

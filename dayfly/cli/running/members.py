@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
-import structlog
 import trio
 
 from api.routes.admin import InviteError
@@ -41,13 +40,14 @@ from cluster.links.invitations import (
 )
 from cluster.tokens.entry import Entry
 from dayfly.cli.running.kept_rules import removals, rule_names, split_names
+from eventbus.log import Logger
 from node.node import Node
 from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
 from node.settings.key_files import KeyFileError, read_key_text
 from storage.data_dir import replace_file
 from validator.signing_keys import KEY_FILE_BYTES_MAX
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # For closed links to end, and for the first new one.
 LINK_S_MAX = 2.0

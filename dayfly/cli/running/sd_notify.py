@@ -2,12 +2,12 @@
 
 import os
 
-import structlog
 import trio
 
+from eventbus.log import Logger
 from node.node import Node
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # Polling is cheap: a check takes microseconds.
 READY_CHECK_S = 0.1

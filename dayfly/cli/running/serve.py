@@ -8,7 +8,6 @@ import gc
 from contextlib import ExitStack
 from pathlib import Path
 
-import structlog
 import trio
 
 from api.http.server import FILES_RESERVED
@@ -17,6 +16,7 @@ from dayfly.cli.running.greeting import log_start, name_open_peers
 from dayfly.cli.running.listeners import StartError, start_listeners
 from dayfly.cli.running.sd_notify import notify
 from dayfly.cli.running.signals import follow_parent, follow_signals
+from eventbus.log import Logger
 from node.data.open_journal import close_journal, open_journal
 from node.node import Node, system_clock
 from node.notify.driver import finish
@@ -26,7 +26,7 @@ from node.system import die_with_parent, raise_open_files_max
 from node.terminal import first_error
 from storage import JournalStore, StoreUnusable
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # For HTTP and the links. We promise a stop within 5 s; Docker and others kill after 10 s.
 NODE_STOP_S = 4.0

@@ -4,14 +4,14 @@ import signal
 from collections.abc import Sequence
 from contextlib import suppress
 
-import structlog
 import trio
 
 from api.routes.admin import ReloadError
 from dayfly.cli.running.control import Control
+from eventbus.log import Logger
 from node import system
 
-_log = structlog.get_logger("dayfly.node")
+_log = Logger("dayfly.node")
 
 # When the shell ends, Linux sends SIGHUP a moment before it takes the terminal away.
 HANGUP_S = 0.1

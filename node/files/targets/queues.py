@@ -10,11 +10,11 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-import structlog
 import trio
 from cachetools import FIFOCache
 
 from eventbus import Wakeup
+from eventbus.log import Logger
 from node.delivery.failure import Failure
 from node.files.files import FILES_MAX, File, Files
 from node.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFile
@@ -35,7 +35,7 @@ _NEEDS_LENGTH = (400, 411, 412, 501)
 # Lets an unfinished multipart upload abort at shutdown.
 _STOP_S = 1.0
 
-_log = structlog.get_logger("dayfly.files")
+_log = Logger("dayfly.files")
 
 
 class Targets:
