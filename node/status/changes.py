@@ -10,6 +10,7 @@ from node.inputs.run import OPTION_OF_ATTRIBUTE
 from node.status.schedule_words import schedule_text
 
 _TEXT_CHARS_MAX: Final = 60
+_FREE_TEXTS: Final = ("the alarm's text", "the recovery's text", "--title")
 
 
 def change_warning(name: str, before: Check | None, after: Check | None, *, with_values: bool) -> str:
@@ -24,6 +25,7 @@ def change_warning(name: str, before: Check | None, after: Check | None, *, with
         _change(setting, old.get(setting), new.get(setting), with_values)
         for setting in old | new
         if old.get(setting) != new.get(setting)
+        and not _is_dated(setting, old.get(setting, ""), new.get(setting, ""))
     ]
     if not changes:
         return ""
@@ -31,6 +33,14 @@ def change_warning(name: str, before: Check | None, after: Check | None, *, with
         f"this report has {', '.join(changes)}; a report with a schedule states the whole check,"
         " so give it all options, or report by the name alone"
     )
+
+
+def _is_dated(setting: str, old: str, new: str) -> bool:
+    """Return whether the setting is a free text whose old and new values both have a digit.
+
+    A line with "no backup since $(date)" is right, and cron would mail a warning after each of its runs.
+    """
+    return setting in _FREE_TEXTS and all(any(map(str.isdigit, text)) for text in (old, new))
 
 
 def _change(setting: str, old: str | None, new: str | None, with_values: bool) -> str:

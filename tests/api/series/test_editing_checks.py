@@ -50,6 +50,19 @@ async def test_a_report_says_once_what_it_has_changed():
         assert await warning_of_report(it, "in=2h") == ""
 
 
+async def test_a_text_with_a_new_date_in_each_report_gets_no_warning():
+    async with private_node() as it:
+
+        async def warning(text):
+            headers = (f"Dayfly-Title: {text}",)
+            answer = await it.ask("PUT /v1/series/a/b?back=b&in=26h", ADMIN, text.encode(), *headers)
+            return answer.headers.get("warning", "")
+
+        await warning("no backup since Mon 11 Jan")
+        assert await warning("no backup since Tue 12 Jan") == ""
+        assert "changed the alarm's text" in await warning("no backup")
+
+
 async def test_a_client_that_may_not_read_learns_no_former_value():
     async with private_node() as it:
         await warning_of_report(it, "in=26h", "Dayfly-Title: secret")
