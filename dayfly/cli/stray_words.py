@@ -4,6 +4,7 @@ Commands with a free text take such words as that text. Scripts may rely on this
 """
 
 import math
+import re
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC
 from itertools import takewhile
@@ -17,6 +18,10 @@ from node.terminal import warn
 
 # The longest time is like "on next friday at 9 am utc".
 _WORDS_MAX = 7
+
+_MONTHS = re.compile(r"[0-9.]+ months?", re.IGNORECASE)
+# It may part a time from the text, as in `--in 5 min: tea`. The last dot of "p.m." is none.
+_PUNCTUATION = re.compile(r"(?<=\w)(?<!\.\w)[.,:;]$")
 
 
 def warn_of_stray_words(command: click.Command, args: Sequence[str]) -> None:
@@ -42,13 +47,16 @@ def _warn_of_split_values(command: click.Command, args: Sequence[str]) -> None:
         check = _CHECK_BY_METAVAR.get(metavar.partition("|")[0])
         if check is None:
             continue
+        if check is _check_duration and _MONTHS.fullmatch(" ".join(words[:2])):
+            warn(f"{flag} gets {words[0]!r} without {words[1]!r}; give months in days, such as {flag} 31d")
         for count in range(len(words), 1, -1):
+            value = [*words[: count - 1], _PUNCTUATION.sub("", words[count - 1])]
             try:
-                check(words[:count])
+                check(value)
             except ValueError:
                 continue
             stray = " ".join(words[1:count])
-            fix = shell_line([flag, " ".join(words[:count])])
+            fix = shell_line([flag, " ".join(value)])
             warn(f"{flag} gets {words[0]!r} without {stray!r}; write {fix}")
             break
 

@@ -23,7 +23,8 @@ from node.client.request import NodeResponse
 from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
 from node.files.index_views import RetractedIndexes
 from node.inputs.names import plain
-from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, end, tell
+from node.inputs.prefix import prefix_warning
+from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, end, tell, warn
 from validator.series import name_in
 
 
@@ -68,6 +69,8 @@ def retract(
     query = waiting_query(wait, timeout)
     if key_file is not None:
         signing(key_file)  # a bad key is named before any node is asked
+    if id.endswith("/*") and id.count("*") == 1 and not exact:
+        warn(prefix_warning(id, "retract"))
     if with_checks:
         if exact or not id.endswith("/"):
             raise click.UsageError("--checks needs a prefix that ends with a slash, and no --exact")

@@ -15,10 +15,16 @@ _SCRIPT = re.compile(r"(\.{1,2}|~)/.+|.+\.(sh|bash|py|pl|rb|php|ps1|bat|cmd|exe)
 _ASSIGNMENT = re.compile(r"[A-Z_][A-Z0-9_]*=.*")
 # An option, a path, a variable, a pipe or a redirection.
 _ARGUMENT = re.compile(r"--?[A-Za-z].*|.*/.*|\$.+|\||[12]?>.*")
-# These run the words after them, and hardly begin a sentence.
-_LAUNCHERS = ("bash", "cd", "env", "exec", "flock", "nohup", "npm", "python3", "sh", "sudo", "systemctl")
+_OPTION = re.compile(r"--?[A-Za-z].*")
+# These take plain words as arguments, as in `make backup`. They count even if cron's short PATH lacks them.
+_LAUNCHER = re.compile(
+    r"bash|cd|env|exec|flock|nohup|sh|ssh|sudo|systemctl|apt|apt-get|dnf|docker|docker-compose|kubectl|podman"
+    r"|cargo|git|make|npm|npx|php|python3?|rake|uv|yarn|borg|borgmatic|certbot|rclone|restic|rsnapshot|zfs|zpool"
+)
+_QUOTED = re.compile(r"""(?<!\w)(["']).*?\1""")
 _PROSE = re.compile(
-    r"\s(is|are|was|has|have|did|not|of|to|failed|late|missed|missing|overdue|stopped)[.,:;!]?(\s|$)"
+    r"(\s(is|are|was|has|have|did|not|\w+n't|of|to|the|sure|broken|dead|failed|hangs|late|missed|missing"
+    r"|offline|overdue|silent|stopped|stuck)|^\w+ down)[.,:;!]?(\s|$)"
 )
 
 
@@ -43,13 +49,17 @@ def warn_if_command(text: str) -> None:
 def _looks_like_command(text: str) -> bool:
     if "&&" in text or "||" in text:
         return True
-    if not text.strip() or _PROSE.search(text):
+    if not text.strip() or _PROSE.search(_QUOTED.sub("", text)):
         return False
     first, *others = text.split()
-    if first in _LAUNCHERS or _SCRIPT.fullmatch(first) or _ASSIGNMENT.fullmatch(first):
+    if _LAUNCHER.fullmatch(first) or _SCRIPT.fullmatch(first) or _ASSIGNMENT.fullmatch(first):
+        return True
+    if others and _OPTION.fullmatch(others[0]):
         return True
     # A path may name a program that is missing or not executable.
     is_program = bool(shutil.which(first)) or (os.path.isabs(first) and not os.path.isdir(first))
     if not others:
         return is_program or ("/" in first and os.path.isfile(first))
+    if shutil.which(first) and not first.isalpha():  # A name such as pg_dump is no ordinary word.
+        return True
     return is_program and any(_ARGUMENT.fullmatch(word) or _SCRIPT.fullmatch(word) for word in others)

@@ -151,6 +151,11 @@ def test_the_wrapper_does_not_wait_for_the_answer_to_its_start(tmp_path):
         ("./not-executable", "-- ./not-executable"),
         ("job.sh", "-- job.sh"),
         ("tar cf etc.tar /etc", "-- sh -c 'tar cf etc.tar /etc'"),
+        ("make backup", "-- sh -c 'make backup'"),
+        ("docker compose down", "-- sh -c 'docker compose down'"),
+        ("base64 dump", "-- sh -c 'base64 dump'"),
+        ("outside-of-path --full", "-- sh -c 'outside-of-path --full'"),
+        ('job.sh "copy of today"', "-- sh -c 'job.sh \"copy of today\"'"),
         ("LANG=C job", "-- sh -c 'LANG=C job'"),
         ("ls | wc", "-- bash -o pipefail -c 'ls | wc'"),
     ],
@@ -162,7 +167,19 @@ def test_a_text_that_looks_like_a_command_is_reported_with_a_warning(run, text, 
 
 
 @pytest.mark.parametrize(
-    "text", ["silent", "sync is late; call Ann", "sync of /home failed", "/var is full", "load > 5", " x"]
+    "text",
+    [
+        "silent",
+        "sync is late; call Ann",
+        "sync of /home failed",
+        "/var is full",
+        "load > 5",
+        " x",
+        "test alarm",
+        "docker down",
+        "make sure it runs",
+        "backup.sh didn't run",
+    ],
 )
 def test_an_ordinary_text_gets_no_such_warning(run, text):
     done = run("expect", "text/plain", "--within", "1h", text)
