@@ -106,6 +106,10 @@ class Alarms:
             outcome = self._fire_if_due(status, horizon_ms, wall_ms)
             if outcome is not None:
                 results.append(outcome.result)
+                if outcome.result is PostResult.FULL:
+                    self._checks.unstored_alerts[name] = status.report.planned
+                else:
+                    self._checks.unstored_alerts.pop(name, None)
                 if outcome.alert is not None:
                     fired[name] = outcome.alert
         if fired:
@@ -175,6 +179,7 @@ class Alarms:
         for name in names:
             if self._checks.definition(name) is None:
                 self.due.clear(name)
+                self._checks.unstored_alerts.pop(name, None)
             else:
                 self._note_indexed_plan(name, wall_ms)
                 self._set_timer(name, wall_ms)

@@ -65,6 +65,7 @@ class Checks:
 
     Attributes:
         warnings: by the digest of a posted record, what to tell its client, as that it has ended a check.
+        unstored_alerts: by name, the time of the report whose due alert has found no room in the store.
         lead_ms: how far this node's clock is ahead of the slowest linked one. The scheduler keeps it current.
     """
 
@@ -86,6 +87,7 @@ class Checks:
         self.future_reports = FutureReports(table, self.reports)
         self.notices = NoticeQueue(admission, ttl_ms)
         self.warnings: dict[bytes, str] = {}
+        self.unstored_alerts: dict[str, int] = {}
         self.lead_ms = 0
         self._table = table
         self._write = write

@@ -158,6 +158,18 @@ class OpenAlerts:
         current = self._troubles.current_state(item.name, now.wall_ms)
         return item.change != (item.name, current.state) or not self._needs_message(item.name, current, now)
 
+    def drop_told_notices(self, last_receipt_ms: int, now: Now) -> None:
+        """Remove the notices that another node has sent or overtaken, although no receipt says so here.
+
+        A full store may have no room for receipts. An entry of `told` that is clearly newer than the last
+        receipt then shows that another node has sent a message about its name.
+        """
+        for item in self._backlog.notices(now):
+            told_ms = self._told.version(item.name)
+            is_newer = max(item.time_stamp, last_receipt_ms + LATE_MS) <= told_ms <= now.wall_ms
+            if is_newer and self._told.heard(item.name) != "maybe":
+                self._backlog.discard(item)
+
     def review(self, now: Now, *, is_away: bool) -> tuple[list[Item], list[Item]]:
         """Return the notices that people are never to get, and the recoveries that cannot go yet.
 

@@ -172,6 +172,9 @@ class RuleSender:
 
         # What?
         waiting = len(self.backlog)
+        # A webhook is to get every record, and can tell a repeat by its id.
+        if self._context.health.is_full and not self.rule.is_webhook:
+            self._open_alerts.drop_told_notices(self._retry.last_success_ms, now)
         untrue, early = self._open_alerts.review(now, is_away=now.s < self._home_s + LATE_WAIT_S)
         for receipt, newest_ms in jobs.receipts_without_request(untrue, self._context.node_id):
             self._log.append(receipt, now, outlives_ms=newest_ms)

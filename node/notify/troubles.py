@@ -137,7 +137,7 @@ class Troubles:
             return False
         checks = self._context.checks
         statuses = list(islice(checks.under("", self._last_name, now.wall_ms), SCAN_CHECKS))
-        self._finding |= {status.name: _of_check(status) for status in statuses if status.trouble}
+        self._finding |= {status.name: self._state_of(status) for status in statuses if status.trouble}
         if len(statuses) == SCAN_CHECKS:
             self._last_name = statuses[-1].name
             return False
@@ -158,7 +158,7 @@ class Troubles:
                 return down
         status = self._context.checks.status(name, wall_ms)
         if status is not None:
-            return _of_check(status)
+            return self._state_of(status)
         shown = name.removeprefix(notices.PREFIX)
         if self._members_called(name):
             return CurrentState("up", f"{shown} is back", {"tags": RECOVERED_TAG})
@@ -167,7 +167,7 @@ class Troubles:
     def count_for(self, rule: Rule, wall_ms: int) -> int:
         """Return how much trouble passes a rule's filters, and is not paused. This reads all checks."""
         statuses = self._context.checks.under("", "", wall_ms)
-        states = {status.name: _of_check(status) for status in statuses if status.trouble}
+        states = {status.name: self._state_of(status) for status in statuses if status.trouble}
         states.update(self._down(wall_ms))
         return len(
             [name for name, current in states.items() if takes(rule, name, current) and not current.is_paused]
@@ -184,6 +184,13 @@ class Troubles:
         members = self._members_called(name)
         reached = self._reached()
         return any(id in reached and member.started <= time_ms for id, member in members.items())
+
+    def _state_of(self, status: Status) -> CurrentState:
+        """Return the state of a check. A notice for which the store has no room is not waited for."""
+        current = _of_check(status)
+        if self._context.checks.unstored_alerts.get(status.name) == status.report.planned:
+            return current._replace(is_pending=False)
+        return current
 
     def _down(self, wall_ms: int) -> Iterator[tuple[str, CurrentState]]:
         reached = self._reached() if self._context.table.of_kind(NOTICE) else set()

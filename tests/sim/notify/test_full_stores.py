@@ -166,6 +166,45 @@ def test_no_alarm_is_promised_when_their_room_is_used_up(monkeypatch):
     assert not nas.health.can_raise_alarm()
 
 
+def test_an_alarm_and_a_held_failure_without_any_room_still_reach_the_phone(monkeypatch):
+    monkeypatch.setattr("storage.memory.alarm_room.AlarmRoom.fits", lambda *_: False)
+    house = House((0,), ttl_s=86_400, limits={0: SMALL})
+    (nas,) = house.first
+    house.watch(nas, "jobs/late", every(30))
+    house.watch(nas, "jobs/paused", every(3600))
+    flood(house, nas)
+    fill_reserve(house, nas)
+    house.hold(nas, "jobs/paused", 40)
+    house.report(nas, "jobs/paused", "exit 1")
+    house.run(90)
+    house.watch(nas, "jobs/late", every(3600))
+    house.run(30)
+    assert [text.partition(" (")[0] for text in heard(house)] == [
+        "jobs/late has not reported for 30 s",
+        "jobs/paused failed",
+        "jobs/late reports again",
+    ]
+
+
+@pytest.mark.parametrize(("small", "can_sender_send"), [((1,), True), ((0, 1), True), ((1,), False)])
+def test_a_node_without_room_for_receipts_sends_only_what_is_unsent(monkeypatch, small, can_sender_send):
+    monkeypatch.setattr("node.notify.forwarder.POLL_S", 0.5)
+    monkeypatch.setattr("storage.memory.alarm_room.PART_RECORDS_MIN", 5)
+    house = House((0, 0), ttl_s=86_400, limits=dict.fromkeys(small, SMALL))
+    nas = house.first[0]
+    house.watch(nas, "jobs/a", every(3600))
+    house.add_rule("beat", every_ms=2_000)
+    flood(house, nas)
+    house.run(40)
+    if not can_sender_send:
+        house.receiver.unreachable = {nas.machine}
+    for failure in ("broke", "broke again", ""):
+        house.ping(nas, "jobs/a", failure)
+        house.run(5)
+    house.run(90)
+    assert heard(house) == ["broke", "broke again", "jobs/a reports again"]
+
+
 def test_a_full_node_is_left_in_peace_and_catches_up_when_it_has_room():
     house = house_with(1)
     nas, pi, _ = house.first
