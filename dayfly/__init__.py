@@ -7,14 +7,15 @@
     for record in client.watch(prefix="alerts/"):
         print(record.id, record.raw)
 
-`AsyncClient` has the same methods as async functions. Use only the names in `__all__`. The modules in this
-package are not public: they can change with every version.
+`AsyncClient` has the same methods as async functions. `run_node` runs a node inside your program. Use only
+the names in `__all__`. The modules in this package are not public: they can change with every version.
 """
 
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from node.client import *  # noqa: F403 - its `__all__` is the one list of public names
+    from dayfly.embedded import *  # noqa: F403
+    from node.client import *  # noqa: F403 - the two `__all__` list the public names
     from node.client.async_client import AsyncClient as AsyncClient
     from node.client.async_watch import AsyncValueWatch as AsyncValueWatch
     from node.client.async_watch import AsyncWatch as AsyncWatch
@@ -22,13 +23,18 @@ if TYPE_CHECKING:
     from node.client.trio_client import TrioWatch as TrioWatch
 else:
     _ASYNC = ("AsyncClient", "AsyncValueWatch", "AsyncWatch", "TrioClient", "TrioWatch")
+    _EMBEDDED = ("ACCEPT", "Outcome", "RunningNode", "StoredRecord", "Validator", "Verdict", "run_node")
 
     def __getattr__(name: str) -> object:
         # Lazy, because the command imports this package too, and `dayfly health` must start quickly.
         from node import client
 
         if name == "__all__":
-            return sorted([*client.__all__, *_ASYNC])
+            return sorted([*client.__all__, *_ASYNC, *_EMBEDDED])
+        if name in _EMBEDDED:
+            from dayfly import embedded
+
+            return getattr(embedded, name)
         if name in _ASYNC:
             from node.client import trio_client
 

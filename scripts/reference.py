@@ -53,7 +53,13 @@ def python_api() -> Iterator[str]:
     public = {name: getattr(dayfly, name) for name in dayfly.__all__}
     for name in sorted(public, key=lambda name: (name != "Client", not name.endswith("Client"), name)):
         yield f"## {name}"
-        if public[name].__name__ == name:
+        if name == "ACCEPT":
+            yield "The `Verdict` with which a validator accepts a record."
+        elif inspect.isfunction(public[name]):
+            (function,) = ast.parse(inspect.getsource(public[name])).body
+            assert isinstance(function, ast.FunctionDef)
+            yield list_item("", function)
+        elif public[name].__name__ == name or public[name] is dayfly.StoredRecord:
             yield from describe(public[name])
         else:
             yield f"Another name for `{public[name].__name__}`."
@@ -83,6 +89,8 @@ def describe(cls: type) -> Iterator[str]:
                 if isinstance(item, Function) and item.name not in own and summary(item)
             ]
     methods = [method for method in methods if method.name == "__init__" or not method.name.startswith("_")]
+    if cls is dayfly.RunningNode:  # Only `run_node` makes one.
+        methods = [method for method in methods if method.name != "__init__"]
     if cls is dayfly.AsyncClient:
         names = [f"`{method.name}`" for method in methods if method.name not in ("__init__", "aclose")]
         yield fill(f"It has `aclose`, and these methods of `Client`: {', '.join(names)}.", WIDTH)

@@ -20,7 +20,7 @@ from hypothesis.internal.conjecture import providers
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
-from dayfly.cli.running.serve import GC_THRESHOLDS
+from dayfly.cli.running.process import GC_THRESHOLDS
 from tests.foreign import TOOLS
 from tests.installed import Installed, install
 from tests.processes import shared_folder, use_temporary_home, use_temporary_state_folder

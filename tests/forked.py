@@ -36,7 +36,7 @@ COMMAND = [sys.executable, "-m", "dayfly"]
 
 _SERVER = multiprocessing.get_context("forkserver")
 _SERVER.set_forkserver_preload(
-    [__name__, "tests.every_command", "dayfly.cli.running.serve", "dayfly.cli.doctor.doctor"]
+    [__name__, "tests.every_command", "dayfly.cli.running.process", "dayfly.cli.doctor.doctor"]
 )
 
 _STATUS = threading.Lock()

@@ -9,7 +9,7 @@ from validator.record import Record
 
 
 class Outcome(Enum):
-    """The three outcomes of libp2p's gossipsub."""
+    """`ACCEPT`, `IGNORE` or `REJECT`, the three outcomes of libp2p's gossipsub."""
 
     ACCEPT = "accept"
     # Not stored, but the sender is not at fault: the record came too late, say.
@@ -45,7 +45,7 @@ def cannot_sign(id: str, raw: str, label: str) -> Verdict:
 
 
 class Validator(Protocol):
-    """A check that must give the same verdict on every node. To add one, see CONTRIBUTING.md."""
+    """A check that must give the same verdict on every node. Pass your own to `run_node`."""
 
     @property
     def name(self) -> str:
@@ -53,7 +53,7 @@ class Validator(Protocol):
         ...
 
     def check(self, record: Record, wall_ms: int) -> Verdict:
-        """Judge the record at Unix time `wall_ms`. Never raises."""
+        """Judge the record at Unix time `wall_ms`. A built-in validator never raises."""
         ...
 
 

@@ -25,7 +25,7 @@ _TIME = struct.Struct(">Q")
 
 
 class Record(msgspec.Struct, frozen=True, gc=False):
-    """Build one with `Record.of`.
+    """A record as nodes store it and validators get it. Build one with `of`.
 
     Attributes:
         id: chosen by the client; 1 to 256 bytes of UTF-8, no control characters.

@@ -1,28 +1,23 @@
-"""A validator of your own: it accepts only records whose text is JSON.
+"""A validator of your own: two nodes that accept only records whose text is JSON.
 
-    PYTHONPATH=. .venv/bin/python docs/examples/only_json.py '{"celsius": 21.4}' 'hello'
+    python docs/examples/only_json.py '{"celsius": 21.4}' 'hello'
 
-To use it in your cluster, put the class into a file in `validator/` and add it to `default_chain` in
-`validator/__init__.py`. Nodes with different validators do not connect to each other, so change all nodes.
+docs/embedding.md explains it.
 """
 
 import json
 import sys
 
-from validator import ACCEPT, Outcome, Record, Validator, ValidatorChain, Verdict
+from dayfly import ACCEPT, Client, NodeRefused, Outcome, StoredRecord, Verdict, run_node
 
 
 class OnlyJson:
-    """Reject a record whose text is not JSON.
-
-    REJECT blames the peer that sent the record: every node runs the same validators, so an honest one would
-    not have passed it on. Use IGNORE where the sender cannot know better, for example about time.
-    """
+    """Reject a record whose text is not JSON. The node does not ask about retractions and alarms."""
 
     name = "only-json"
 
-    def check(self, record: Record, wall_ms: int) -> Verdict:
-        """Judge one record. The same record and time must give the same verdict on every node."""
+    def check(self, record: StoredRecord, wall_ms: int) -> Verdict:
+        """Judge one record. It must get the same verdict on every node."""
         try:
             json.loads(record.raw)
         except ValueError as error:
@@ -31,12 +26,18 @@ class OnlyJson:
 
 
 def main(*texts: str) -> None:
-    """Show what a chain with this validator says to each text."""
-    validator: Validator = OnlyJson()  # the annotation lets a type checker compare it with the interface
-    chain = ValidatorChain([validator])
-    for number, text in enumerate(texts):
-        verdict = chain.check(Record.of(f"example/{number}", text, "", time_stamp=0), wall_ms=0)
-        print(f"{text}: {verdict.outcome.value} {verdict.reason}".rstrip())
+    """Post each text to one node, and list the records of the other."""
+    with (
+        run_node(validators=[OnlyJson()]) as first,
+        run_node(validators=[OnlyJson()], join=first.peer) as second,
+    ):
+        client = Client(first.url)
+        for text in texts:
+            try:
+                client.post(text, wait="all")
+            except NodeRefused as refused:
+                print(f"{text}: {refused}")
+        print("the second node has", [record.raw for record in Client(second.url).list()])
 
 
 if __name__ == "__main__":

@@ -41,9 +41,10 @@ def test_what_one_example_publishes_another_follows(installed: Installed, tmp_pa
 
 def test_a_validator_of_your_own() -> None:
     """The example validator accepts JSON. For other texts it says what is wrong."""
-    accepted, rejected = run_in_checkout("only_json.py", '{"celsius": 21.4}', "hello").splitlines()
-    assert accepted.endswith("accept")
-    assert "reject the text is not JSON" in rejected
+    refused, listed = run_in_checkout("only_json.py", '{"celsius": 21.4}', "hello").splitlines()
+    assert refused.startswith("hello: refused (invalid-record): the validator only-json refuses")
+    assert "the text is not JSON" in refused
+    assert listed == """the second node has ['{"celsius": 21.4}']"""
 
 
 def test_the_engine_driven_by_hand() -> None:

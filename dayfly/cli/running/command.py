@@ -95,9 +95,9 @@ def up(
     from node.logs import logging_to_stderr
 
     with logging_to_stderr(config.log_format, config.log_level):
-        from dayfly.cli.running.serve import run_node
+        from dayfly.cli.running.process import run_process
 
-        reason = run_node(config, parent_pipe)
+        reason = run_process(config, parent_pipe)
     if reason:
         end(reason, EXIT_REFUSED)
 

@@ -1,0 +1,138 @@
+"""The program's side of an embedded node.
+
+Each node has a thread with its own trio loop, so the program may block, or run any event loop. The two sides
+share only futures: `_addresses` is set when the node is ready, `_stop` when the program wants it to stop, and
+`_ended` when its loop has ended. If the node ends before it is ready, `_addresses` gets the error.
+"""
+
+import threading
+from collections.abc import Iterable
+from concurrent.futures import Future, InvalidStateError
+from contextlib import suppress
+from contextvars import Context
+from typing import Self
+
+from dayfly.embedded.settings import config_of
+from node.client.event_loop import in_thread
+from node.settings.config import Config
+from validator import Validator
+
+# On Windows, Ctrl-C does not interrupt a wait for a lock, so a long wait consists of short ones.
+_WAIT_S = 0.5
+
+
+class RunningNode:
+    """The result of `run_node`. The node is ready when the block begins, and has stopped when it ends."""
+
+    def __init__(self, config: Config, validators: tuple[Validator, ...]) -> None:
+        self._config = config
+        self._validators = validators
+        self._addresses = Future[tuple[str, str]]()
+        self._stop = Future[None]()
+        self._ended = Future[None]()
+        # An empty context keeps the program's context variables, such as its own Quart request, out.
+        self._thread = threading.Thread(
+            target=Context().run, args=[self._run], name="dayfly node", daemon=True
+        )
+
+    @property
+    def url(self) -> str:
+        """The address for clients, such as `http://127.0.0.1:40123`."""
+        self._require_started()
+        return self._addresses.result()[0]
+
+    @property
+    def peer(self) -> str:
+        """The address that other nodes take as `join`, such as `127.0.0.1:40124`."""
+        self._require_started()
+        return self._addresses.result()[1]
+
+    def stop(self) -> None:
+        """Ask the node to stop, and return at once. Any thread or signal handler may call this."""
+        with suppress(InvalidStateError):  # It was asked before.
+            self._stop.set_result(None)
+
+    def wait(self) -> None:
+        """Block until the node has stopped. If it has failed, the end of the block raises the error."""
+        self._require_started()
+        while not self._ended.done():
+            with suppress(TimeoutError):
+                self._ended.exception(_WAIT_S)
+        self._thread.join()
+
+    def __enter__(self) -> Self:
+        self._start()
+        try:
+            self._addresses.result()
+        except BaseException:
+            self._close()
+            raise
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self._close()
+
+    async def __aenter__(self) -> Self:
+        self._start()
+        try:
+            await in_thread(self._addresses.result)
+        except BaseException:
+            self._close()
+            raise
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        self.stop()
+        try:
+            await in_thread(self.wait)
+        finally:
+            self._close()  # This blocks only after a cancellation, which must not leave the node running.
+
+    def _require_started(self) -> None:
+        if self._thread.ident is None:
+            raise RuntimeError("the node has not started; write `with dayfly.run_node() as node:`")
+
+    def _start(self) -> None:
+        if self._thread.ident is not None:
+            raise RuntimeError("a node runs only once; call `run_node` again")
+        self._thread.start()
+
+    def _close(self) -> None:
+        self.stop()
+        self.wait()
+        self._ended.result()
+
+    def _run(self) -> None:
+        try:
+            from dayfly.embedded.host import run_in_this_thread  # The server is slow to import.
+
+            run_in_this_thread(self._config, self._validators, self._addresses, self._stop)
+            if not self._addresses.done():
+                raise OSError("the node was stopped before it was ready")
+        except BaseException as error:
+            if self._addresses.done():
+                self._ended.set_exception(error)
+                return
+            self._addresses.set_exception(error)
+        self._ended.set_result(None)
+
+
+def run_node(*, validators: Iterable[Validator] = (), **settings: object) -> RunningNode:
+    """Run a node in this process during a `with` or `async with` block.
+
+        with dayfly.run_node(ttl="1h") as node:
+            dayfly.Client(node.url).post("hello")
+
+    Args:
+        validators: your own checks of the records that clients post.
+        settings: those of `dayfly up`, named as in `dayfly.toml`. By default the node takes free ports on
+            127.0.0.1, and looks for no other nodes. `dayfly.toml` and `DAYFLY_*` variables are not read.
+
+    Raises:
+        TypeError, ValueError: a setting or a validator is wrong.
+        OSError: at the start of the block, if a port, a key file or the data directory cannot be used, or if
+            all nodes in `join` refuse this one.
+    """
+    if not isinstance(validators, Iterable):
+        raise TypeError("validators must be a list, also for one validator")
+    return RunningNode(config_of(settings), tuple(validators))

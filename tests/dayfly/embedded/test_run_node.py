@@ -1,0 +1,133 @@
+"""`run_node` gives any program a ready node, and leaves its process as it was."""
+
+import asyncio
+import socket
+import subprocess
+import sys
+import threading
+from datetime import timedelta
+
+import pytest
+import trio
+
+from dayfly import AsyncClient, Client, run_node
+from node.node import Node
+from tests.processes import ROOT, free_port
+
+UNTOUCHED = """
+import gc, logging, os, resource, signal, sys, threading
+import structlog, dayfly
+
+def state():
+    return (
+        [signal.getsignal(number) for number in signal.valid_signals()], signal.set_wakeup_fd(-1),
+        gc.get_threshold(), gc.get_freeze_count(), gc.isenabled(), resource.getrlimit(resource.RLIMIT_NOFILE),
+        logging.root.level, list(logging.root.handlers), structlog.is_configured(), sys.excepthook,
+    )
+
+class Broken:
+    name = "broken"
+    def check(self, record, wall_ms):
+        return {}[1] if record.raw == "boom" else dayfly.ACCEPT
+
+gc.disable()
+resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+before, descriptors = state(), os.listdir("/dev/fd")
+with dayfly.run_node(validators=[Broken()]) as a, dayfly.run_node(validators=[Broken()], join=a.peer):
+    with dayfly.Client(a.url) as client:
+        client.send("dayfly.toml")
+        try:
+            client.post("boom")
+        except dayfly.NodeRefused as refused:
+            print(refused.code)
+    assert state() == before
+assert state() == before
+assert os.listdir("/dev/fd") == descriptors
+"""
+
+
+@pytest.fixture(autouse=True)
+def _no_node_is_left():
+    yield
+    assert "dayfly node" not in [thread.name for thread in threading.enumerate()]
+
+
+def test_the_process_and_the_files_of_the_user_are_left_alone(tmp_path):
+    (tmp_path / "dayfly.toml").write_text("junk")
+    env = {"PYTHONPATH": str(ROOT), "HOME": str(tmp_path), "TMPDIR": str(tmp_path), "DAYFLY_TTL": "junk"}
+    command = [sys.executable, "-W", "error::ResourceWarning", "-c", UNTOUCHED]
+    done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
+    assert (done.stderr, done.stdout) == ("", "invalid-record\n")
+    assert [path.name for path in tmp_path.iterdir()] == ["dayfly.toml"]
+
+
+def test_only_a_node_that_joins_has_the_records_and_it_has_them_at_once():
+    with run_node() as first, run_node() as stranger:
+        Client(first.url).post("hello", id="a", wait="all")
+        with run_node(join=[first.peer]) as second:
+            assert Client(second.url).get("a").raw == "hello"
+        assert Client(stranger.url).get("a") is None
+
+
+@pytest.mark.parametrize("run", [trio.run, lambda main: asyncio.run(main())], ids=["trio", "asyncio"])
+def test_both_kinds_of_block_work_in_an_event_loop(run):
+    async def main():
+        with run_node() as first:
+            await AsyncClient(first.url).post("hello", id="a")
+            async with run_node(join=first.peer) as second:
+                return await AsyncClient(second.url).get("a")
+
+    assert run(main).raw == "hello"
+
+
+async def test_a_cancelled_start_stops_the_node():
+    with trio.move_on_after(0.3) as scope:
+        async with run_node(join=f"127.0.0.1:{free_port()}"):
+            pass
+    assert scope.cancelled_caught
+
+
+def test_a_data_directory_serves_one_node_after_the_other(tmp_path):
+    with run_node(data_dir=tmp_path, ttl=timedelta(hours=1)) as node:
+        Client(node.url).post("hello", id="a")
+        with pytest.raises(OSError, match=tmp_path.name), run_node(data_dir=tmp_path, ttl="1h"):
+            pass
+        node.stop()
+        node.wait()
+        with run_node(data_dir=tmp_path, ttl=3600) as again:
+            assert Client(again.url).get("a").raw == "hello"
+
+
+@pytest.mark.parametrize(
+    ("settings", "error", "words"),
+    [
+        ({"ttl": "soon"}, ValueError, "ttl: .*soon"),
+        ({"datadir": "x"}, TypeError, "did you mean 'data_dir'"),
+        ({"write_token": True}, TypeError, "not a switch"),
+        ({"write_token": ""}, ValueError, "empty"),
+        ({"validator": object()}, TypeError, "write validators="),
+        ({"validators": object()}, TypeError, "must be a list"),
+        ({"validators": [dict]}, TypeError, "pass an instance"),
+        ({"validators": [len]}, TypeError, "needs a `name`"),
+        ({"key_file": ROOT / "missing.key"}, OSError, "missing.key"),
+    ],
+)
+def test_a_bad_setting_raises_with_the_reason(settings, error, words):
+    with pytest.raises(error, match=words), run_node(**settings):
+        pass
+
+
+@pytest.mark.parametrize("setting", ["http", "peer", "redis"])
+def test_a_port_that_is_taken_raises(setting):
+    with (
+        socket.create_server(("127.0.0.1", 0)) as taken,
+        pytest.raises(OSError, match=f"--{setting}"),
+        run_node(**{setting: f"127.0.0.1:{taken.getsockname()[1]}"}),
+    ):
+        pass
+
+
+def test_the_end_of_the_block_raises_the_failure_of_the_node(monkeypatch):
+    monkeypatch.setattr(Node, "close", lambda node: 1 / 0)
+    with pytest.RaisesGroup(ZeroDivisionError), run_node():
+        pass
