@@ -482,6 +482,7 @@ class Node(StoreReplica):
                 f"{socket.gethostname()} {c.http}" if c.http[1] else "",  # several nodes can ask for port 0
                 self._saved_peers.had_callers(),
                 self._enrolment,
+                waits_to_be_found=c.waits_to_be_found,
             ),
             group=c.multicast,
             lan=c.lan,

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.api.nodes import lone_node
+from tests.docs.pages import examples
 from tests.installed import Installed
 from tests.processes import ROOT, free_port
 
@@ -129,3 +130,11 @@ def test_it_works_beside_packages_with_the_names_of_ours(application: Path) -> N
             assert installed.run("python", "program.py", url, folder=application) == "stored id-conflict\n"
         finally:
             process.terminate()
+
+
+def test_the_page_on_embedding_works_as_a_pytest_file(installed: Installed, application: Path) -> None:
+    *finite, _runs_for_ever = examples((ROOT / "docs/embedding.md").read_text())
+    (application / "test_page.py").write_text("\n".join(example.code for example in finite))
+    printed = installed.run("python", "-m", "pytest", "-qs", folder=application)
+    assert printed.startswith("hello\n")
+    assert "2 passed" in printed

@@ -56,6 +56,7 @@ class EngineConfig:
         machine: stable across restarts, and unique on this network (`Profile.seat`).
         had_callers: `Roster.has_callers` at the end of the last run.
         enrolment: None if this node is no member of the registry.
+        waits_to_be_found: whether readiness waits `ALONE_GRACE_S` for peers that this node does not know.
     """
 
     ttl_ms: int
@@ -69,6 +70,7 @@ class EngineConfig:
     machine: str = ""
     had_callers: bool = False
     enrolment: Enrolment | None = None
+    waits_to_be_found: bool = True
 
 
 class Engine:
@@ -117,7 +119,12 @@ class Engine:
         )
         awaited = self.tokens.awaited, self.registry.awaited
         self._readiness = Readiness(
-            self.membership, self.hyparview, self._reconciliation, config.join_timeout_s, awaited
+            self.membership,
+            self.hyparview,
+            self._reconciliation,
+            config.join_timeout_s,
+            awaited,
+            waits_to_be_found=config.waits_to_be_found,
         )
         self._membership_s: float | None = None  # set by `_links_changed`
         self._lag_ms = 0

@@ -25,6 +25,8 @@ class Readiness:
         reconciliation: Reconciliation,
         join_timeout_s: float,
         tables_awaited: Sequence[Collection[bytes]] = (),
+        *,
+        waits_to_be_found: bool = True,
     ) -> None:
         self.ready = False
         self.deadline_s: float | None = None  # when to call `tick` even if nothing has happened
@@ -35,6 +37,7 @@ class Readiness:
         self._reconciliation = reconciliation
         self._catch_up = reconciliation.catch_up
         self._join_timeout_s = join_timeout_s
+        self._waits_to_be_found = waits_to_be_found
         self._tables_awaited = tables_awaited  # live views of `Exchange.awaited`
         self._start_s: float | None = None
         self._met_records = False
@@ -59,7 +62,8 @@ class Readiness:
         if self._hyparview.partial:  # HyParView drops links on purpose, and does not restore them
             self._catch_up.replace_lost()
         self._catch_up.give_up_lost(partial(self._hopeless, now))
-        alone_s, give_up_s = self._start_s + ALONE_GRACE_S, self._start_s + self._join_timeout_s
+        grace_s = ALONE_GRACE_S if self._waits_to_be_found else 0.0
+        alone_s, give_up_s = self._start_s + grace_s, self._start_s + self._join_timeout_s
         lost_s = self._catch_up.lost_s
         times_s = (alone_s, give_up_s, 0.0 if lost_s is None else lost_s + self._join_timeout_s)
         self.deadline_s = min((s for s in times_s if s > now.s), default=None)

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import timedelta
 from difflib import get_close_matches
 from pathlib import Path
@@ -25,7 +26,10 @@ def config_of(settings: Mapping[str, object]) -> Config:
     gathered = gather(flags, {}, Path(os.devnull))
     if "multicast" not in flags and not read_setting(gathered, "lan"):
         gathered["multicast"] = [SettingText("off", "default")]
-    return load(gathered)
+    config = load(gathered)
+    # A new node on a random port and without discovery is known to nobody, so a test need not wait for peers.
+    can_be_found = bool(config.multicast or config.lan or config.peer[1] or config.data_dir)
+    return replace(config, waits_to_be_found=can_be_found)
 
 
 def _texts(setting: Setting, value: object) -> list[str]:

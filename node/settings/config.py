@@ -81,6 +81,7 @@ class Config:
     down_after_s: float | None = None  # None if this machine is not watched
     member_id: str = ""
     forget_on_stop: bool = False
+    waits_to_be_found: bool = True  # see `EngineConfig`; only `run_node` turns it off
 
     @property
     def access(self) -> NodeAccess:
