@@ -89,11 +89,14 @@ class ThreadHost:
 
 
 def _raise_if_refused(node: Node) -> None:
-    """Raise StartError if every node in `join` has other settings. The node would silently stay alone."""
-    join = node.config.join
-    reasons = {peer.address: peer.error for peer in node.cluster.status().peers if peer.code in _MISMATCHES}
-    if join and all(address in reasons for address in join):
-        raise StartError(f"cannot join {join[0]}: {reasons[join[0]]}")
+    """Raise StartError if the node would silently stay alone, because its peers have other settings."""
+    join, peers = node.config.join, node.cluster.status().peers
+    refused = [peer for peer in peers if peer.code in _MISMATCHES]
+    if not join or not refused or any(peer.is_running for peer in peers):
+        return
+    # A host name can stand for several nodes, so with one, only the end of `join_timeout` decides.
+    if node.ready or set(join) <= {peer.address for peer in refused}:
+        raise StartError(f"cannot join {refused[0].address}: {refused[0].error}")
 
 
 def _dialable(host: str, port: int) -> str:

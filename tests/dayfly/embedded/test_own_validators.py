@@ -94,8 +94,10 @@ def test_alerts_and_retractions_pass_and_reach_a_later_node(node):
             Client(later.url).post("{}", id="gone")
 
 
-def test_a_node_with_other_validators_cannot_join(node):
-    with pytest.raises(OSError, match=r"rules for records differ: .*only-json"), run_node(join=node.peer):
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_a_node_with_other_validators_cannot_join(node, host):
+    other = run_node(join=node.peer.replace("127.0.0.1", host), join_timeout=5)
+    with pytest.raises(OSError, match=r"rules for records differ: .*only-json"), other:
         pass
 
 
