@@ -27,7 +27,7 @@ _log = Logger("dayfly.node")
 READY_CHECK_S = 0.01
 
 # The refusals of a link that only other settings can mend.
-_MISMATCHES = ("rules", "cluster", "key", "encrypted")
+_MISMATCHES = ("rules", "cluster", "key", "encrypted", "open")
 
 
 def run_in_this_thread(
