@@ -3,16 +3,18 @@
 The thread puts a batch into a slot, where it stays until the program takes it. A timeout, a cancellation or
 Ctrl-C only ends the wait for the slot, so it loses nothing. The thread reads on only when the slot is empty
 and somebody asks, so a slow program slows down its node and needs no more memory.
+
+The child of a fork has its own thread and iterator. On a shared connection, each process would miss records.
 """
 
 import math
 import os
+import queue  # not its names, which gevent may replace after this import
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import closing, contextmanager, suppress
-from queue import Empty, SimpleQueue
 from typing import Generic, TypeVar
 
 # Windows does not interrupt a wait for Ctrl-C, so no single wait is longer than this.
@@ -26,31 +28,41 @@ _T = TypeVar("_T")
 
 
 class Prefetch(Generic[_T]):
-    """Reads `batches` in a daemon thread, which starts at the first `poll`.
+    """Reads `batches()` in a daemon thread, which starts at the first `poll`.
 
     Args:
-        interrupt: makes `batches` end soon. `close` calls it, from any thread.
+        batches: called once in each process. Its iterator continues after the last batch of the one before.
+        interrupt: makes the iterator end soon. `close` calls it, from any thread.
     """
 
-    def __init__(self, batches: Generator[list[_T]], interrupt: Callable[[], None]) -> None:
+    def __init__(self, batches: Callable[[], Generator[list[_T]]], interrupt: Callable[[], None]) -> None:
         self._batches = batches
         self._interrupt = interrupt
         self._slot: list[_T] | None = None
         self._error: BaseException | None = None
         self._is_closed = False
+        self._is_wanted = False  # The program has asked for a batch, and has not taken it yet.
         self._started_in = 0  # a process id, because no thread survives a fork
         self._readers: dict[int, threading.Thread] = {}  # by process id
         # Unlike a `Condition`, a `SimpleQueue` is safe against Ctrl-C and in a finalizer.
-        self._requests = SimpleQueue[None]()
+        self._queues: dict[int, queue.SimpleQueue[None]] = {}  # by process id
         self._wakers = set[Callable[[], None]]()
+
+    @property
+    def _requests(self) -> "queue.SimpleQueue[None]":
+        """The queue that wakes the thread of this process."""
+        return self._queues.setdefault(os.getpid(), queue.SimpleQueue())
 
     def poll(self) -> bool:
         """Return whether a batch or the end has come. If not, have the thread read on."""
         if self._slot is not None or self._is_closed:
             return True
         if self._started_in != os.getpid():
+            if self._is_wanted:  # The parent's thread may have been halfway through a batch.
+                raise RuntimeError("the process forked while this watch waited; start a watch after the fork")
             threading.Thread(target=self._run, name="dayfly watch", daemon=True).start()
             self._started_in = os.getpid()
+        self._is_wanted = True
         if self._requests.empty():
             self._requests.put(None)
         return False
@@ -66,13 +78,13 @@ class Prefetch(Generic[_T]):
 
     def wait(self, deadline_s: float = math.inf) -> bool:
         """Wait until `poll` is true. Return False if `time.monotonic` reaches the deadline first."""
-        woken = SimpleQueue[None]()
+        woken: queue.SimpleQueue[None] = queue.SimpleQueue()
         with self.waking(lambda: woken.put(None)):
             while not self.poll():
                 left_s = deadline_s - time.monotonic()
                 if left_s <= 0:
                     return False
-                with suppress(Empty):
+                with suppress(queue.Empty):
                     woken.get(timeout=min(left_s, WAIT_SLICE_S))
         return True
 
@@ -84,6 +96,7 @@ class Prefetch(Generic[_T]):
                 raise error
             return False
         if self._slot is not None:
+            self._is_wanted = False
             # CPython raises KeyboardInterrupt only at calls and loops, so not between these two lines.
             into += self._slot
             self._slot = None
@@ -102,11 +115,11 @@ class Prefetch(Generic[_T]):
         if self._readers.setdefault(os.getpid(), thread) is not thread:
             return
         try:
-            with closing(self._batches):
+            with closing(self._batches()) as batches:
                 while not self._is_closed:
                     self._requests.get()
-                    if self._slot is None:
-                        self._slot = next(self._batches)
+                    if self._slot is None and self._is_wanted:
+                        self._slot = next(batches)
                     self._wake()
         except BaseException as error:
             if not self._is_closed and not isinstance(error, StopIteration):

@@ -1,5 +1,6 @@
 """The connections of a watch: to one node at a time, and to the next when that one fails or is unwell."""
 
+import os
 import socket
 import threading
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
@@ -44,6 +45,7 @@ class Streams:
         self._answered = False  # whether the current node has answered
         self._closed = threading.Event()
         self._socket: socket.socket | None = None
+        self._socket_pid = 0  # The child of a fork must not cut the connection of its parent.
         self._lock = threading.RLock()  # The garbage collector may call `close` in the thread that holds it.
 
     @property
@@ -118,7 +120,7 @@ class Streams:
     def close(self) -> None:
         self._closed.set()
         with self._lock:
-            if self._socket is not None:
+            if self._socket is not None and self._socket_pid == os.getpid():
                 with suppress(OSError):  # It is closed already.
                     # This wakes the thread that reads. `SSLSocket.shutdown` would wait for the node.
                     socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
@@ -126,6 +128,7 @@ class Streams:
     def _hold(self, opened: socket.socket | None) -> None:
         with self._lock:
             self._socket = opened
+            self._socket_pid = os.getpid()
 
     def _read(self, response: NodeResponse) -> Iterator[list[bytes]]:
         has_others = len(self._addresses) > 1

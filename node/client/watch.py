@@ -32,9 +32,9 @@ class BaseWatch(Iterator[Item]):
 
     def __init__(self, streams: Streams, session: Callable[[], Iterator[list[Any]]]) -> None:
         self._streams = streams
-        self._prefetch = Prefetch(streams.follow(session), streams.close)
+        self._prefetch = Prefetch(partial(streams.follow, session), streams.close)
         # The thread has no reference to this object, so a watch that the program drops is closed. That is
-        # not done at exit, where the child of a fork would cut its parent's connection.
+        # not done at exit, where the program's own handlers may still read it.
         weakref.finalize(self, self._prefetch.close).atexit = False
 
     @property

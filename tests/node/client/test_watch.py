@@ -1,9 +1,13 @@
 """Where a watch begins, how it waits, and when it leaves a node."""
 
+import queue
 import signal
 import socket
+import subprocess
+import sys
 import threading
 import time
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -11,7 +15,7 @@ import pytest
 from dayfly import Client, WatchState
 from tests.api.nodes import lone_node
 from tests.partitions import cuttable_cluster
-from tests.processes import cluster, wait_until
+from tests.processes import ROOT, cluster, wait_until
 from tests.relay import relay_to
 
 
@@ -154,3 +158,50 @@ def test_ctrl_c_while_the_thread_starts_makes_no_second_reader(node, monkeypatch
             assert watch.next(0) is None
         node.post("x", "starts/1")
         assert watch.next(30).id == "starts/1"
+
+
+def test_a_watch_waits_in_queues_that_were_patched_after_the_import(node, monkeypatch):
+    """gevent does that under `gunicorn --preload`, and a wait in the original would stop all greenlets."""
+    waiters = set()
+
+    class Patched(queue.SimpleQueue):
+        def get(self, **options):
+            waiters.add(threading.current_thread().name)
+            return super().get(**options)
+
+    with Client(node.url).watch(prefix="patched/") as watch:
+        monkeypatch.setattr(queue, "SimpleQueue", Patched)
+        expected = {"dayfly watch", threading.current_thread().name}
+        wait_until(lambda: watch.next(0) is None and waiters >= expected, "both threads have waited")
+
+
+def test_after_a_fork_each_process_gets_all_records(node):
+    program = """if True:
+        import os, sys
+        from dayfly import Client
+        client = Client(sys.argv[1])
+        client.post("before", id="fork/1")
+        watch = client.watch(since="all", prefix="fork/")
+        values = client.watch_values("fork/")
+        next(watch), values.first_pass()
+        if os.fork():
+            os.wait()
+        else:
+            client.post("after", id="fork/2")
+        print(watch.next(15).raw, values.next(15)[1].raw, flush=True)
+        os._exit(0)
+    """
+    done = subprocess.run([sys.executable, "-c", program, node.url], cwd=ROOT, capture_output=True, text=True)
+    assert done.stdout == "after after\n" * 2, done.stderr
+
+
+def test_a_fork_during_a_wait_is_an_error_that_names_the_fix(monkeypatch):
+    with (
+        socket.create_server(("127.0.0.1", 0)) as silent,
+        Client(str(silent.getsockname()[1])).watch() as watch,
+    ):
+        assert watch.next(0) is None
+        monkeypatch.setattr("node.client.prefetch.os", SimpleNamespace(getpid=lambda: -1))
+        with pytest.raises(RuntimeError, match="after the fork"):
+            watch.next(5)
+        monkeypatch.undo()
