@@ -98,7 +98,7 @@ class AsyncClient:
 
         If you leave the loop early, close the generator (`contextlib.aclosing`).
         """
-        groups = record_groups(self._client.pages, self._client.ask_list, since, prefix, search, last)
+        groups = record_groups(self._client, since, prefix, search, last)
         while (group := await in_thread(partial(next, groups, None))) is not None:
             for record in group:
                 yield record

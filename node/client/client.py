@@ -2,41 +2,31 @@
 
 import time
 from collections import deque
-from collections.abc import Generator, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
-from copy import copy
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import IO, Any, Literal, Self
-from urllib.parse import urlencode
+from typing import IO, Any, Literal
 
-import msgspec
 from msgspec.structs import replace
 
+from node.client.base_client import BaseClient
 from node.client.checks import CheckRequests, RunFacts, When
 from node.client.encoding import (
-    decoded_text,
-    is_small_utf8,
     record_path,
-    require_text,
     wait_query,
-    with_query,
-    without_none,
 )
 from node.client.ids import LearnedPrefix
-from node.client.listing import NodeChanged, record_groups
+from node.client.listing import record_groups, record_pages
 from node.client.progress import WatchState
-from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S, NodeAddress, NodeResponse, node_url
+from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress, NodeResponse, node_url
 from node.client.series import OLD_NODE, SeriesRequests, due_query
 from node.client.transfer import FileTransfer, OnFileProgress
-from node.client.transport import Repeat, Request, Transport
 from node.client.value_watch import ValueWatch
 from node.client.watch import Watch
 from node.client.watch_start import POSTED_MAX
 from node.files.views import FileView
 from node.http_client.errors import NodeRefused
-from node.http_client.media_types import JSON, NDJSON, OCTETS
-from node.inputs.text import guess_warning, sniff
+from node.inputs.text import guess_warning
 from node.media.views import VideoView, video_path
 from node.new_id import new_id
 from node.schema.records import ReceivedRecord, RecordPage
@@ -45,7 +35,7 @@ from node.schema.results import Receipt as Receipt
 from node.schema.status import CheckDetail, Status
 
 
-class Client:
+class Client(BaseClient):
     """Posts, lists and watches records over HTTP, through one or more nodes of a cluster.
 
     Several threads can use the same client, also after a fork. It keeps some connections open, which `close`
@@ -72,24 +62,10 @@ class Client:
     ) -> None:
         if not nodes:
             raise ValueError("give the address of at least one node")
-        self.addresses: Sequence[NodeAddress] = [
-            NodeAddress(node_url(node), user, token, ca) for node in nodes
-        ]
-        self._timeout_s = RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s
+        addresses = [NodeAddress(node_url(node), user, token, ca) for node in nodes]
+        super().__init__(addresses, RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s)
         self._prefix = LearnedPrefix()
-        self._in_order = False  # If True, the first address is asked first even if it is not well.
         self._posted = deque[Receipt](maxlen=POSTED_MAX)  # A later watch does not take these for new.
-        self.transport = Transport()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def close(self) -> None:
-        """Close the kept connections. Watches go on, and a later call opens a new connection."""
-        self.transport.close()
 
     @property
     def _series(self) -> SeriesRequests:
@@ -183,7 +159,7 @@ class Client:
             NodeRefused: the node refused the request.
             NodeUnreachable: no node answered.
         """
-        for group in record_groups(self.pages, self.ask_list, since, prefix, search, last):
+        for group in record_groups(self, since, prefix, search, last):
             yield from group
 
     def pages(
@@ -193,31 +169,7 @@ class Client:
 
         Unlike `list`, it raises NodeUnreachable if a later page comes from another node.
         """
-        query = {"since": since, "prefix": prefix, "search": search}
-        if last is None:
-            yield from self._pages(query, "since", LISTING_LIMIT)
-            return
-        newest_first = list[RecordPage]()
-        for page in self._pages({**query, "before": "now"}, "before", min(last, LISTING_LIMIT)):
-            newest_first.append(replace(page, records=page.records[:last][::-1]))
-            last -= len(page.records)
-            if last <= 0:
-                break
-        yield from reversed(newest_first)
-
-    def _pages(self, query: dict[str, str], direction: str, limit: int) -> Iterator[RecordPage]:
-        """`direction` is the parameter that takes the cursor: `since` pages forwards, `before` backwards."""
-        more, begun, client = True, False, copy(self)
-        while more:
-            with client.ask("GET", f"/v1/records?{urlencode({**query, 'limit': limit})}") as response:
-                page = response.decode(RecordPage)
-            # A cursor belongs to one node, so stay there even if an earlier one becomes ready.
-            client.addresses = sorted(self.addresses, key=response.address.__ne__)
-            client._in_order = True
-            if page.reset and begun:  # another node has answered, which received the records in another order
-                raise NodeChanged("the node stopped answering in the middle of the listing; list again")
-            yield page
-            query, more, begun = {**query, direction: page.next}, page.more, True
+        yield from record_pages(self, since, prefix, search, last, stays=True)
 
     def get(self, id: str) -> ReceivedRecord | None:
         """Return the record with this id, or None if there is none or it was retracted.
@@ -537,103 +489,6 @@ class Client:
             prefix: only names that begin with this. As for `newest`, a plain record's id is its name.
         """
         return ValueWatch(self.addresses, prefix, self.transport, self._timeout_s)
-
-    def ask_post(
-        self,
-        raw: str | bytes,
-        query: Mapping[str, object],
-        *,
-        id: str | None = None,
-        signature: str | None = None,
-        attributes: Mapping[str, str] | None = None,
-        ttl: str | int | None = None,
-    ) -> AbstractContextManager[NodeResponse]:
-        """Like `post`, but return the undecoded response, as `ask` does. `query` has URL parameters.
-
-        Without `id` the node chooses one, so a post that may have arrived is not sent to the next node.
-        """
-        fields = {"signature": signature, "attributes": attributes, "ttl": ttl}
-        if hasattr(raw, "read"):  # An open file can be read only once, and the request may be repeated.
-            raw = raw.read()
-        require_text(raw)
-        body = raw.encode() if isinstance(raw, str) else bytes(raw)
-        # The node decodes a bare body, which would change a `str` that looks like UTF-16 or has a BOM.
-        may_be_bare = fields == dict.fromkeys(fields) and not (isinstance(raw, str) and sniff(body)[0])
-        # The node's fast path takes a small POST without a query, but no PUT.
-        is_json_cheaper = bool(id) and not without_none(query) and is_small_utf8(body)
-        if may_be_bare and not is_json_cheaper:
-            method, path = ("POST", "/v1/records") if id is None else ("PUT", record_path(id))
-            return self.ask(method, with_query(path, query), body, repeatable=id is not None)
-        text = raw if isinstance(raw, str) else decoded_text(body, exact=signature is not None)
-        body = msgspec.json.encode(without_none({"id": id, "raw": text, **fields}))
-        path = with_query("/v1/records", query)
-        return self.ask("POST", path, body, content_type=JSON, repeatable=id is not None)
-
-    def ask_retract(
-        self, id: str, query: Mapping[str, object], *, signature: str | None = None
-    ) -> AbstractContextManager[NodeResponse]:
-        """Like `retract`, but return the undecoded response, as `ask` does. `query` has URL parameters."""
-        headers = {} if signature is None else {"dayfly-signature": signature}
-        return self.ask("DELETE", with_query(record_path(id), query), headers=headers, repeatable=True)
-
-    def ask_list(
-        self,
-        what: Literal["records", "files"],
-        *,
-        since: str | None = None,
-        prefix: str | None = None,
-        search: str | None = None,
-        first: int | None = None,
-        last: int | None = None,
-    ) -> AbstractContextManager[NodeResponse]:
-        """Request a whole listing as one NDJSON response, and return it as `ask` does.
-
-        `first` selects the oldest items. `last` selects the newest, which then come newest first.
-        """
-        query = {"since": since, "prefix": prefix, "search": search, "limit": first}
-        if last is not None:
-            query |= {"before": "now", "limit": last}
-        return self.ask("GET", with_query(f"/v1/{what}", query), accept=NDJSON)
-
-    @contextmanager
-    def ask(
-        self,
-        method: str,
-        path: str,
-        body: bytes | None = None,
-        accept: str = JSON,
-        content_type: str = OCTETS,
-        headers: Mapping[str, str] = {},
-        repeatable: bool = False,
-    ) -> Generator[NodeResponse]:
-        """Send one request to the first node that is well. Use the response in a `with` block.
-
-        A node that is catching up is skipped if its response could be incomplete. If no other
-        answers, the client waits for it, at most `timeout_s`. A node is also skipped if its refusal
-        `is_local_trouble`. A refusal that `is_uncertain` counts like a missing answer.
-
-        Args:
-            repeatable: whether the request may run twice or late, as a post with an id may. Like a GET, it
-                then leaves a silent node within seconds. Any other request waits `timeout_s` once it is
-                sent, and after that a POST is not sent again.
-
-        Raises:
-            NodeRefused: a node refused the request itself, or each that answered had trouble.
-            NodeUnreachable: no node answered.
-            BadOption: an address or a credential cannot be used.
-        """
-        given = {"accept": accept, "content-type": content_type, "prefer": "caught-up", **headers}
-        if (repeatable or method in ("GET", "HEAD")) and (body is None or isinstance(body, bytes)):
-            repeat = Repeat.ANY_TIME
-        elif repeatable or method != "POST":
-            repeat = Repeat.AFTER_FAILURE
-        else:
-            repeat = Repeat.NEVER
-        request = Request(method, path, body, given, repeat, is_long="?wait=" in path or "&wait=" in path)
-        with self.transport.ask(
-            self.addresses, request, self._timeout_s, in_order=self._in_order
-        ) as response:
-            yield response
 
 
 def _receipt(response: NodeResponse, raw: str | bytes) -> Receipt:

@@ -207,7 +207,8 @@ class NodeResponse:
         except (OSError, http.client.HTTPException, ValueError, RecursionError) as error:
             self.is_broken = True
             why = getattr(error, "strerror", None) or error
-            raise NodeUnreachable(
+            kind = NodeSilent if isinstance(error, TimeoutError) else NodeUnreachable
+            raise kind(
                 f"the response of {self.address.node} broke off or is not from a dayfly node ({why})"
             ) from None
 

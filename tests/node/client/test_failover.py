@@ -143,3 +143,26 @@ def test_an_isolated_node_is_left_unless_it_is_the_last(node):
         survivor = Client(last.url, dead.url)
         assert "has lost its peers" in survivor.post("y", id="stays").warning
         assert survivor.get("stays").raw == "y"
+
+
+def test_a_list_goes_on_when_its_node_freezes_between_two_pages(node):
+    with lone_node() as first:
+        for each in (first, node):
+            each.post_batch(["x"] * 1100, "listed/")
+        records = Client(first.url, node.url, timeout_s=ENDLESS_S).list(prefix="listed/")
+        ids = [next(records).id]
+        with frozen(first):
+            ids += [record.id for record in records]
+    assert ids == [f"listed/{number}" for number in range(1100)]
+
+
+def test_calls_avoid_a_node_that_a_watch_has_found_silent(node):
+    with lone_node() as first:
+        first.post("first", "found/1")
+        node.post("second", "found/2")
+        client = Client(first.url, node.url)
+        with client.watch(since="all", prefix="found/") as watch:
+            assert watch.next(30).raw == "first"
+            with frozen(first):
+                assert watch.next(30).raw == "second"
+                assert client.transport.health.order(client.addresses)[0].node == node.url
