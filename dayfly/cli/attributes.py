@@ -1,84 +1,13 @@
-"""Options that set a record's attributes, and the one-line summary of a record."""
+"""How the commands read and show the attributes of a record."""
 
-from collections.abc import Callable
-from functools import wraps
-from typing import Any
-
-import click
-
-from dayfly.cli.options import text_to_send
 from dayfly.cli.table import byte_size
 from node.client import ReceivedRecord
 from node.inputs.output import shorten_failure
-from node.inputs.priority import PRIORITIES, priority_level, required_level
+from node.inputs.priority import PRIORITIES, priority_level
 from validator.manifest import FILE_TYPE, Manifest, parse_manifest
 from validator.series import FAILED_TAG, tags_in
 
 RAW_CHARS_SHOWN = 200
-
-Command = Callable[..., None]
-
-
-def _priority(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
-    try:
-        if value is not None:
-            required_level(value)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from None
-    return value and value.strip()
-
-
-def _texts_to_send(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    text_to_send(ctx, param, "".join(values))
-    return values
-
-
-def _pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    if odd := [value for value in values if "=" not in value]:
-        raise click.BadParameter(f"{odd[0]!r} has no value; write NAME=VALUE", param_hint="--attribute")
-    return _texts_to_send(ctx, param, values)
-
-
-def attribute_options(command: Command) -> Command:
-    """Add `--title`, `--priority`, `--tag` and `--attribute`; the command receives them as `attributes`."""
-
-    @click.option("--title", callback=text_to_send, metavar="TEXT", help="Title of the record.")
-    @click.option(
-        "--priority",
-        callback=_priority,
-        metavar="LEVEL",
-        help="min, low, default, high, max or urgent, or 1 to 5.",
-    )
-    @click.option(
-        "--tag",
-        "tags",
-        multiple=True,
-        callback=_texts_to_send,
-        metavar="WORD",
-        help="Add a tag to the record. Can be repeated.",
-    )
-    @click.option(
-        "--attribute",
-        "others",
-        callback=_pairs,
-        multiple=True,
-        metavar="NAME=VALUE",
-        help="Another attribute, for example click=https://example.org.",
-    )
-    @wraps(command)
-    def with_attributes(
-        title: str | None,
-        priority: str | None,
-        tags: tuple[str, ...],
-        others: tuple[str, ...],
-        **options: Any,
-    ) -> None:
-        pairs = [other.partition("=") for other in others]
-        given = {"title": title, "priority": priority, "tags": ",".join(tags) or None}
-        attributes = {name: value for name, value in given.items() if value is not None}
-        command(attributes=attributes | {name: value for name, _, value in pairs}, **options)
-
-    return with_attributes
 
 
 def manifest_in(record: ReceivedRecord) -> Manifest | None:

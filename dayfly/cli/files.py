@@ -14,7 +14,8 @@ from typing import Any, Literal, cast
 import click
 import msgspec
 
-from dayfly.cli.attributes import attribute_options, headline, manifest_in
+from dayfly.cli.attribute_options import attribute_options
+from dayfly.cli.attributes import headline, manifest_in
 from dayfly.cli.clock import now_ms
 from dayfly.cli.lookup import current, find_pasted, why_missing
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json

@@ -10,15 +10,11 @@
 Under asyncio or trio, use `AsyncClient`. It has the same methods as async functions.
 """
 
+from typing import TYPE_CHECKING
+
 from node.client.client import Client
-from node.client.progress import WatchState
 from node.client.request import BadOption
-from node.client.transfer import FileProgress
-from node.client.value_watch import ValueWatch
-from node.client.watch import Watch
-from node.files.views import CopyView, FileView, TargetView
 from node.http_client.errors import NodeRefused, NodeUnreachable
-from node.media.views import VideoView
 from node.reach import Reach
 from node.schema.records import ReceivedRecord, RecordPage
 from node.schema.results import (
@@ -32,7 +28,32 @@ from node.schema.results import (
     Run,
     Series,
 )
-from node.schema.status import CheckDetail, CheckStatus, DestinationStatus, MachineStatus, Status
+
+if TYPE_CHECKING:
+    from node.client.late_names import (
+        CheckDetail,
+        CheckStatus,
+        CopyView,
+        DestinationStatus,
+        FileProgress,
+        FileView,
+        MachineStatus,
+        Status,
+        TargetView,
+        ValueWatch,
+        VideoView,
+        Watch,
+        WatchState,
+    )
+else:
+
+    def __getattr__(name: str) -> object:
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from node.client import late_names
+
+        return getattr(late_names, name)
+
 
 # Aliases that earlier releases exported.
 Record = ReceivedRecord

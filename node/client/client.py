@@ -1,38 +1,41 @@
 """The blocking client. See `node.client` for an example."""
 
+from __future__ import annotations
+
 import time
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import IO, Any, Literal
+from typing import IO, TYPE_CHECKING, Any, Literal
 
 from msgspec.structs import replace
 
 from node.client.base_client import BaseClient
-from node.client.checks import CheckRequests, RunFacts, When
-from node.client.encoding import (
-    record_path,
-    wait_query,
-)
+from node.client.encoding import record_path, wait_query
 from node.client.ids import LearnedPrefix
 from node.client.listing import record_groups, record_pages
-from node.client.progress import WatchState
 from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress, NodeResponse, node_url
 from node.client.series import OLD_NODE, SeriesRequests, due_query
-from node.client.transfer import FileTransfer, OnFileProgress
-from node.client.value_watch import ValueWatch
-from node.client.watch import Watch
-from node.client.watch_start import POSTED_MAX
-from node.files.views import FileView
 from node.http_client.errors import NodeRefused
 from node.inputs.text import guess_warning
-from node.media.views import VideoView, video_path
 from node.new_id import new_id
 from node.schema.records import ReceivedRecord, RecordPage
 from node.schema.results import Definition, Pause, PauseReceipt, Plan, Series
 from node.schema.results import Receipt as Receipt
-from node.schema.status import CheckDetail, Status
+
+if TYPE_CHECKING:
+    from node.client.checks import CheckRequests
+    from node.client.progress import WatchState
+    from node.client.transfer import OnFileProgress
+    from node.client.value_watch import ValueWatch
+    from node.client.watch import Watch
+    from node.files.views import FileView
+    from node.media.views import VideoView
+    from node.schema.status import CheckDetail, Status
+
+# A client remembers this many of its posts. Earlier ones lie further back than the delay of an answer.
+POSTED_MAX = 256
 
 
 class Client(BaseClient):
@@ -73,6 +76,8 @@ class Client(BaseClient):
 
     @property
     def _checks(self) -> CheckRequests:
+        from node.client.checks import CheckRequests  # slow import
+
         return CheckRequests(self.ask, _now_ms)
 
     def _remember(self, receipt: Receipt) -> Receipt:
@@ -282,6 +287,8 @@ class Client(BaseClient):
             exit_code, signal: how the job ended. A signal is a name such as `TERM`. Unless the exit code is
                 0, the run has failed, also without `failure`.
         """
+        from node.client.checks import RunFacts, When  # slow import
+
         when = When(within, cron, grace, tz, remind, values, failures, keep_output)
         run = RunFacts(run_id, run_time, exit_code, signal)
         return self._checks.expect(name, when, raw, failure, attributes or {}, ttl, run)
@@ -307,6 +314,8 @@ class Client(BaseClient):
         A new check is watched from now. An existing one keeps its runs, and a changed period counts from
         its last report. A changed calendar counts from now.
         """
+        from node.client.checks import When  # slow import
+
         when = When(within, cron, grace, tz, remind, values, failures, keep_output)
         return self._checks.define(name, when, raw, attributes or {}, ttl)
 
@@ -321,6 +330,8 @@ class Client(BaseClient):
         signal: str | None = None,
     ) -> None:
         """Report under the stored definition, as `expect` does. Without one, the code is `not-found`."""
+        from node.client.checks import RunFacts  # slow import
+
         self._checks.report(name, failure, RunFacts(run_id, run_time, exit_code, signal))
 
     def check(self, name: str) -> CheckDetail:
@@ -388,6 +399,7 @@ class Client(BaseClient):
             OSError: the file cannot be read.
         """
         from node.client.local_file import read_file, sent_name  # slow imports
+        from node.client.transfer import FileTransfer
         from node.client.upload import FileMetadata, FileSender, UploadLocations
 
         name = name or (str(file) if isinstance(file, str | Path) else id)
@@ -420,7 +432,8 @@ class Client(BaseClient):
             NodeUnreachable: no node sent the right bytes.
             OSError: the file exists, or cannot be written.
         """
-        from node.client.download import destination, save_file, write_file  # slow import
+        from node.client.download import destination, save_file, write_file  # slow imports
+        from node.client.transfer import FileTransfer
 
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress, self.transport)
         file = transfer.retry(lambda: transfer.availability(id, newest=not exact))
@@ -434,6 +447,8 @@ class Client(BaseClient):
         self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
     ) -> Sequence[FileView]:
         """Return the files that have not expired, oldest first. Arguments and errors are those of `list`."""
+        from node.files.views import FileView  # slow import
+
         with self.ask_list("files", since=since, prefix=prefix, search=search, last=last) as response:
             files = [file for _, file in response.items(FileView)]
         return files if last is None else files[::-1]
@@ -444,6 +459,8 @@ class Client(BaseClient):
         Args:
             wait_s: if encoding has not ended, wait up to this many seconds (at most 60) for a new state.
         """
+        from node.media.views import VideoView, video_path  # slow import
+
         with self.ask("GET", f"{video_path(id)}?wait={round(wait_s * 1000)}ms") as response:
             return response.decode(VideoView)
 
@@ -470,6 +487,8 @@ class Client(BaseClient):
             prefix: only records whose ids begin with this.
             resume: what `state()` of an earlier watch returned, to continue there. `since` is then ignored.
         """
+        from node.client.watch import Watch  # slow import
+
         return Watch(
             self.addresses,
             since,
@@ -488,6 +507,8 @@ class Client(BaseClient):
         Args:
             prefix: only names that begin with this. As for `newest`, a plain record's id is its name.
         """
+        from node.client.value_watch import ValueWatch  # slow import
+
         return ValueWatch(self.addresses, prefix, self.transport, self._timeout_s)
 
 

@@ -26,9 +26,6 @@ from node.schema.results import Receipt
 # records in this window as seen.
 BEFORE_NOW_MS = 60_000
 
-# A client remembers this many of its posts. Earlier ones lie further back than the delay of an answer.
-POSTED_MAX = 256
-
 
 class _Clock(msgspec.Struct):
     wall_ms: int

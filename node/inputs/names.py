@@ -16,7 +16,8 @@ UNSAFE = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\
 
 _WINDOWS_FORBIDDEN = re.compile(r'[<>:"/\\|?*]|[. ]\Z')
 # An ending does not help: `nul.txt` is a device, too.
-_WINDOWS_DEVICE = re.compile(r"(CON|PRN|AUX|NUL|CONIN\$|CONOUT\$|(COM|LPT)[0-9¹²³]) *(\.|\Z)", re.IGNORECASE)
+# It is compiled at its first use, because that is slow and every command imports this module.
+_WINDOWS_DEVICE = r"(?i)(CON|PRN|AUX|NUL|CONIN\$|CONOUT\$|(COM|LPT)[0-9¹²³]) *(\.|\Z)"
 
 
 def plain(text: str) -> str:
@@ -48,7 +49,7 @@ def safe_name(name: str) -> str:
 
 def windows_name(name: str) -> str:
     """Turn a `safe_name` into one that Windows takes for a file in the folder: no drive, stream or device."""
-    if _WINDOWS_DEVICE.match(name):
+    if re.match(_WINDOWS_DEVICE, name):
         name = safe_name(f"_{name}")  # it may be too long now
     return _WINDOWS_FORBIDDEN.sub("_", name)
 

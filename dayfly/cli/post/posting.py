@@ -15,7 +15,7 @@ from typing import IO, Any, NoReturn, cast
 
 import click
 
-from dayfly.cli.attributes import attribute_options
+from dayfly.cli.attribute_options import attribute_options
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
 from dayfly.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query

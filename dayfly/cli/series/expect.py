@@ -8,7 +8,7 @@ from typing import Any
 import click
 import msgspec
 
-from dayfly.cli.attributes import attribute_options
+from dayfly.cli.attribute_options import attribute_options
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import (
     NodeSettings,

@@ -57,6 +57,7 @@ def test_post_loads_neither_the_server_nor_another_command() -> None:
     homes = {command.callback.__module__ for command in COMMANDS.values()}
     assert modules & homes == {"dayfly.cli.post.posting"}  # `set` is a form of `post`
     assert not modules & {"api", "eventbus", "node.node", "node.settings.config", "quart", "storage", "trio"}
+    assert not modules & {"node.client.checks", "node.client.progress", "node.files", "validator.manifest"}
 
 
 def test_the_garbage_collector_is_on_while_a_command_runs() -> None:

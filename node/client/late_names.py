@@ -1,0 +1,25 @@
+"""The public names that `node.client` imports at their first use, because `dayfly post` needs none."""
+
+from node.client.progress import WatchState
+from node.client.transfer import FileProgress
+from node.client.value_watch import ValueWatch
+from node.client.watch import Watch
+from node.files.views import CopyView, FileView, TargetView
+from node.media.views import VideoView
+from node.schema.status import CheckDetail, CheckStatus, DestinationStatus, MachineStatus, Status
+
+__all__ = [
+    "CheckDetail",
+    "CheckStatus",
+    "CopyView",
+    "DestinationStatus",
+    "FileProgress",
+    "FileView",
+    "MachineStatus",
+    "Status",
+    "TargetView",
+    "ValueWatch",
+    "VideoView",
+    "Watch",
+    "WatchState",
+]
