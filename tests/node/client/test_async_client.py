@@ -11,6 +11,8 @@ import pytest
 import trio
 
 from dayfly import AsyncClient, Client, NodeRefused
+from node.client import late_names
+from node.client.transfer import OnFileProgress
 from tests.api.nodes import lone_node
 from tests.processes import wait_until
 
@@ -53,11 +55,12 @@ def node():
 
 
 def test_it_has_the_methods_and_arguments_of_the_blocking_client():
+    late_types = {**vars(late_names), "OnFileProgress": OnFileProgress}
     for name, method in inspect.getmembers(Client, inspect.isfunction):
         if not name.startswith(("_", "ask", "pages")):
             assert (
                 inspect.signature(getattr(AsyncClient, name)).parameters
-                == inspect.signature(method).parameters
+                == inspect.signature(method, eval_str=True, locals=late_types).parameters
             )
 
 
