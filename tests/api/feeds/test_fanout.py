@@ -114,6 +114,7 @@ async def test_a_bug_in_one_feed_ends_only_that_feed(monkeypatch):
 async def test_keepalives_on_request_come_between_records_and_tell_of_trouble(virtual_clock):
     async with live(records_max="3") as it:
         stream = await it.stream("?keepalive=2")
+        await wait_all_tasks_blocked()  # The timer starts after the first line.
         for _ in range(3):
             virtual_clock.jump(0.5)
             post(it.node, "x")
