@@ -4,6 +4,7 @@ Checks, values, files, security, the installation and the first cluster have fil
 """
 
 import json
+import re
 import shlex
 import sys
 from contextlib import chdir
@@ -104,6 +105,10 @@ def test_broadcast(tmp_path):
             assert f"\n{page.run('/listAllRecentData')}\n```" in text
             assert f"\n{page.run('md5sum')}```" in text
             assert page.run("import hashlib") == "{'result': True, 'msg': 'ok'}\n"
+            need("node")
+            script = text.partition("```js\n")[2].partition("```")[0]
+            (reader.home / "post.mjs").write_text(script.replace(":8080", f":{first.port}"))
+            assert f"```text\n{reader.type('node post.mjs')}```" in text
             status, *headers, _, body = page.run("wrong").splitlines()
             (warning,) = [header for header in headers if header.startswith("warning:")]
             assert body == '{"result":false,"msg":"Invalid data"}'
@@ -203,10 +208,21 @@ def test_troubleshooting(nas):
 
 
 def test_http(nas):
+    text = (ROOT / "docs/reference/http.md").read_text()
+
+    def check_fields(request):
+        """Check that the response has the fields that the page shows below the request."""
+        shown = text.partition(f"{request}\n")[2].partition("```")[0]
+        assert set(re.findall(r'"(\w+)":', page.run(request))) == set(re.findall(r'"(\w+)":', shown))
+
     (nas.home / "notes.txt").write_text("buy milk")
     with following("docs/reference/http.md", nas, {"curl ": "curl --fail "}) as page:
         assert '"raw":"buy milk"' in page.run("notes.txt")
+        check_fields("}}' $NODE/v1/records")
+        check_fields("@batch.ndjson $NODE/v1/records")
         assert '"warning":"`ttl` was ignored' in page.run("TTL: 0")
+        for request in ("/v1/records/home/door", '&limit=1"', "/v1/topics"):
+            check_fields(request)
         assert json.loads(page.run("-X DELETE"))["result"] == "retracted"
 
 
