@@ -19,7 +19,7 @@ from dayfly.bridges.nats import IN_FLIGHT_MAX
 from scripts.benches.machine import cpu_s, rss_mb
 from scripts.benches.report import Case, Figures, Step
 from tests.api.nodes import lone_node
-from tests.dayfly.bridges.nats_servers import Servers, nats_servers
+from tests.dayfly.bridges.nats_servers import STREAM, Servers, nats_servers
 from tests.forked import COMMAND
 from tests.processes import use_temporary_state_folder, wait_until
 from tests.programs import running
@@ -64,6 +64,11 @@ def _bare(servers: Servers, records: int, _: Path) -> Figures:
     }
 
 
+def _unacknowledged(servers: Servers) -> int:
+    consumers = servers.api(f"CONSUMER.LIST.{STREAM}")["consumers"]
+    return sum(each["num_pending"] + each["num_ack_pending"] for each in consumers)
+
+
 def _bridge(options: list[str], servers: Servers, records: int, folder: Path) -> Figures:
     with lone_node() as node:
         node.wait_ready().post_batch([TEXT] * records, "a/")
@@ -73,4 +78,5 @@ def _bridge(options: list[str], servers: Servers, records: int, folder: Path) ->
             pid = bridge.process.pid
             before_s = cpu_s(pid)
             wait_until(lambda: servers.count() >= records, "the stream has all records", 600)
+            wait_until(lambda: not _unacknowledged(servers), "the bridge has read its own messages", 600)
             return {"cpu_us": (cpu_s(pid) - before_s) / records * 1e6, "peak_mb": rss_mb(pid, peak=True)}
