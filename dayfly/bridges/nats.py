@@ -31,6 +31,7 @@ from nats.js.errors import NotFoundError
 from dayfly.bridges import nats_names
 from dayfly.bridges.incoming import store
 from dayfly.bridges.nats_connection import ANSWER_S, TROUBLE, Connection, Servers
+from dayfly.bridges.nats_unreadable import give_up_unreadable
 from dayfly.bridges.rules import BridgeRules, Filters, Incoming, properties_of
 from dayfly.bridges.sink import BridgeError
 from dayfly.bridges.source import Report
@@ -110,9 +111,11 @@ class NatsBridge:
         self._receives = False
         self._stream = ""  # It is empty while the consumer has to be looked up.
         self._awaited = 0  # The open pull may still bring so many messages.
+        self._read_error = ""  # It says why nats-py has stopped reading the incoming connection.
+        self._given_up: set[tuple[int, str]] = set()  # The last `_pass_unreadable` has found these.
         self._loop = asyncio.new_event_loop()
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
-        logging.getLogger("nats.aio.client").addFilter(self._explain_bad_subject)
+        logging.getLogger("nats.aio.client").addFilter(self._note_unreadable)
 
     def connect(self, *, receives: bool, sends: bool) -> None:
         """Check the login and the stream, or raise BridgeError. Later trouble is reported and waited out."""
@@ -215,7 +218,7 @@ class NatsBridge:
             try:
                 messages = self._run(self._acknowledge_and_pull(messages))
             except TROUBLE as error:
-                self._announce(self._in, self._in.explain(error))
+                self._announce(self._in, self._read_error or self._in.explain(error))
                 messages = []
                 self._stream = ""
                 time.sleep(_PAUSE_S)
@@ -260,6 +263,8 @@ class NatsBridge:
 
     async def _acknowledge_and_pull(self, done: list[Msg]) -> list[Msg]:
         """Acknowledge these messages, and return the next ones, if any arrive soon."""
+        if self._read_error:
+            await self._pass_unreadable()
         if not self._stream or not self._in.client.is_connected:
             await self._join_consumer()
         client = self._in.client
@@ -310,15 +315,24 @@ class NatsBridge:
             self._report(f"{_name_of(message)} is not UTF-8, and is read as Windows-1252")
         return incoming
 
-    def _explain_bad_subject(self, line: logging.LogRecord) -> bool:
-        """Replace the traceback with which nats-py stops reading at a subject that is not UTF-8."""
+    def _note_unreadable(self, line: logging.LogRecord) -> bool:
+        """Catch the log line that is nats-py's only sign of having stopped at a subject that is not UTF-8."""
         error = line.exc_info[1] if line.exc_info else None
         if not isinstance(error, UnicodeDecodeError):
             return True
-        subject = error.object[:100].decode(errors="backslashreplace")
-        fix = f"delete that message with: nats stream rmm {shlex.quote(self._stream)}"
-        self._report(f"nothing comes in behind the subject {subject}, which is not UTF-8; {fix}")
+        self._read_error = f"{error.object[:100].decode(errors='backslashreplace')} is not UTF-8"
         return False
+
+    async def _pass_unreadable(self) -> None:
+        """Connect anew, and skip what nats-py cannot read. The rest of the pull is delivered again."""
+        self._read_error = ""
+        await self._in.close()
+        await self._join_consumer()
+        reported, self._given_up = self._given_up, set()
+        async for seq, subject in give_up_unreadable(self._in.client, self._stream, self._consumer.name):
+            self._given_up.add((seq, subject))
+            if (seq, subject) not in reported:
+                self._skip(f"message {seq} on {subject[:100]}", "its subject is not UTF-8")
 
     # --- both directions --------------------------------------------------------------------------------
 

@@ -62,11 +62,14 @@ class Connection:
                 await self._connect(host)
             except TROUBLE as error:
                 causes.append(self.explain(error))
-                with suppress(*TROUBLE):
-                    await asyncio.wait_for(self.client.close(), ANSWER_S)
+                await self.close()
             else:
                 return
         raise BridgeError(". Another server: ".join(sorted(set(causes))))
+
+    async def close(self) -> None:
+        with suppress(*TROUBLE):
+            await asyncio.wait_for(self.client.close(), ANSWER_S)
 
     async def next_replies(self, timeout_s: float) -> list[Msg]:
         """Wait for a reply, and return all that have arrived. Raises TimeoutError."""

@@ -46,10 +46,10 @@ def subjects_for(topic_filters: Sequence[str]) -> list[str]:
 
 def covers(wide: str, narrow: str) -> bool:
     """Return whether the wildcard subject `wide` matches every subject that `narrow` matches."""
-    for wide_token, token in zip_longest(wide.split("."), narrow.split(".")):
-        if wide_token == ">":
+    for wanted, token in zip_longest(wide.split("."), narrow.split(".")):
+        if wanted == ">":
             return token is not None
-        if token in (None, ">") or wide_token not in ("*", token):
+        if token in (None, ">") or wanted not in ("*", token):
             return False
     return True
 

@@ -17,7 +17,7 @@ import click
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import node_options
 from dayfly.cli.watch import since_option, state_option
-from node.client import BadOption, Client, ReceivedRecord
+from node.client import BadOption, Client, NodeRefused, ReceivedRecord
 from node.client.request import secret_option
 from node.inputs.names import UNSAFE
 from node.settings.certificates import trusting
@@ -168,6 +168,8 @@ def _connect_nats(options: _Options, client: Client) -> _Connected:
     servers = _servers(options.url, options.password, options.ca)
     node = client.show("/v1/node")
     topics = sorted(options.topics)
+    if options.receives:
+        _check_right_to_post(client, topics)
     # The key's fingerprint is no part of the name, because the consumer must outlast a change of the key.
     consumer = Consumer(
         name=options.client_id or _id_from(node["cluster"], options.name, topics),
@@ -215,6 +217,20 @@ def _check_for_nats(options: _Options) -> None:
     if not re.fullmatch("[-_A-Za-z0-9]{0,64}", options.client_id):
         fix = "use up to 64 letters, digits, - and _"
         raise BadOption(f"--client-id: {options.client_id[:80]!r} cannot name a consumer; {fix}")
+
+
+def _check_right_to_post(client: Client, topics: list[str]) -> None:
+    """Refuse a token for other prefixes, with which the bridge would acknowledge and lose messages."""
+    try:
+        allowed = tuple(client.show("/v1/session")["post"])
+    except NodeRefused:  # Early releases lack this route.
+        return
+    for topic in topics:
+        prefix = re.split("[+#]", f"{topic}/")[0]
+        # Without any right to post, the node refuses the first request, which ends the bridge.
+        if allowed and not prefix.startswith(allowed):
+            found = f"the bridge may post only under {', '.join(allowed)}, which does not cover {topic!r}"
+            end(f"{found}; use another --token, narrow --topic, or add --out", EXIT_REFUSED)
 
 
 def _overlap(one: str, other: str) -> bool:

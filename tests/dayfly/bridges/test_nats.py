@@ -178,13 +178,37 @@ def test_only_an_answer_with_a_sequence_number_counts(node, servers):
         servers.call(answer)
 
 
-def test_a_subject_that_nats_py_cannot_read_is_named(node, servers):
+def test_a_subject_that_nats_py_cannot_read_does_not_stop_the_rest(node, servers):
     servers.stream()
     (port,) = servers.programs
     with bridge(node, servers.url) as program, socket.create_connection(("127.0.0.1", port)) as publisher:
         program.wait_for("Ctrl-C")
-        publisher.sendall(b"CONNECT {}\r\nPUB a.k\xfcche 1\r\nx\r\n")
-        program.wait_for(r"a.k\xfcche, which is not UTF-8; delete that message")
+        subjects = b"a.first", b"a.k\xfcche", "a.\ufffd".encode(), b"a.t\xfcr", b"a.last"
+        lines = [b"PUB %b 1\r\n%d\r\n" % (subject, n) for n, subject in enumerate(subjects, 1)]
+        publisher.sendall(b"CONNECT {}\r\n" + b"".join(lines))
+        wait_until(lambda: texts(node) == ["1", "3", "5"], "the other messages arrive")
+        wait_for_acks(servers)
+        program.wait_for("message 2 on a.k\ufffdche is skipped: its subject is not UTF-8 (1 skipped so far)")
+        program.wait_for("message 4 on a.t\ufffdr is skipped: its subject is not UTF-8 (2 skipped so far)")
+
+
+def test_a_token_for_other_topics_takes_no_messages(servers, tmp_path):
+    servers.stream()
+    key = str(tmp_path / "cluster.key")
+    assert dayfly("keygen", "-o", key).code == 0
+    with lone_node("--data-dir", str(tmp_path / "data"), "--private", "--key-file", key) as node:
+        narrow, fitting = (
+            dayfly("token", "add", name, "--post", prefix, "--read", "a/", "--node", node.url).out.strip()
+            for name, prefix in (("narrow", "a/b/"), ("fitting", "a/"))
+        )
+        with bridge(node, servers.url, "--token", narrow) as program:
+            program.wait_for("a/#")
+            assert "may post only under a/b/" in program.log.read_text()
+            assert program.process.wait() == 1
+        with bridge(node, servers.url, "--token", fitting) as program:
+            program.wait_for("Ctrl-C")
+            servers.publish("a", b"in")
+            wait_until(lambda: list(Client(node.url, token=fitting).list()), "the message arrives")
 
 
 def test_a_wrong_set_up_gets_the_cause_and_the_fix(node, servers):
