@@ -1,4 +1,4 @@
-"""The names that ntfy's routes have learned since release 1ab1b01, which ignored them.
+"""The names that ntfy's routes ignored before release 0.2.0, and now read.
 
 They are parameters and keys of JSON in another letter case, `in` and `at` in JSON, and `Dayfly-*` headers.
 Programs may send them with meanings of their own, so a post that fails because of one is tried without it.

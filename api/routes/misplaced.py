@@ -1,8 +1,8 @@
 """Known names in other places than their own: ntfy's headers, parameters, form fields, fields beside `raw`.
 
-Release 1ab1b01 ignored them, so programs send them with meanings of their own. None of them may therefore
-cause a refusal: one that cannot be used is ignored, and the answer warns. A name in its own place, which is
-`Dayfly-Title`, `?ttl=` or a field of `PostedRecord`, is still refused if it is wrong.
+Releases before 0.2.0 ignored them, so programs send them with meanings of their own. None of them may
+therefore cause a refusal: one that cannot be used is ignored, and the answer warns. A name in its own place,
+which is `Dayfly-Title`, `?ttl=` or a field of `PostedRecord`, is still refused if it is wrong.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

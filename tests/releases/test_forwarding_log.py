@@ -1,4 +1,4 @@
-"""A node of 37ad6a8f reads the tickets and receipts of this release, so it can stand in the same line."""
+"""A node from before 0.4.0 reads the tickets and receipts of this release, so both can share the sending."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""A post that 1ab1b01 accepted still succeeds, and the answer names what the node ignored."""
+"""A post that was accepted before 0.2.0 still succeeds, and the answer names what the node ignored."""
 
 import json
 import re

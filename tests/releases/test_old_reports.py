@@ -1,4 +1,4 @@
-"""A report that 37ad6a8f accepted still counts. That release ignored the parameters that it did not know."""
+"""A report that was accepted before 0.4.0 still counts. Those releases ignored unknown parameters."""
 
 import json
 

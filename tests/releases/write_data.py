@@ -145,7 +145,7 @@ def write_texts(node, dayfly, folder):
     node.post("the door is open", "alerts/door")
     node.post('Tür 🚪\n"two" lines\0', "text/ünïcode")
     node.post("large " * 12_000, "text/large")
-    node.ask("PUT", "/v1/records/.env", "a leading dot")  # 1ab1b01 refuses this
+    node.ask("PUT", "/v1/records/.env", "a leading dot")  # The snapshot after 0.1.0 refuses this.
     state, end = folder / "watch.json", node.get("/v1/records?since=now")["next"].rpartition(".")[0]
     command = [*dayfly, "watch", "--node", node.url, "--since", "all", "--state", state]
     with subprocess.Popen(command, cwd=node.code, stdout=subprocess.PIPE) as watch:

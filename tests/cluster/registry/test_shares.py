@@ -1,4 +1,4 @@
-"""The shares of the registry, and the tombstones that it keeps beside a node of 37ad6a8f."""
+"""The shares of the registry, and the tombstones that it keeps beside a node from before 0.4.0."""
 
 from random import Random
 

@@ -14,7 +14,7 @@ from validator.series import name_of, rank_of
 
 
 class PlanHost(DrivenHost):
-    """`released`: like 1ab1b01, it stores and forwards plans without reading them.
+    """`released`: like a node from before 0.2.0, it stores and forwards plans without reading them.
 
     Attributes:
         seen: by name, when each rank first arrived. Unlike the index, it does not depend on the rule.
