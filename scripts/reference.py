@@ -1,10 +1,11 @@
-"""Write the Python reference and the page of limits into docs/reference.
+"""Write the references of Python and of the commands, and the page of limits into docs/reference.
 
 .venv/bin/python scripts/reference.py
 
-The Python reference comes from the signatures and docstrings. The limits come from `limits.md.in`, in which
-`{module:NAME}` stands for a constant, and `{http:field}` or `{feeds:field}` for a default of `HttpLimits` or
-`FeedLimits`. A unit may follow, as in `{validator:RAW_BYTES_MAX MiB}`.
+The Python reference comes from the signatures and docstrings, and that of the commands from `--help`. The
+limits come from `limits.md.in`, in which `{module:NAME}` stands for a constant, and `{http:field}` or
+`{feeds:field}` for a default of `HttpLimits` or `FeedLimits`. A unit may follow, as in
+`{validator:RAW_BYTES_MAX MiB}`.
 """
 
 import ast
@@ -16,11 +17,15 @@ from pathlib import Path
 from pkgutil import resolve_name
 from textwrap import fill
 
+import click
+
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))
 
 import dayfly  # noqa: E402
 from api import FeedLimits, HttpLimits  # noqa: E402
+from dayfly.cli.commands import SECTIONS  # noqa: E402
+from dayfly.cli.main import cli  # noqa: E402
 from node.settings.config import AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX  # noqa: E402
 
 WIDTH = 110
@@ -41,6 +46,32 @@ def figure(owner: str, name: str, unit: str | None) -> str:
     if unit is None:
         return f"{value:,.12g}"
     return f"{value / UNITS[unit]:,.12g} {unit}"
+
+
+def commands() -> Iterator[str]:
+    yield "# Commands"
+    yield (
+        "This page has the `--help` of every command. See also the\n"
+        "[exit codes](../troubleshooting.md#exit-codes) and the [settings of a node](settings.md)."
+    )
+    rows = ["| group | commands |", "|---|---|"]
+    for title, names in SECTIONS.items():
+        links = ", ".join(f"[{name}](#dayfly-{name})" for name in names)
+        rows.append(f"| {title} | {links} |")
+    yield "\n".join(rows)
+    yield from help_pages(cli, "dayfly", None)
+
+
+def help_pages(command: click.Command, name: str, parent: click.Context | None) -> Iterator[str]:
+    """Yield a heading and the help of a command, and then those of its subcommands."""
+    # The width is fixed so that the page does not depend on the terminal.
+    context = click.Context(command, parent, name, terminal_width=WIDTH, **command.context_settings)
+    yield f"## {context.command_path}"
+    yield f"```text\n{context.get_help()}\n```"
+    if isinstance(command, click.Group):
+        for child_name, child in command.commands.items():
+            if not child.hidden:
+                yield from help_pages(child, child_name, context)
 
 
 def python_api() -> Iterator[str]:
@@ -129,6 +160,7 @@ def page(source: str, *blocks: str) -> str:
 def pages() -> dict[Path, str]:
     return {
         ROOT / "docs/reference/python.md": page("the docstrings", *python_api()),
+        ROOT / "docs/reference/commands.md": page("the help texts", *commands()),
         ROOT / "docs/reference/limits.md": page("scripts/limits.md.in", limits()),
     }
 

@@ -102,8 +102,8 @@ def send(paths: tuple[Path, ...], client: Client, as_json: bool, **options: Any)
 
     Without --id, a changed file becomes a new version, and `dayfly get` gives the newest.
 
-    Each file of a folder travels under its path, such as project/src/a.py, with its mode and time. Bytes that
-    the node holds are not uploaded again. What cannot travel is named, and the exit code is 1.
+    Each file of a folder is sent under its path, such as project/src/a.py, with its mode and time. Bytes that
+    the node holds are not uploaded again. If a file cannot be sent, the command names it and exits with 1.
 
     If an upload breaks off, run the same command again. It continues where it stopped; a pipe needs --name
     for that. The exit code is 4 if too few nodes get a file, or if a video does not become ready.

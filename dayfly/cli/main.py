@@ -127,9 +127,10 @@ def _with_sudo_hint(error: Exception) -> str:
 @click.group(cls=_Commands, commands=LazyCommands(), context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(VERSION, prog_name="dayfly")
 def cli() -> None:
-    """Alerts, values and files for all your machines, which go on when any one of them dies.
+    """A leaderless peer-to-peer gossip broadcast node: post to any node, read from every node, and after
+    24 hours it is gone.
 
-    Post to any node: all nodes have it at once, and delete it after 24 hours.
+    It also monitors cron jobs and machines, and sends alerts to your phone.
 
     \b
     Try it:

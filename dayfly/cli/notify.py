@@ -54,8 +54,8 @@ def notify() -> None:
     dayfly notify list
     dayfly notify test phone
 
-    Run it on any node's machine, as the user who started the node. A destination holds for the whole
-    cluster, and one living node sends each alert.
+    Run it on any node's machine, as the user who started the node. A destination applies to the whole
+    cluster, and one running node sends each alert.
     """
 
 
@@ -67,20 +67,20 @@ def notify() -> None:
     "prefixes",
     multiple=True,
     metavar="PREFIX",
-    help="Take the names that begin with PREFIX. Can be repeated.  [default: alarms, notices and alerts/]",
+    help="Forward names that begin with PREFIX. Can be repeated.  [default: alarms, notices and alerts/]",
 )
 @click.option(
     "--min-priority",
     default="min",
     metavar="LEVEL",
-    help="Skip what is below LEVEL: min, low, default, high or max.",
+    help="Skip alerts below LEVEL: min, low, default, high or max.",
 )
 @click.option(
     "--every", callback=delay_option, metavar="TIME", help="Send only a heartbeat, this often. At least 10s."
 )
 @click.option("--secret", metavar="SECRET", help="Sign a webhook's requests. file:PATH reads it from a file.")
-@click.option("--no-test", is_flag=True, help="Send no test, and so notice no wrong URL and no loop.")
-@click.option("--if-missing", is_flag=True, help="Send no test if the destination exists like this.")
+@click.option("--no-test", is_flag=True, help="Skip the test, which detects a wrong URL or a loop.")
+@click.option("--if-missing", is_flag=True, help="Send no test if an identical destination exists.")
 @allow_away_option
 @own_node_option
 @json_option
@@ -105,7 +105,8 @@ def add(
     give file:PATH, or - for standard input.
 
     A check's alarm has the priority default, unless the check was given a --priority. So with --min-priority
-    high, a destination gets no alarm of a plain check. It still hears of a machine that is down.
+    high, a destination does not get such alarms. The destination still gets the notice that a machine is
+    down.
 
     The exit code is 4 if a node has not confirmed the destination.
     """
@@ -135,7 +136,7 @@ def add(
 @own_node_option
 @json_option
 def list_rules(wanted: str, as_json: bool) -> None:
-    """List the destinations, who sends, why messages wait, and what is wrong."""
+    """List the destinations, which node sends to each, why messages wait, and what is wrong."""
     response = _ask(wanted, "GET", "")
     found = response.decode(RulesView)
     if wants_json(as_json):
@@ -161,9 +162,9 @@ def list_rules(wanted: str, as_json: bool) -> None:
 @own_node_option
 @json_option
 def test_rule(name: str, wanted: str, as_json: bool) -> None:
-    """Let each node in line send one message.
+    """Send one test message from each node that can send to the destination.
 
-    The exit code is 1 if one of them fails.
+    The exit code is 1 if any of these nodes fails to send.
     """
     response = _ask(wanted, "POST", f"/{name}/test")
     tested = response.decode(TestedRuleView)
@@ -185,7 +186,8 @@ def test_rule(name: str, wanted: str, as_json: bool) -> None:
 def remove(name: str, allow_away: bool, wanted: str, as_json: bool) -> None:
     """Remove a destination from every node.
 
-    If it is a heartbeat, the alarm that ntfy holds is cancelled. Any other service rings unless you stop it.
+    If you remove a heartbeat to ntfy, its scheduled alarm is cancelled. Any other heartbeat service raises
+    its alarm unless you pause the check there.
 
     The exit code is 4 if a node has not confirmed.
     """

@@ -40,10 +40,10 @@ own_node_option = click.option(
 def reload(wanted: str) -> None:
     """Make your running node read its keys and tokens again.
 
-    It reads --key-file, --tokens-file and secrets given as file:PATH, and ends the connections of secrets
-    that are gone. Run it on the node's machine, as the user who started the node. It does what SIGHUP does,
-    and tells the result. The exit code is 0 if all was reloaded, 1 if something old stays, 2 if several nodes
-    match, and 3 if none is found.
+    It reads --key-file, --tokens-file and secrets given as file:PATH, and disconnects clients whose secret is
+    no longer valid. Run it on the node's machine, as the user who started the node. It does what SIGHUP does,
+    and tells the result. The exit code is 0 if all was reloaded, 1 if an old key or secret stays in use, 2 if
+    several nodes match, and 3 if none is found.
     """
     node = choose(wanted, _OTHERS)
     click.echo(plain(f"{node.name}: {reload_node(node)}"))

@@ -36,9 +36,9 @@ def status(name: str | None, as_commands: bool, client: Client, as_json: bool) -
     dayfly status backups/            the checks below backups/
     dayfly status --as-commands > checks.sh
 
-    The first line is the answer. The exit code is 0 if all is fine, 1 if something is late, failed, down or
-    failing, or if there is no such check, and 3 if no node answers. What is paused, or away and not watched,
-    is fine.
+    The first line is a summary. The exit code is 0 if all is fine, 1 if something is late, failed, down or
+    failing, or if there is no such check, and 3 if no node answers. Paused checks and machines count as fine,
+    and so does an absent machine that is not watched.
     """
     if name == "":
         raise BadOption("NAME is empty; give a check or a prefix, or leave it out")

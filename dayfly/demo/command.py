@@ -68,8 +68,8 @@ def demo(
     dayfly demo                  three nodes; kill one, start it again, and see what happens
     dayfly demo -n 5 --ttl 60s   five nodes whose records expire after a minute
 
-    The nodes watch each other: ten seconds after one dies, the others post that under nodes/. Other machines
-    cannot reach these nodes. Ctrl-C stops all of them.
+    The nodes watch each other: ten seconds after one dies, the others post a notice under nodes/. Other
+    machines cannot reach these nodes. Ctrl-C stops all of them.
     """
     from dayfly.demo.folders import Folders
     from dayfly.demo.nodes import Fleet, choose_ports, dayfly_command, plan_nodes

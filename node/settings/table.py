@@ -131,13 +131,13 @@ SETTINGS = (
     Setting("data-dir", "", values.path, "FOLDER",
         "Folder in which to save records. Without it, a node forgets its records when it stops."),
     Setting("down-after", "off", values.down_after_s, "DURATION",
-        "Watch this machine: if it is missing for so long, other watched machines post that it is down. "
+        "Watch this machine: if it is missing this long, other watched machines post that it is down. "
         "At least 10s. It needs --data-dir."),
     Setting("member-id", "", values.name, "TEXT",
-        "With an empty data directory, be the same member as before. Give each machine a text of its own. "
-        "By default, a new data directory makes a new member."),
+        "A fixed identity, so that the node stays the same member if its data directory is lost. "
+        "Give each machine a different value. By default, a new data directory makes a new member."),
     Setting("forget-on-stop", "false", values.flag, "",
-        "Leave the cluster for good at each clean stop, as if by `dayfly forget`. For groups that scale in."),
+        "Leave the cluster for good at each clean stop, as if by `dayfly forget`. For autoscaling groups."),
     Setting("records-max", "1000000", values.positive, "COUNT",
         "Largest number of records on this node. A full node refuses new records."),
     Setting("bytes-max", "512MiB", values.bytes_max, "SIZE",
@@ -172,7 +172,7 @@ SETTINGS = (
         "Repeat the flag for more servers.", many=True),
     Setting("connections-max", "auto", values.positive_or_auto, "COUNT",
         "Largest number of HTTP connections. At most three quarters of them can wait for new records. "
-        "auto: 14,000, of which 512 can do anything else."),
+        "auto: 14,000, with 512 for all other requests."),
     Setting("validator", "md5", values.choice("md5", "hmac-sha256", "ed25519"), "KIND",
         "How records are signed: md5, hmac-sha256 or ed25519. Use the same on every node."),
     Setting("validator-key-file", "", values.path, "FILE",

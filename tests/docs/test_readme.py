@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from dayfly.cli.main import cli
 from tests.installed import Installed
 from tests.processes import ROOT, Cluster, cluster, wait_until
 
@@ -37,6 +38,10 @@ def run(command: str, nodes: Cluster, installed: Installed) -> str:
     line = command.replace("127.0.0.1:8080", f"127.0.0.1:{first.port}")
     line = line.replace("127.0.0.1:8082", f"127.0.0.1:{third.port}")
     return installed.run("/bin/sh", "-ec", line, folder=ROOT, DAYFLY_NODE=first.url)
+
+
+def test_the_first_sentence_is_that_of_the_help() -> None:
+    assert README.splitlines()[2] == f"**{cli.get_short_help_str(limit=1000)}**"
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="the README uses curl")

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 down_after_option = click.option(
     "--down-after",
     metavar="DURATION",
-    help="If this machine is missing for so long, other watched machines post that it is down. At least 10s, "
+    help="If this machine is missing this long, other watched machines post that it is down. At least 10s, "
     "or off.  [default: 30s on Linux without a battery, otherwise off]",
 )
 
@@ -56,7 +56,7 @@ def init(force: bool, certificate: bool, hosts: tuple[str, ...], **given: str | 
 
     It writes a cluster key, a certificate and dayfly.toml into your folders. `dayfly up` then needs no flag:
     the node is reachable on the local network, keeps its records on disk, and refuses clients without a
-    token. Other machines get in with `dayfly invite`.
+    token. Add other machines with `dayfly invite`.
     """
     from node.settings.setup import SetupError, write_setup
 

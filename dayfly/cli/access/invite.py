@@ -38,20 +38,25 @@ _address_option = click.option(
     "addresses",
     multiple=True,
     metavar="HOST[:PORT]",
-    help="This node's peer address as others reach it, such as behind NAT.  [default: all of this machine]",
+    help="This node's peer address as others reach it, such as behind NAT.  [default: all local addresses]",
 )
 
 
 @click.command()
 @_address_option
-@click.option("--expires", default="10m", metavar="DURATION", help="A shorter life than the default of 10m.")
+@click.option(
+    "--expires",
+    default="10m",
+    metavar="DURATION",
+    help="How long the line is valid, up to the default of 10m.",
+)
 @click.option("--rekey", "for_member", is_flag=True, help="For a member that has missed `dayfly rekey`.")
 @node_option
 def invite(addresses: tuple[str, ...], expires: str, for_member: bool, wanted: str) -> None:
     """Print a line that adds one more machine to the cluster.
 
-    Run it beside a running node, and paste the line on the other machine. It works once, for ten minutes,
-    and replaces this node's earlier invitations. Whoever uses it gets the cluster key.
+    Run it on a machine whose node is running, and paste the line on the other machine. The line works once,
+    within ten minutes, and replaces this node's earlier invitations. Whoever uses it gets the cluster key.
     """
     try:
         life_s = duration_s(expires, math.inf)
@@ -74,8 +79,8 @@ def invite(addresses: tuple[str, ...], expires: str, for_member: bool, wanted: s
     "--keep",
     multiple=True,
     metavar="NAME",
-    help="Keep this token, which the machine must never have seen, or this destination, whose URL it "
-    "knows. If both have the name, write token:NAME or destination:NAME.",
+    help="Keep this token or destination. Keep a token only if the removed machine never saw it. That "
+    "machine does know a destination's URL. If both have the name, write token:NAME or destination:NAME.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @_address_option

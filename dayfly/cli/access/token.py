@@ -53,7 +53,11 @@ def _entry_options(command: Command) -> Command:
     options: list[Callable[[Command], Command]] = [
         click.argument("name", callback=text_to_send),
         *(click.option(f"--{r}", multiple=True, metavar="PREFIX", help=f"May {r} {prefix}") for r in RIGHTS),
-        click.option("--encode", is_flag=True, help="Encode its videos. ffmpeg can read the cluster key."),
+        click.option(
+            "--encode",
+            is_flag=True,
+            help="Encode videos that this token uploads. ffmpeg can read the cluster key.",
+        ),
         click.option("--expires", metavar="DURATION", help="For example 90d.  [default: never]"),
         click.option("--anonymous", is_flag=True, help="Give the rights to clients without a token."),
         click.option(
@@ -79,11 +83,13 @@ def _entry(key: bytes, name: str, expires: str | None, **given: Any) -> Entry:
 
 @token.command()
 @_entry_options
-@click.option("--if-missing", is_flag=True, help="Make none if a valid token has this name and these rights.")
+@click.option(
+    "--if-missing", is_flag=True, help="Make no token if a valid token has this name and these rights."
+)
 @own_node_option
 @click.option("--json", "as_json", is_flag=True, help="Print the node's whole answer as JSON.")
 def add(name: str, expires: str | None, wanted: str, as_json: bool, **given: Any) -> None:
-    """Make a token and print it, this once.
+    """Make a token and print it. It cannot be shown again.
 
     \b
     (umask 077; dayfly token add backup --post backups/ > token.txt)
@@ -145,13 +151,13 @@ def list_tokens(everything: bool, wanted: str, as_json: bool) -> None:
 @own_node_option
 @json_option
 def revoke(name: str, wanted: str, as_json: bool) -> None:
-    """End all tokens of this name on every node, and cut their connections.
+    """Revoke all tokens of this name on every node, and close their connections.
 
     The exit code is 4 if a node has not confirmed, or if no disk has saved the change. Repeat the command to
     ask again.
 
-    Messages that the token has scheduled are still sent. `dayfly list --waiting` shows all plans, and
-    `dayfly retract NAME` cancels one.
+    Messages that the token has scheduled are still sent. `dayfly list --waiting` shows all scheduled
+    messages, and `dayfly retract NAME` cancels one.
     """
     if not name:
         raise BadOption("NAME is empty; `dayfly token list` shows the names")

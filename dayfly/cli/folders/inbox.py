@@ -37,9 +37,9 @@ def inbox(folder: Path, prefix: str, adopt: bool, as_service: bool, client: Clie
     dayfly inbox ~/Inbox --prefix photos/
     dayfly service install --inbox ~/Inbox    in the background
 
-    A file appears under its path once it is whole and checked. A new version replaces it, unless you have
-    changed it: then the new one goes beside it. What you delete stays deleted, also after a restart.
-    While the disk of DIR is not mounted, the inbox waits.
+    A file appears under its path once it is complete and verified. A new version replaces the file. If you
+    have edited the file, the new version is saved beside yours. What you delete stays deleted, also after a
+    restart. While the disk of DIR is not mounted, the inbox waits.
     """
     from dayfly.cli.folders.inbox_run import InboxRun, Link, opened  # slow imports
     from dayfly.cli.service.inbox_service import publish_status

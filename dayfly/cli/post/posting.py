@@ -107,7 +107,8 @@ def post(
     dayfly post --in 3d --prefix home/ "put out the bins"
     journalctl -f -o cat | dayfly post --lines --prefix logs/
 
-    With --in or --at, --id is a name: posting it again replaces the message, and `dayfly retract` cancels it.
+    With --in or --at, --id is a name: another post with that name replaces the waiting message, and
+    `dayfly retract` cancels it.
 
     With --wait, the exit code is 4 if too few nodes have the record before the time is over.
     """
@@ -195,8 +196,9 @@ def set_value(
     dayfly set home/temp 21.5
     date | dayfly set clock/now
 
-    Each value expires like any record, so set it again before then. It cancels a message that waits under
-    this name. It also ends a check of this name, with a warning, unless that has --values.
+    Each value expires like any record, so set it again before it expires. Setting a value cancels a message
+    that is scheduled under this name. It also ends a check of this name, with a warning, unless the check has
+    --values.
     """
     query = waiting_query(wait, timeout)
     value = _text(words, None)

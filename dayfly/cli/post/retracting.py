@@ -57,9 +57,9 @@ def retract(
     dayfly retract project/
     dayfly retract old-server/ --checks
 
-    A name loses all its values or versions, its plan and its check. With a slash at the end, every file,
-    text and value below it is retracted; checks and messages for later stay, and the exit code is then 1.
-    With --checks, the checks end too.
+    Retracting a name deletes all its values or versions, its scheduled message and its check. With a slash at
+    the end, every file, text and value below that prefix is retracted; checks and messages for later stay,
+    and the exit code is then 1. With --checks, the checks end too.
 
     Whoever has read the text still has it. The id cannot be used again until the time that the command
     prints. The name of a series can get a new value at once.

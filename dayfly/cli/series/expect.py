@@ -109,11 +109,13 @@ class _WithCommand(click.Command):
 @_schedule_option("--cron", metavar="EXPR", help="When the job starts, such as '30 2 * * 1-5' or @daily.")
 @_schedule_option("--grace", metavar="TIME", help="With --cron: how long the job may take.  [default: 1h]")
 @_schedule_option("--tz", metavar="ZONE", help="With --cron: such as Europe/Berlin. Default: your zone.")
-@_schedule_option("--remind", metavar="TIME|off", help="Repeat the alarm while it is late.  [default: 1d]")
+@_schedule_option(
+    "--remind", metavar="TIME|off", help="Repeat the alarm while the check is late.  [default: 1d]"
+)
 @click.option("--values", is_flag=True, help="Count each value of NAME as a report.")
 @click.option("--failures", callback=text_to_send, metavar="N", help="Ring once, after N failures in a row.")
-@click.option("--keep-output", is_flag=True, help="Keep the end of a failure's output until the next.")
-@click.option("--define", is_flag=True, help="Only state the check, and report nothing.")
+@click.option("--keep-output", is_flag=True, help="Keep the end of the last failed run's output.")
+@click.option("--define", is_flag=True, help="Only define the check, and report nothing.")
 @attribute_options
 @click.option("--ttl", callback=text_to_send, metavar="TIME", help="How long the alarm lives, such as 10m.")
 @node_settings_options
@@ -121,7 +123,7 @@ class _WithCommand(click.Command):
 def expect(
     name: str, words: tuple[str, ...], define: bool, settings: NodeSettings, as_json: bool, **definition: Any
 ) -> None:
-    """Report, and raise an alarm if the next report is late.
+    """Report that a job has run, and raise an alarm if its next report is late.
 
     \b
     dayfly expect backups/nightly --within 26h
@@ -132,15 +134,15 @@ def expect(
     dayfly expect home/weather --define --within 15m --failures 3 --keep-output
     dayfly expect home/weather -- ./poll.sh
 
-    The nodes post TEXT if no report comes in time, and the next report says that NAME is back. Each call with
-    a schedule states the whole check, which lasts until: dayfly retract NAME. With only NAME and COMMAND, it
-    reports to the check as it is. To see its runs: dayfly status NAME.
+    The nodes post TEXT if no report comes in time, and the next report says that NAME is back. A call with
+    --within or --cron replaces the check's whole definition. A call with only NAME and COMMAND reports to the
+    existing check. To end the check: dayfly retract NAME. To see its runs: dayfly status NAME.
 
     COMMAND runs without a shell. Put a line with cd, && or || into sh -c '...', and one with a pipe into
     bash -o pipefail -c '...'. A crontab needs a backslash before each %, also within quotes.
 
-    If COMMAND fails, the end of its output is posted, and the exit code is that of COMMAND. Otherwise it is 0
-    only if a node has taken the report, which is tried for 30 s.
+    If COMMAND fails, the end of its output is posted, and the exit code is that of COMMAND. Otherwise the
+    exit code is 0 only if a node has accepted the report. The report is retried for 30 s.
     """
     context = click.get_current_context()
     command: list[str] | None = context.meta.get(_COMMAND)

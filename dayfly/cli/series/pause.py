@@ -33,7 +33,7 @@ def pause(name: str, duration: str, allow_away: bool, client: Client, as_json: b
     dayfly pause nodes/nas --for 1h     no notice if nas goes down
     dayfly pause '*' --for 14d          all checks and machines
 
-    Reports still count. When the pause ends, what is late rings.
+    Reports still count during the pause. If a check is late when the pause ends, it raises its alarm.
 
     The exit code is 4 if a node has not confirmed the pause.
     """
@@ -63,7 +63,7 @@ def resume(name: str, allow_away: bool, client: Client, as_json: bool) -> None:
     dayfly resume backups/              also ends each pause below backups/
     dayfly resume '*'                   ends all pauses
 
-    The exit code is 1 if the pause of a prefix still holds for NAME, and 4 if a node has not confirmed.
+    The exit code is 1 if the pause of a prefix still covers NAME, and 4 if a node has not confirmed.
     """
     done = client.resume(name)
     _print(done, "resumed" if done.resumed else "was not paused", as_json)

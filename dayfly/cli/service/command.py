@@ -161,7 +161,7 @@ def _finish(manager: "Manager") -> None:
 @service.command()
 @click.option("--inbox", is_flag=True, help="Remove the inbox instead of the node. Its files stay.")
 def remove(inbox: bool) -> None:
-    """Stop the node, and no longer start it. Its data and settings stay."""
+    """Stop the node and uninstall the service. The node's data and settings stay."""
     from dayfly.cli.service.inbox_service import inbox_manager
     from dayfly.cli.service.node_service import node_manager
 
@@ -200,7 +200,7 @@ def stop(inbox: bool) -> None:
 @click.option("--inbox", is_flag=True, help="Start the inbox instead of the node.")
 @click.pass_context
 def start(ctx: click.Context, inbox: bool) -> None:
-    """Start the service, unless it runs.
+    """Start the service, unless it is already running.
 
     The exit code is 0 only if the node answers, and 4 if no service is installed.
     """
@@ -232,7 +232,7 @@ def restart(ctx: click.Context, inbox: bool) -> None:
 
 
 @service.command()
-@click.option("--inbox", is_flag=True, help="Tell about the inbox instead of the node.")
+@click.option("--inbox", is_flag=True, help="Check the inbox instead of the node.")
 def status(inbox: bool) -> None:
     """Tell whether the service is installed and its node answers.
 
