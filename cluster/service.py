@@ -89,15 +89,15 @@ class ClusterService:
         self.on_link_up: Callable[[], None] = lambda: None
         self.on_forget: Callable[[str], None] = lambda _address: None
         self._posts = OwnPosts(self.feed, self.links)
-        bus.listen(self._posts.on_events)
+        bus.listen(self._posts.on_events, "gossip")
         self.backpressure = Backpressure(lambda: [link.window for link in self.links.values()])
         self.name = config.name
         self.port = config.port
         self.http = ""
         self.also_plain = False
         self.quorum = QuorumQueries(self.engine, self.feed)
-        self.tokens = Tokens(config, self.engine, self.feed, lambda: self.status().peers)
-        self.registry = Registry(config, self.engine, self.feed, lambda: self.status().peers)
+        self.tokens = Tokens(config, self.engine, self.feed, lambda: self.status().peers, bus.guard)
+        self.registry = Registry(config, self.engine, self.feed, lambda: self.status().peers, bus.guard)
         self.finished = trio.Event()
         self._inbox: deque[Input] = deque()
         self._feeding = False
@@ -120,7 +120,7 @@ class ClusterService:
         )
         self._connector.on_clock_refusal = self._clock_refused
         self.data_connections = DataConnections(
-            node_id, self._send_all, self._connector.dial, config.file_rate, self.engine.topology
+            node_id, self._send_all, self._connector.dial, config.file_rate, self.engine.topology, bus.guard
         )
         self.census = Census(self.engine)
         self._intake = Intake(self._replica, self.feed, self.data_connections.received)

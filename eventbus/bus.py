@@ -8,28 +8,32 @@ from collections.abc import Callable, Sequence
 import trio
 
 from eventbus.events import Event
-from eventbus.log import Logger
+from eventbus.guard import Guard
 
 # Must not publish new records, and must do slow work in a task of its own.
 Listener = Callable[[Sequence[Event]], None]
 
-_log = Logger("dayfly.eventbus")
-
 
 class EventBus:
     def __init__(self) -> None:
-        self._listeners: list[Listener] = []
+        self._listeners: list[tuple[Listener, str]] = []
+        self.guard = Guard()
         self.closed = trio.Event()  # set at shutdown
 
-    def listen(self, listener: Listener) -> None:
-        """Listeners are called in the order in which they were added."""
-        self._listeners.append(listener)
+    def listen(self, listener: Listener, part: str = "core", *, first: bool = False) -> None:
+        """Add a listener. Listeners are called in the order in which they were added.
+
+        Args:
+            part: what the node's status names if the listener raises an exception.
+            first: call it before the others, because they read an index that it updates.
+        """
+        self._listeners.insert(0 if first else len(self._listeners), (listener, part))
 
     def publish(self, *events: Event) -> None:
         """Pass all events to each listener in one call. Never raises."""
         if events:
-            for listener in self._listeners:
+            for listener, part in self._listeners:
                 try:
                     listener(events)
-                except Exception:  # a bug must not end the request or the link that brought a record
-                    _log.exception("a part of the node failed to handle an event")
+                except Exception as error:  # A bug must not end the request or the link with the record.
+                    self.guard.note_failure(part, error)

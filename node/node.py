@@ -158,7 +158,7 @@ class Node(StoreReplica):
         self.cluster.on_link_up = self._saved_peers.linked.notify
         self.cluster.on_forget = self._saved_peers.forget
         self.waiters = Waiters(self.cluster, clock)
-        self.files = Files(config, self._store, self._blob_store, self.cluster, self.wall_ms)
+        self.files = Files(config, self._store, self._blob_store, self.cluster, self.wall_ms, self.bus.guard)
         # `Files.get` releases a file whose record is gone.
         self.clock_watch = ClockWatch(
             clock, self._store, self.admission, self.cluster, self.bus, config.ttl_ms, self.files.get
@@ -167,7 +167,6 @@ class Node(StoreReplica):
         self.targets = Targets(config.target, self.files)
         self.uploads = Uploads(self.files, self.admission, self.wall_ms, self.series)
         self.videos = Videos(config, self._store, self.admission, self.uploads, self.cluster, clock)
-        self.files.on_record, self.files.on_whole = self.videos.note, self.videos.notify
 
     def _open_spare_file(self) -> SpareFile | None:
         """Return the spare file, if the node has a disk, and merge what it holds."""
@@ -198,7 +197,13 @@ class Node(StoreReplica):
     def _make_health(self) -> Health:
         registry = self.cluster.registry
         health = Health(
-            self.id.hex(), self.name, registry.table, registry.write, registry.machines, self.cluster.reached
+            self.id.hex(),
+            self.name,
+            registry.table,
+            registry.write,
+            registry.machines,
+            self.cluster.reached,
+            self.bus.guard.failures,
         )
         health.checks += [
             lambda: disk_finding(self._store.trouble, registry.save_error),
@@ -281,19 +286,23 @@ class Node(StoreReplica):
     def close(self) -> None:
         """Begin the shutdown: feeds end, peers get a goodbye, and then `run` returns."""
         self._last_addresses = self.cluster.addresses()
-        self.videos.close()
+        with self.bus.guard.catching("videos"):
+            self.videos.close()
         self.bus.closed.set()
 
     async def _run_files(self) -> None:
         """Recover files and uploads from the disk, then run their tasks."""
-        found = await trio.to_thread.run_sync(self._blob_store.open)
+        restarting = partial(self.bus.guard.restarting, "files")
+        found = await restarting(lambda: trio.to_thread.run_sync(self._blob_store.open))
         async with trio.open_nursery() as nursery:
             await nursery.start(self.files.run, self.bus, [each for each in found if each[0] != UPLOAD_KIND])
             nursery.start_soon(self.targets.run)
             lookups = Lookups(self.get, self.tombstone, self.ends_at, self.series)
             rng = Random(self.cluster.node_id)
-            nursery.start_soon(Announcements(self.uploads, lookups, self.config.ttl_ms, rng).run)
-            await self.uploads.run([folder for kind, folder in found if kind == UPLOAD_KIND])
+            nursery.start_soon(restarting, Announcements(self.uploads, lookups, self.config.ttl_ms, rng).run)
+            # With an iterator, a restart goes on after the upload that could not be loaded.
+            unfinished = (folder for kind, folder in found if kind == UPLOAD_KIND)
+            await restarting(partial(self.uploads.run, unfinished))
 
     async def _run_monitor(self) -> None:
         if self._enrolment is not None and self._data_dir is not None:

@@ -44,6 +44,9 @@ _CLAIMS = (Path(tempfile.gettempdir()) / f"dayfly-test-ports-{os.getuid()}").ope
 Without the lock, two processes could sometimes find the same free port and both try to use it.
 """
 
+caught_failures: list[str] = []
+"""The exceptions that the guards of nodes have caught, for tests/failed_parts.py."""
+
 _given: set[int] = set()
 """The ports that this process has claimed. A lock does not keep out the process that holds it."""
 
@@ -363,6 +366,9 @@ class Cluster:
         """Kill all nodes and delete their logs."""
         for node in self.nodes:
             node.kill()
+            if node.log.is_file():
+                lines = node.log.read_text(errors="replace").splitlines()
+                caught_failures.extend(line for line in lines if "a part of the node has failed" in line)
             node.log.unlink(missing_ok=True)
 
 

@@ -124,7 +124,7 @@ class Feeds:
         self._checkpoints_wanted = Wakeup()
         self._undelivered = 0
         self._pacer = Pacer(self._deliver)
-        node.bus.listen(self._on_events)
+        node.bus.listen(self._on_events, "feeds")
 
     async def run(self) -> None:
         """Deliver events and checkpoints until the node stops."""

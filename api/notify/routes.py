@@ -74,7 +74,8 @@ def make_blueprint(node: Node) -> Blueprint:
         views = shown_to(current_grant(), rule_views(node))
         registry = node.cluster.registry
         damage = DAMAGE if registry.has_lost_entries else None
-        found = WarningsView(warnings(node, views), registry_warnings(registry), damage)
+        failed_parts = dict(node.bus.guard.failures)
+        found = WarningsView(warnings(node, views), registry_warnings(registry), damage, failed_parts)
         return json_response(found, _HEADERS)
 
     return routes

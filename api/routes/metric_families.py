@@ -69,6 +69,7 @@ def _node(node: Node) -> Iterator[Metric]:
     yield metric("dayfly_loop_lag_max_seconds", "Longest event loop delay so far.", lag.max_ms / 1000)
     yield metric("dayfly_loop_lag_over_50ms_total", "Event loop delays over 50 ms.", lag.over_50_ms_total)
     yield metric("dayfly_log_lines_dropped_total", "Log lines that could not be written.", dropped)
+    yield metric("dayfly_part_failures_total", "Internal errors, by part.", node.bus.guard.failures, "part")
 
 
 def _store(node: Node) -> Iterator[Metric]:

@@ -64,7 +64,7 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
         """Count the records that you may read, by topic, as the dashboard lists them."""
         allowed = current_grant().require_narrowed([""])
         if not by_rights:  # a node that nobody asks needs no listener
-            node.bus.listen(on_events)
+            node.bus.listen(on_events, "topics")
         rows = by_rights.setdefault(allowed, TopicRows(node, allowed, covering_names(allowed)))
         more = True
         while more:

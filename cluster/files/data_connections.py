@@ -24,6 +24,7 @@ from cluster.links.transport import LinkError, send_now
 from cluster.membership.topology import Topology
 from cluster.protocol.codec import FrameError, encode
 from cluster.protocol.messages import NEXT_CHUNK, AskChunk, ChunkAnswer, Have, Message, OpenLine
+from eventbus.guard import Guard
 from eventbus.log import Logger
 from eventbus.wakeup import Wakeup
 
@@ -103,7 +104,9 @@ class DataConnections:
         dial: Callable[[str, str], Awaitable[object]],
         rate: float,
         topology: Topology | None = None,
+        guard: Guard | None = None,
     ) -> None:
+        self._guard = guard or Guard()
         self._sleep = trio.CancelScope()
         self.swarm = Swarm(Random(node_id), lambda: self._sleep.cancel())
         self.totals = dict.fromkeys(("bytes_in", "bytes_out", "wrong_chunks", "failed_requests"), 0)
@@ -130,10 +133,13 @@ class DataConnections:
         self._chunk_store = chunk_store
         async with trio.open_nursery() as self._nursery:
             task_status.started()
-            while True:
-                self._decide(trio.current_time())
-                with trio.CancelScope(deadline=min(self.swarm.deadline_s, self._reroute_s)) as self._sleep:
-                    await trio.sleep_forever()
+            await self._guard.restarting("files", self._keep_deciding)
+
+    async def _keep_deciding(self) -> None:
+        while True:
+            self._decide(trio.current_time())
+            with trio.CancelScope(deadline=min(self.swarm.deadline_s, self._reroute_s)) as self._sleep:
+                await trio.sleep_forever()
 
     def link_up(self, link: Link) -> None:
         self.link_down(link.peer)
@@ -152,7 +158,8 @@ class DataConnections:
         partner = self._partners.get(peer)
         if partner is not None and isinstance(message, Have):
             self.swarm.on_have(peer, message)
-            self._chunk_store.heard(message.content)
+            with self._guard.catching("files"):  # The link also carries records.
+                self._chunk_store.heard(message.content)
         elif partner is not None and partner.link.dialled:
             self._open(partner, ANSWERS)
 
@@ -173,8 +180,8 @@ class DataConnections:
         try:
             with scope, suppress(LinkError, FrameError):
                 await (self._ask(partner, link.connection) if role == ASKS else self._answer(link.connection))
-        except Exception:  # a bug must end only this connection, not the node
-            _log.exception("a connection for files failed", peer=link.peer.hex()[:8])
+        except Exception as error:  # a bug must end only this connection, not the node
+            self._guard.note_failure("files", error)
         finally:
             if partner.connections.get(role) is scope:
                 del partner.connections[role]

@@ -26,6 +26,7 @@ from cluster.registry.table import RegistryTable
 from cluster.status import PeerView
 from cluster.tables.confirmation import Confirmation
 from cluster.tables.service import Disk, TableService
+from eventbus.guard import Guard
 
 # Lazy changes are saved this often. Until then the journal has the records that they follow from.
 FLUSH_S = 600.0
@@ -65,8 +66,10 @@ class Registry(TableService[RegistryEntry]):
         engine: Engine,
         feed: Callable[[io.Input], None],
         peers: Callable[[], list[PeerView]],
+        guard: Guard,
     ) -> None:
         super().__init__(config, engine, engine.registry, feed, peers)
+        self._guard = guard
         self.table: RegistryTable = engine.registry_table
         self.machines: Machines = engine.machines
         self.listeners: list[Callable[[Sequence[RegistryEntry]], None]] = []
@@ -106,7 +109,8 @@ class Registry(TableService[RegistryEntry]):
     def _changed(self, effect: io.TableChanged) -> None:
         self._unsaved_keys.update(dict.fromkeys(entry.key for entry in effect.entries))
         for listener in self.listeners:
-            listener(effect.entries)
+            with self._guard.catching("registry"):
+                listener(effect.entries)
 
     # --- the disk ---------------------------------------------------------------------------------------
 

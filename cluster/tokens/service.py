@@ -14,11 +14,9 @@ from cluster.tables.confirmation import Confirmation
 from cluster.tables.service import Disk, TableService
 from cluster.tokens.entry import Entry
 from cluster.tokens.table import ENTRIES_MAX
-from eventbus.log import Logger
+from eventbus.guard import Guard
 
 __all__ = ["Confirmation", "NoTableError", "TableError", "TableFullError", "Tokens"]
-
-_log = Logger("dayfly.cluster")
 
 
 class TableError(Exception):
@@ -52,8 +50,10 @@ class Tokens(TableService[Entry]):
         engine: Engine,
         feed: Callable[[io.Input], None],
         peers: Callable[[], list[PeerView]],
+        guard: Guard,
     ) -> None:
         super().__init__(config, engine, engine.tokens, feed, peers)
+        self._guard = guard
         self.has_table = bool(config.keys)
         self._local: dict[bytes, Entry] = {}
         engine.token_table.local = self._local
@@ -192,7 +192,5 @@ class Tokens(TableService[Entry]):
     def _tell(self, ended: Sequence[Entry]) -> None:
         self._anonymous = None
         for listener in self._listeners if ended else ():
-            try:
+            with self._guard.catching("tokens"):  # The peers and the disk must still learn of it.
                 listener(ended)
-            except Exception:  # the other listeners, the peers and the disk must still learn of it
-                _log.exception("a listener for revocations failed")

@@ -98,7 +98,7 @@ class Channel:
         self._unclaimed: list[Record] = []
         self._to_claim = Wakeup()
         self._logged = LogLimit()
-        node.bus.listen(self._on_events)
+        node.bus.listen(self._on_events, "channels")
 
     async def run(self, stopped: trio.Event) -> None:
         async with trio.open_nursery() as nursery:

@@ -9,14 +9,16 @@ import re
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple, Protocol, TypeVar
 
 import trio
 
 from cluster.files.availability import COMPLETE
 from cluster.service import ClusterService
 from eventbus import Event, EventBus, RecordStored, Wakeup
+from eventbus.guard import Guard
 from eventbus.log import Logger
 from node.admission import is_reserved
 from node.admission.file_conflicts import as_version
@@ -63,6 +65,16 @@ class File(NamedTuple):
     manifest: Manifest
 
 
+class FileObserver(Protocol):
+    """The hooks for an application that builds on files."""
+
+    def on_record(self, record: Record) -> None:
+        """Called for a new record that is a file, replaces one, or has a reserved id."""
+
+    def on_whole(self) -> None:
+        """Called when a local copy becomes complete, or stops being so."""
+
+
 def files_mode(config: Config, blob_store: BlobStore) -> str:
     """Return which files a node keeps: `all`, `on-demand` or `off`."""
     usual = "on-demand" if config.data_dir is None else "all"
@@ -83,8 +95,6 @@ class Files:
         index_added: notified when `indexes` grows.
         index_thread: lets one thread at a time work on indexes. Each more would compete with the event loop
             for the GIL.
-        on_record: called for a new record that is a file, replaces one, or belongs to an encoding job.
-        on_whole: called when a local copy becomes complete, or stops being so.
     """
 
     def __init__(
@@ -94,11 +104,12 @@ class Files:
         blob_store: BlobStore,
         cluster: ClusterService,
         wall_ms: Callable[[], int],
+        guard: Guard,
     ) -> None:
         self.mode = files_mode(config, blob_store)
         self._error = "" if config.files == "off" else blob_store.error
-        self.on_record: Callable[[Record], None] = lambda record: None
-        self.on_whole: Callable[[], None] = lambda: None
+        self.guard = guard
+        self._observers: list[tuple[FileObserver, str]] = []
         self.swarm = cluster.data_connections.swarm
         self.replica_map = ReplicaMap(cluster, is_off=self.mode == "off")
         self._durability = durability_of(store)
@@ -122,6 +133,10 @@ class Files:
         self.index_thread = trio.CapacityLimiter(1)
         self._new_ids: dict[str, None] = {}  # ids of new records that `_follow` has yet to process
         self._new_ids_wakeup = Wakeup()
+
+    def add_observer(self, observer: FileObserver, part: str) -> None:
+        """Add an observer. Its exceptions count as failures of `part`."""
+        self._observers.append((observer, part))
 
     # --- questions --------------------------------------------------------------------------------------
 
@@ -279,13 +294,18 @@ class Files:
     ) -> None:
         """Recover the blobs in `found` (from `BlobStore.open`), then follow the store until cancelled."""
         kept = self.copies.kept
+        restarting = partial(self.guard.restarting, "files")
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.copies.sweep)
-            await self._keep(found)
-            await nursery.start(self._follow, bus)
+            nursery.start_soon(restarting, self.copies.sweep)
+            with self.guard.catching("files"):  # A second try would count blobs twice.
+                await self._keep(found)
+            bus.listen(self._on_events, "files")
+            await restarting(self._scan)
+            nursery.start_soon(restarting, self._follow)
             self._returned = dict.fromkeys(self.copies.contents)  # also those that `get` saw before `_keep`
-            await self._revive()
-            kept.prune()
+            await restarting(self._revive)
+            with self.guard.catching("files"):
+                kept.prune()
             if kept:
                 _log.warning(
                     "files on the disk are not served, but stay while their records are in the journal;"
@@ -293,14 +313,14 @@ class Files:
                     files=len(kept),
                     bytes=kept.size,
                 )
-            nursery.start_soon(kept.run)
-            nursery.start_soon(self._keep_reviving)
+            nursery.start_soon(restarting, kept.run)
+            nursery.start_soon(restarting, self._keep_reviving)
             self.copies.recovering = False
             task_status.started()
             await self._in_turns(self.copies.heard, list(self.copies.contents))
             await self._first_file.wait()
-            nursery.start_soon(self._expire)
-            await self._retry()
+            nursery.start_soon(restarting, self._expire)
+            await restarting(self._retry)
 
     async def _keep(self, found: Sequence[tuple[str, Path]]) -> None:
         """Count the blobs of the previous run as kept, and delete its other folders."""
@@ -328,10 +348,7 @@ class Files:
             await self._revive()
             await self._returned_wakeup.wait()
 
-    async def _follow(self, bus: EventBus, task_status: trio.TaskStatus[None]) -> None:
-        bus.listen(self._on_events)
-        await self._scan()
-        task_status.started()
+    async def _follow(self) -> None:
         while True:
             await self._new_ids_wakeup.take()
             new_ids, self._new_ids = self._new_ids, {}
@@ -342,17 +359,22 @@ class Files:
         for start in range(0, len(items), TURN_FILES):
             with self.copies.together():
                 for item in items[start : start + TURN_FILES]:
-                    work(item)
+                    with self.guard.catching("files"):
+                        work(item)
             await trio.lowlevel.checkpoint()
 
     def _learn(self, id: str) -> None:
         self.get(id)
         if (record := self._store.get(id, self._wall_ms())) is not None:
-            self.on_record(record)
+            for observer, part in self._observers:
+                with self.guard.catching(part):
+                    observer.on_record(record)
 
     def _recount(self, contents: Sequence[bytes]) -> None:
         self._cluster.quorum.recount(contents)
-        self.on_whole()
+        for observer, part in self._observers:
+            with self.guard.catching(part):
+                observer.on_whole()
 
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
@@ -369,7 +391,8 @@ class Files:
         while self._store.statistics().extended and (page := self._store.page(after, self._wall_ms(), 500)):
             for record in page:
                 if type(record) is not Record and _matters(record):
-                    self._learn(record.id)
+                    with self.guard.catching("files"):  # One record must not keep all files from loading.
+                        self._learn(record.id)
             after = page[-1].key
             await trio.lowlevel.checkpoint()
 

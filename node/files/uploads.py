@@ -5,7 +5,7 @@ A failed upload leaves nothing behind. Only a resumable one waits for its client
 
 import codecs
 import secrets
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterable
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Self
@@ -400,7 +400,7 @@ class Uploads:
             spare[0].discard()
         self.resumable[upload.token] = upload
 
-    async def run(self, found: Sequence[Path]) -> None:
+    async def run(self, found: Iterable[Path]) -> None:
         """Load the unfinished uploads in `found`, then delete expired ones until cancelled."""
         copies = self.files.copies
         for spool in map(Spool, found):

@@ -70,13 +70,18 @@ class Videos:
         )
         self._wakeup = Wakeup()
         self._polled = Wakeup()
+        self._guard = uploads.files.guard
+        uploads.files.add_observer(self, "videos")
         admission.file_conflicts.prepare = self._forbid_like
 
     # --- following the node -----------------------------------------------------------------------------
 
-    def note(self, record: Record) -> None:
+    def on_record(self, record: Record) -> None:
         """Index a new record that is a file, replaces one, or belongs to a job."""
         self._job_index.note(record)
+        self.notify()
+
+    def on_whole(self) -> None:
         self.notify()
 
     def notify(self) -> None:
@@ -86,16 +91,19 @@ class Videos:
     async def run(self) -> None:
         await self._opened.wait()
         async with trio.open_nursery() as self.worker.nursery:
-            while True:
-                with trio.move_on_after(JOB_POLL_S if self._job_index.jobs else math.inf):
-                    await self._wakeup.take()
-                self._wakeup.pending = False  # also after a timeout: this poll covers it
-                began_s = time.thread_time()
-                if self._cluster.ready:
-                    peers = self._cluster.status().peers
-                    self._scheduler.poll({peer.id for peer in peers if peer.is_running}, self._clock())
-                self._polled.notify()
-                await trio.sleep(min((time.thread_time() - began_s) / JOB_POLL_SHARE, JOB_POLL_S))
+            await self._guard.restarting("videos", self._keep_polling)  # Running encoders go on meanwhile.
+
+    async def _keep_polling(self) -> None:
+        while True:
+            with trio.move_on_after(JOB_POLL_S if self._job_index.jobs else math.inf):
+                await self._wakeup.take()
+            self._wakeup.pending = False  # also after a timeout: this poll covers it
+            began_s = time.thread_time()
+            if self._cluster.ready:
+                peers = self._cluster.status().peers
+                self._scheduler.poll({peer.id for peer in peers if peer.is_running}, self._clock())
+            self._polled.notify()
+            await trio.sleep(min((time.thread_time() - began_s) / JOB_POLL_SHARE, JOB_POLL_S))
 
     def close(self) -> None:
         """Release this node's claims, so that others can take over at once."""
@@ -107,7 +115,8 @@ class Videos:
             await self._polled.wait()
 
     def _ended(self, job: Job, outcome: Encoded | GaveUp | None) -> None:
-        self._scheduler.ended(job, outcome, self._clock())
+        with self._guard.catching("videos"):
+            self._scheduler.ended(job, outcome, self._clock())
         self.notify()
 
     # --- what people ask for ----------------------------------------------------------------------------
@@ -165,7 +174,7 @@ class Videos:
         """Return None if the file is not a video, or is gone."""
         key = Job(file.record.id, file.record.key).key
         if key not in self._job_index.jobs:  # it is very new, or was forgotten
-            self.note(file.record)
+            self.on_record(file.record)
         return self.job(key)
 
     def job(self, key: str) -> Job | None:

@@ -33,6 +33,9 @@ CLOCK: Final = "clock"
 
 CANNOT_WRITE: Final = "cannot write to disk"
 
+# If one of these parts has missed an event, an alarm may not ring.
+_PARTS_FOR_ALARMS: Final = ("core", "gossip", "registry", "alerts")
+
 _TEXT_CHARS_MAX: Final = 240
 # The entry of a node that is neither a member nor reached is deleted at this age. If the node still runs, it
 # writes the entry again.
@@ -52,6 +55,11 @@ class Finding(NamedTuple):
     text: str
     stops_alarms: bool
     brief: str = "needs attention"
+
+
+def failure_finding(part: str) -> Finding:
+    text = f"has an internal error in its {part}"
+    return Finding(part, text, part in _PARTS_FOR_ALARMS, text)
 
 
 class NodeTrouble(Struct, frozen=True):
@@ -92,6 +100,7 @@ class Health:
 
     Args:
         reached: returns the ids of the other nodes that run, in hex.
+        failed_parts: a live view of the parts that have raised an exception. Each is a kind of trouble.
 
     Attributes:
         checks: one function for each kind of trouble. They run often, so they must be cheap.
@@ -106,6 +115,7 @@ class Health:
         write: Callable[[Sequence[RegistryEntry]], None],
         machines: Machines,
         reached: Callable[[], Collection[str]],
+        failed_parts: Collection[str] = (),
     ) -> None:
         self.checks: list[Callable[[], Finding | None]] = []
         self.own: tuple[NodeTrouble, ...] = ()
@@ -115,6 +125,7 @@ class Health:
         self._write = write
         self._machines = machines
         self._reached = reached
+        self._failed_parts = failed_parts
 
     # --- reading ----------------------------------------------------------------------------------------
 
@@ -169,7 +180,8 @@ class Health:
 
     def update(self, wall_ms: int) -> None:
         """Run the checks, and write to the registry what has changed."""
-        findings = (check() for check in self.checks)
+        findings = [check() for check in self.checks]
+        findings += map(failure_finding, self._failed_parts)
         self.own = tuple(self._trouble_of(each, wall_ms) for each in findings if each is not None)
         health = _HealthValue(self._node_id, self._name, self.own) if self.own else None
         entries = self._entries_to_set(f"{HEALTH}/{self._own_id}", health, wall_ms)

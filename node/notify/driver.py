@@ -76,7 +76,7 @@ async def run_forwarder(
         sender.done(job, failure, clock())
         wakeup.notify()
 
-    bus.listen(on_events)
+    bus.listen(on_events, "alerts")
     cluster.registry.listeners.append(follow)
     follow()
     async with trio.open_nursery() as nursery:

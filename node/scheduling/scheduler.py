@@ -84,7 +84,7 @@ class Scheduler:
         self._waiting_since_s = inf
         self._last: Now | None = None  # the time of the last call of `wait_s` or `tick`
         self.tracker.load(expired)
-        bus.listen(self.tracker.on_events)
+        bus.listen(self.tracker.on_events, "alerts")
         admission.on_no_room = self.tracker.on_no_room
         admission.series_order.sources.append(self.tracker.newest_ms)
 

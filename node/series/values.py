@@ -27,7 +27,7 @@ _Members = dict[str, list[Record]]
 
 
 class Values:
-    """The values of all series. Create it before other listeners of the bus, so they find it up to date.
+    """The values of all series. They are updated before other listeners of the bus are called.
 
     `takes_values` says whether a name is a check whose values are reports. Its notices are then no values.
     """
@@ -48,7 +48,7 @@ class Values:
         self._names = SortedNames()  # the keys of `_values`
         self._numeric = SortedNames()  # those of them that have had a number
         self._load()
-        bus.listen(self._on_events)
+        bus.listen(self._on_events, "values", first=True)
         admission.series_order.sources.append(self.newest_ms)
         admission.on_retracted = self._discard
 

@@ -32,6 +32,7 @@ def test_listeners_get_new_events_at_once_and_in_order() -> None:
     assert heard == [("early", EVENTS[:1]), ("early", EVENTS[1:]), ("late", EVENTS[1:])]
 
 
+@pytest.mark.part_fails
 def test_a_bug_in_a_listener_harms_neither_the_publisher_nor_other_listeners() -> None:
     def fail(events: Sequence[Event]) -> None:
         raise RuntimeError
@@ -42,6 +43,23 @@ def test_a_bug_in_a_listener_harms_neither_the_publisher_nor_other_listeners() -
     with capture_logs() as logs:
         bus.publish(*EVENTS)
     assert (heard, len(logs)) == ([*EVENTS], 1)
+    assert bus.guard.failures == {"core": 1}
+
+
+@pytest.mark.part_fails
+async def test_a_failed_task_runs_again_after_growing_pauses(autojump_clock):
+    guard, started_s = EventBus().guard, []
+
+    async def task():
+        started_s.append(trio.current_time())
+        if len(started_s) < 9:
+            raise RuntimeError
+        return "done"
+
+    with capture_logs():
+        assert await guard.restarting("files", task) == "done"
+    assert started_s == [0, 1, 3, 7, 15, 31, 63, 123, 183]
+    assert guard.failures == {"files": 8}
 
 
 @pytest.mark.parametrize("event", EVENTS)

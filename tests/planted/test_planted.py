@@ -18,6 +18,7 @@ def test_no_bug_names_anything_private():
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
+@pytest.mark.part_fails
 def test_a_planted_bug_is_caught(bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         # Do not let pytest explain this expected failure. With -v it would compare two long lists for

@@ -49,10 +49,10 @@ TICKS_AT_ONCE_MAX = 3
 
 
 class StrictBus(EventBus):
-    """The real bus only logs the exception of a listener, which would hide a violation."""
+    """The real bus catches the exception of a listener, which would hide a violation."""
 
     def publish(self, *events: Event) -> None:
-        for listener in self._listeners if events else ():
+        for listener, _ in self._listeners if events else ():
             listener(events)
 
 

@@ -22,6 +22,9 @@ def alarm_findings(client: Client) -> Iterator[Finding]:
     yield from (Finding("registry", "warning", warning.found, warning.fix) for warning in warnings.registry)
     if warnings.damage is not None:
         yield Finding("registry", "bad", warnings.damage.found, warnings.damage.fix)
+    for part, count in warnings.failed_parts.items():
+        fix = "restart the node, and report the traceback in its log as a bug"
+        yield Finding("node", "bad", f"internal errors in its {part}: {count}", fix)
 
 
 def _checks(client: Client) -> Iterator[Finding]:

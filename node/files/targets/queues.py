@@ -75,7 +75,11 @@ class Targets:
             for queue in self._queues:
                 nursery.start_soon(queue.run)
             async for stream in self._started:
-                nursery.start_soon(stream)
+                nursery.start_soon(self._run_stream, stream)
+
+    async def _run_stream(self, stream: Callable[[], Awaitable[None]]) -> None:
+        with self._files.guard.catching("files"):
+            await stream()
 
 
 class Transfer:
@@ -213,10 +217,11 @@ class _Queue:
     async def run(self) -> None:
         try:
             async for file in self._waiting:
-                began_s = trio.current_time()
-                self.results[file.record.key] = TargetView(self.name, 0, "sending")
-                status, message = _outcome(await _failure(partial(self._deliver, file)))
-                self._finish(file, status, message, round((trio.current_time() - began_s) * 1000))
+                with self._files.guard.catching("files"):
+                    began_s = trio.current_time()
+                    self.results[file.record.key] = TargetView(self.name, 0, "sending")
+                    status, message = _outcome(await _failure(partial(self._deliver, file)))
+                    self._finish(file, status, message, round((trio.current_time() - began_s) * 1000))
         finally:
             if unsent := sum(not result.status for result in self.results.values()):
                 _log.warning("stopping before a target has all files", target=self.name, files=unsent)

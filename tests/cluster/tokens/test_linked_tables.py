@@ -59,6 +59,7 @@ def is_revoked(node, entry=ONCALL):
     return held is not None and held.revoked
 
 
+@pytest.mark.part_fails
 async def test_a_change_is_confirmed_by_name_and_cuts_on_every_node(start):
     async with start("a") as a, start("b", a, disk=True) as b, start("c", a, private=False) as c:
         await until(lambda: len(b.cluster.links) == 2, "a full mesh")

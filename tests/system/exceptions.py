@@ -1,0 +1,29 @@
+"""Exceptions to plant in a node's process, as its `prepare`."""
+
+from eventbus import RecordStored
+from node.files.files import Files
+from node.media.jobs import Scheduler
+from node.series.values import Values
+
+
+def _fail(*_):
+    raise RuntimeError("planted")
+
+
+def in_videos():
+    Scheduler.poll = _fail  # It is first called when a job exists.
+
+
+def in_files():
+    Files._learn = _fail
+
+
+def in_values():
+    on_events = Values._on_events
+
+    def fail_for_22(values, events):
+        if any(isinstance(event, RecordStored) and event.record.raw == "22" for event in events):
+            _fail()
+        on_events(values, events)
+
+    Values._on_events = fail_for_22
