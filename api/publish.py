@@ -310,7 +310,7 @@ def begin_wait(node: Node, records_max: int, wait: Wait | None) -> Generator[Wai
 
 def take_warning(node: Node, record: Record) -> str:
     """Return, once, what the client must know of the record that it has posted: that it has ended a check."""
-    return node.checks.warnings.pop(record.digest, "") if node.checks.warnings else ""
+    return node.take_warnings((record,)).get(record.digest, "")
 
 
 def refusal(id: str, problem: Problem) -> ReceiptView:
@@ -408,9 +408,11 @@ def _receipt_views(node: Node, records: Sequence[Record], *, stored: bool) -> li
         )
         for record in records
     ]
-    if node.checks.warnings:
+    if warnings := node.take_warnings(records):
         pairs = zip(views, records, strict=True)
-        return [msgspec.structs.replace(view, warning=take_warning(node, record)) for view, record in pairs]
+        return [
+            msgspec.structs.replace(view, warning=warnings.pop(record.digest, "")) for view, record in pairs
+        ]
     return views
 
 

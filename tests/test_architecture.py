@@ -62,6 +62,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "cluster/registry": ("service",),
     "cluster/tables": ("service",),
     "cluster/tokens": ("service",),
+    "node/apps/alerts": ("application",),
     "node/checks": (),
     "node/notify": ("driver", "destinations"),
     "node/members": ("driver",),
@@ -85,7 +86,7 @@ WALL_CLOCK = {
 }
 # Besides the demo: the node, the client, which makes ids and renews files, and the commands that show an age.
 WALL_CLOCK_READERS = {
-    "node/node.py",
+    "node/clock.py",
     "node/client/client.py",
     "node/client/upload.py",
     "node/client/watch_start.py",
@@ -320,7 +321,7 @@ def test_every_rule_finds_what_it_forbids(rule: Rule, path: str, source: str) ->
     [
         ("cluster/x.py", "from random import Random\nRandom(7)\nTTLCache(1, 2, timer=t)\nimport eventbus"),
         ("dayfly/cli/main.py", "import api, dayfly.cli.running.serve"),
-        ("node/node.py", "import time\nimport cluster\ntime.time_ns()"),
+        ("node/clock.py", "import time\nimport cluster\ntime.time_ns()"),
         ("cluster/links/link.py", "import trio\ntrio.current_time()"),
         ("cluster/config.py", "from cluster.connection import WRITE_TIMEOUT_S"),
         ("storage/journal/file.py", "import os, sqlite3\nfrom storage.journal_format import X"),

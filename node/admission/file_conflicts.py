@@ -12,11 +12,12 @@ later one first stores it again under another id.
   tombstone of the id cannot serve for this, because it may be meant for the winner alone.
 """
 
-from collections.abc import Callable
+from collections.abc import Sequence
 from hashlib import sha256
 from typing import Final, Protocol
 
 from eventbus.log import Logger
+from node.admission.hooks import AdmissionHooks
 from node.admission.posts import PostResult, Submission, is_reserved
 from node.new_id import make_id
 from storage import Store
@@ -52,16 +53,12 @@ def veto_id(retracted: Record) -> str:
 
 
 class FileConflicts:
-    """Stores the losers of conflicts as versions.
+    """Stores the losers of conflicts as versions."""
 
-    Attributes:
-        prepare: called with a loser and its version before that is stored. Returns False if there is no room.
-    """
-
-    def __init__(self, admission: _Admission, store: Store) -> None:
+    def __init__(self, admission: _Admission, store: Store, hooks: Sequence[AdmissionHooks]) -> None:
         self._admission = admission
         self._store = store
-        self.prepare: Callable[[Record, Record], bool] = lambda loser, version: True
+        self._hooks = hooks
 
     def filter_incoming(self, records: list[Record], wall_ms: int) -> list[Record]:
         """Save the files that these records from a peer will replace. Return the records to store now."""
@@ -94,7 +91,7 @@ class FileConflicts:
             why = version.verdict and version.verdict.code
             _log.warning("a file has lost its id to an earlier one; send it again", id=loser.id, reason=why)
             return True
-        if not self.prepare(loser, version):
+        if not all(hooks.prepare_version(loser, version) for hooks in self._hooks):
             return False
         result = self._admission.store_own(id, loser.raw, label, loser.time_stamp, wall_ms).result
         if result is PostResult.STORED:

@@ -15,6 +15,7 @@ from cluster.protocol.replica import Admitted
 from eventbus import Event, EventBus, RecordRetracted, RecordStored, RecordSuperseded
 from node.admission.custom_validators import CustomValidators
 from node.admission.file_conflicts import FileConflicts, veto_id
+from node.admission.hooks import AdmissionHooks
 from node.admission.posts import RESERVED_PREFIXES, OwnRecord, PostedRecord, PostResult, Submission, is_hidden
 from node.admission.series_order import SeriesOrder
 from node.inputs.duration import duration_s
@@ -75,10 +76,6 @@ class Admission:
         totals: records since the start, by outcome.
         refused: refused posts, by error code.
         clock_error: returns why posts must be refused at this wall time, or "".
-        on_retracted: is given each record that a tombstone replaces; the event has only its digest.
-        filter_incoming: is given the valid new records from a peer and the time, and returns those to store.
-        alarm_part: returns which part of the room for alarms a node's record may use, if any.
-        on_no_room: is given each valid record with attributes that a full store refuses, and the time.
     """
 
     def __init__(
@@ -100,14 +97,14 @@ class Admission:
         self._bus = bus
         self._last_ms = 0
         self.clock_error: Callable[[int], str] = lambda wall_ms: ""
-        self.on_retracted: Callable[[Record], None] = lambda record: None
-        self.filter_incoming: Callable[[list[Record], int], list[Record]] = lambda records, wall_ms: records
-        self.alarm_part: Callable[[Record], str | None] = lambda record: None
-        self.on_no_room: Callable[[Record, int], None] = lambda record, wall_ms: None
-        self.series_order = SeriesOrder()
-        self.file_conflicts = FileConflicts(self, store)
+        self._hooks: list[AdmissionHooks] = []
+        self.series_order = SeriesOrder(self._hooks)
+        self.file_conflicts = FileConflicts(self, store, self._hooks)
         self.totals = dict.fromkeys(TOTALS, 0)
         self.refused = Counter[str]()
+
+    def add_hooks(self, hooks: AdmissionHooks) -> None:
+        self._hooks.append(hooks)
 
     def submit(self, id: str | None, raw: str, signature: str | None, wall_ms: int) -> Submission:
         return self.submit_many((PostedRecord(raw, id, signature),), wall_ms)[0]
@@ -246,13 +243,20 @@ class Admission:
     def _add_from_node(self, records: Sequence[Record], wall_ms: int, *, first_stays: bool) -> list[_Answer]:
         """Add records of this node or of a peer. Unlike a client's, they may use the room for alarms."""
         if isinstance(self._store, MemoryStore):
-            return self._store.add_with_alarms(records, wall_ms, self.alarm_part, first_stays)
+            return self._store.add_with_alarms(records, wall_ms, self._alarm_part, first_stays)
         return self._store.add_many(records, wall_ms, first_stays)
+
+    def _alarm_part(self, record: Record) -> str | None:
+        for hooks in self._hooks:
+            if part := hooks.alarm_part(record):
+                return part
+        return None
 
     def _tell_of_no_room(self, records: Sequence[Record], answers: Sequence[_Answer], wall_ms: int) -> None:
         for record, answer in zip(records, answers, strict=True):
             if record.label and isinstance(answer, StoreFull) and not isinstance(answer, JournalBehind):
-                self.on_no_room(record, wall_ms)
+                for hooks in self._hooks:
+                    hooks.on_no_room(record, wall_ms)
 
     def store_tombstone(self, text: Record, wall_ms: int) -> bool:
         """Store a tombstone for a text that this node need not hold. Return whether it is the first."""
@@ -272,7 +276,8 @@ class Admission:
     def _note_series(self, tombstone: Record, loser: Record | None, wall_ms: int) -> list[RecordStored]:
         """Store a note (`validator.series_note`) if the retracted text needs one and the node can sign."""
         if loser is not None:
-            self.on_retracted(loser)
+            for hooks in self._hooks:
+                hooks.on_retracted(loser)
         if loser is None or is_hidden(loser) or not (text := note_text(loser)):
             return []
         return self._store_note(note_id(tombstone.id), text, tombstone.time_stamp, wall_ms)
@@ -387,7 +392,10 @@ class Admission:
         news: list[Event] = []
         notes: list[RecordStored] = []
         valid = self._validate_relayed(records, wall_ms, admitted)
-        offered = self.file_conflicts.filter_incoming(self.filter_incoming(valid, wall_ms), wall_ms)
+        offered = valid
+        for hooks in self._hooks:
+            offered = hooks.filter_incoming(offered, wall_ms)
+        offered = self.file_conflicts.filter_incoming(offered, wall_ms)
         if offered is not valid:
             admitted.ignored += sorted({r.digest for r in valid} - {r.digest for r in offered})
         try:

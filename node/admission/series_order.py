@@ -1,23 +1,22 @@
 """Stamp a new member of a series after the newest one, even if that came from a node whose clock is ahead."""
 
-from collections.abc import Callable
+from collections.abc import Sequence
 
+from node.admission.hooks import AdmissionHooks
 from validator import FUTURE_MS_MAX
 from validator.series import name_in
 
 
 class SeriesOrder:
-    """Each of `sources` returns the time in the highest rank that it knows for a name, or 0."""
-
-    def __init__(self) -> None:
-        self.sources: list[Callable[[str], int]] = []
+    def __init__(self, hooks: Sequence[AdmissionHooks]) -> None:
+        self._hooks = hooks
 
     def newest_ms(self, name: str) -> int:
-        return max((source(name) for source in self.sources), default=0)
+        return max((hooks.newest_ms(name) for hooks in self._hooks), default=0)
 
     def next_ms(self, name: str, wall_ms: int) -> int:
         """Return now, or the time just after the newest if that is later, and nodes would accept it."""
-        times_ms = (source(name) + 1 for source in self.sources)
+        times_ms = (hooks.newest_ms(name) + 1 for hooks in self._hooks)
         return max([wall_ms, *(time_ms for time_ms in times_ms if time_ms <= wall_ms + FUTURE_MS_MAX)])
 
     def can_follow(self, name: str, wall_ms: int) -> bool:

@@ -95,6 +95,10 @@ class ClockWatch:
         """Return whether this node's clock is taken to be wrong, or any member disputes it."""
         return bool(self.error() or self._cluster.clock_disputes.disputing_members(self._last))
 
+    def trust_stored(self) -> None:
+        """Treat the records that are stored so far like those that were loaded at the start."""
+        self._trusted_seq = self._store.statistics().seq
+
     def check(self) -> Now:
         """Log a jump since the last call, and return the time. Call this before records are expired."""
         last, now = self._last, self._clock()

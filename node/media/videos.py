@@ -11,17 +11,17 @@ import trio
 from msgspec.structs import replace
 
 from cluster.protocol.engine_io import Now
-from cluster.service import ClusterService
 from eventbus import Wakeup
-from node.admission import Admission
+from node.admission.hooks import AdmissionHooks
+from node.application import Application
+from node.core import Core
 from node.files.files import File, FileError
 from node.files.uploads import Uploads
 from node.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex
 from node.media.jobs import CLAIM_GRACE_S, JOB_TRIES_MAX, JobStatus, Scheduler
 from node.media.views import MediaView, QualityView, TryView, VideoView, play_path, video_path
 from node.media.worker import JOB_FREE_BYTES, Worker
-from node.settings.config import Config
-from storage import Store, durability_of
+from storage import durability_of
 from validator import Record
 
 JOB_POLL_S: Final = 1.0
@@ -47,16 +47,14 @@ class ReadyVideo(NamedTuple):
     prefix: str
 
 
-class Videos:
-    def __init__(
-        self,
-        config: Config,
-        store: Store,
-        admission: Admission,
-        uploads: Uploads,
-        cluster: ClusterService,
-        clock: Callable[[], Now],
-    ) -> None:
+class Videos(Application, AdmissionHooks):
+    """The application for videos. It is also a `FileObserver`."""
+
+    part = "videos"
+
+    def __init__(self, core: Core, uploads: Uploads) -> None:
+        config, store, admission = core.config, core.store, core.admission
+        cluster, clock = core.cluster, core.now
         self._config, self._cluster, self._clock = config, cluster, clock
         self._opened, self._has_versions = uploads.opened, uploads.has_versions
         self._is_off = config.validator == "ed25519"
@@ -70,9 +68,9 @@ class Videos:
         )
         self._wakeup = Wakeup()
         self._polled = Wakeup()
-        self._guard = uploads.files.guard
-        uploads.files.add_observer(self, "videos")
-        admission.file_conflicts.prepare = self._forbid_like
+        self._guard = core.bus.guard
+        uploads.files.add_observer(self, self.part)
+        admission.add_hooks(self)
 
     # --- following the node -----------------------------------------------------------------------------
 
@@ -91,7 +89,7 @@ class Videos:
     async def run(self) -> None:
         await self._opened.wait()
         async with trio.open_nursery() as self.worker.nursery:
-            await self._guard.restarting("videos", self._keep_polling)  # Running encoders go on meanwhile.
+            await self._guard.restarting(self.part, self._keep_polling)  # Running encoders go on meanwhile.
 
     async def _keep_polling(self) -> None:
         while True:
@@ -105,7 +103,7 @@ class Videos:
             self._polled.notify()
             await trio.sleep(min((time.thread_time() - began_s) / JOB_POLL_SHARE, JOB_POLL_S))
 
-    def close(self) -> None:
+    def on_closing(self) -> None:
         """Release this node's claims, so that others can take over at once."""
         self._scheduler.leave(self._clock())
 
@@ -115,7 +113,7 @@ class Videos:
             await self._polled.wait()
 
     def _ended(self, job: Job, outcome: Encoded | GaveUp | None) -> None:
-        with self._guard.catching("videos"):
+        with self._guard.catching(self.part):
             self._scheduler.ended(job, outcome, self._clock())
         self.notify()
 
@@ -155,9 +153,10 @@ class Videos:
         job = None if self._is_off else self._job_index.note(record)
         return job is None or self._scheduler.cancel(job, self._clock())
 
-    def _forbid_like(self, old: Record, new: Record) -> bool:
-        """Forbid `new` if `old` was ever cancelled. The store is asked, as the index is empty at a start."""
-        return self._job_index.held(Job(old.id, old.key).id_of("stop/0")) is None or self.forbid(new)
+    def prepare_version(self, loser: Record, version: Record) -> bool:
+        """Forbid the version if the loser was ever cancelled."""
+        # This asks the store, because the index is empty at a start.
+        return self._job_index.held(Job(loser.id, loser.key).id_of("stop/0")) is None or self.forbid(version)
 
     def _order(self, order: Callable[[Job, Now], bool], job: Job) -> None:
         if not order(job, self._clock()):

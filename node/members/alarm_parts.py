@@ -9,6 +9,7 @@ from typing import Final
 
 from cluster.registry.machines import MEMBER, REPLACED, Replacement
 from cluster.registry.table import RegistryTable, read_value
+from node.admission.hooks import AdmissionHooks
 from node.checks.entries import CHECK
 from node.members.notices import PREFIX, is_notice_id
 from validator import Record
@@ -33,7 +34,15 @@ RUNS: Final = "runs"
 FORWARDING: Final = "forwarding"
 
 
-def alarm_part(table: RegistryTable, record: Record) -> str | None:
+class AlarmParts(AdmissionHooks):
+    def __init__(self, table: RegistryTable) -> None:
+        self._table = table
+
+    def alarm_part(self, record: Record) -> str | None:
+        return _part_of(self._table, record)
+
+
+def _part_of(table: RegistryTable, record: Record) -> str | None:
     """Return the part for a record, or None if it is no alarm."""
     if record.id.startswith(NOTIFY_PREFIX):
         return FORWARDING

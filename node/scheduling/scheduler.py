@@ -85,8 +85,7 @@ class Scheduler:
         self._last: Now | None = None  # the time of the last call of `wait_s` or `tick`
         self.tracker.load(expired)
         bus.listen(self.tracker.on_events, "alerts")
-        admission.on_no_room = self.tracker.on_no_room
-        admission.series_order.sources.append(self.tracker.newest_ms)
+        admission.add_hooks(self.tracker)
 
     def wait_s(self, now: Now) -> float:
         """Return when to call `tick` again; infinity without plans and checks."""

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from cluster.protocol.table_messages import RegistryEntry
 from eventbus import Event, RecordStored
+from node.admission.hooks import AdmissionHooks
 from node.checks.alarms import Alarms
 from node.checks.checks import Changed, Checks
 from node.plans import order
@@ -33,7 +34,7 @@ from validator.stored_time import is_set_back
 _LOAD_RECORDS = 10_000
 
 
-class PlanTracker:
+class PlanTracker(AdmissionHooks):
     """Moves the plans of one node through their states.
 
     Attributes:

@@ -9,9 +9,12 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from heapq import merge
 from itertools import islice, takewhile
+from typing import Protocol
 
 from eventbus import Event, EventBus, RecordExpired, RecordStored, RecordSuperseded
 from node.admission import Admission, is_hidden
+from node.admission.hooks import AdmissionHooks
+from node.application import Application
 from node.series.number import number_in
 from node.sorted_names import SortedNames
 from storage import Store, candidates_of
@@ -26,11 +29,17 @@ _LOAD_RECORDS = 10_000
 _Members = dict[str, list[Record]]
 
 
-class Values:
-    """The values of all series. They are updated before other listeners of the bus are called.
+class ValueHooks(Protocol):
+    """The hook for an application that stores its notices in the series of a value."""
 
-    `takes_values` says whether a name is a check whose values are reports. Its notices are then no values.
-    """
+    def takes_values(self, name: str) -> bool:
+        """Return whether a check watches the values of this name. Its notices then are no values."""
+
+
+class Values(Application, AdmissionHooks):
+    """The values of all series. They are updated before other listeners of the bus are called."""
+
+    part = "values"
 
     def __init__(
         self,
@@ -38,9 +47,8 @@ class Values:
         bus: EventBus,
         admission: Admission,
         wall_ms: Callable[[], int],
-        takes_values: Callable[[str], bool] = lambda name: False,
     ) -> None:
-        self._takes_values = takes_values
+        self._hooks: list[ValueHooks] = []
         self._store = store
         self._wall_ms = wall_ms
         self._values: _Members = {}
@@ -48,9 +56,8 @@ class Values:
         self._names = SortedNames()  # the keys of `_values`
         self._numeric = SortedNames()  # those of them that have had a number
         self._load()
-        bus.listen(self._on_events, "values", first=True)
-        admission.series_order.sources.append(self.newest_ms)
-        admission.on_retracted = self._discard
+        bus.listen(self._on_events, self.part, first=True)
+        admission.add_hooks(self)
 
     def newest(self, name: str) -> Record | None:
         """Return the current value; None if there is none, or `ends: delete` came after it."""
@@ -229,6 +236,15 @@ class Values:
         at = bisect_left(records, rank, key=rank_of)
         if records[at].key != record.key:
             records.insert(at, record)
+
+    def add_hooks(self, hooks: ValueHooks) -> None:
+        self._hooks.append(hooks)
+
+    def _takes_values(self, name: str) -> bool:
+        return any(hooks.takes_values(name) for hooks in self._hooks)
+
+    def on_retracted(self, record: Record) -> None:
+        self._discard(record)
 
     def _discard(self, record: Record) -> None:
         members = self._members_for(record)

@@ -1,25 +1,35 @@
-"""The values, checks and plans of a test's host, wired as `Node` wires them."""
+"""Values and alerts for a test's host, from the constructors that `Node` calls."""
 
-from functools import partial
-
+from cluster.protocol.engine_io import Now
 from cluster.registry.table import RegistryTable
-from node.checks.checks import Checks
-from node.members.alarm_parts import alarm_part
-from node.plans.index import PlanIndex
-from node.scheduling.planner import Planner
-from node.scheduling.scheduler import Scheduler
+from node.apps.alerts.alerts import Alerts, Environment
 from node.series.values import Values
 
 
-def add_scheduling(host, wall_ms, expired=(), table=None, write=lambda entries: None):
-    """Give `host` its `values`, `checks`, `scheduler` and `plans`. Without `table`, no check is defined."""
-    store, bus, admission, ttl_ms = host.store, host.bus, host.admission, host.ttl_ms
-    index = PlanIndex()
-    table = RegistryTable() if table is None else table
-    admission.alarm_part = partial(alarm_part, table)
-    checks = Checks(table, write, index, store, admission, ttl_ms)
-    host.values = Values(store, bus, admission, wall_ms, checks.takes_values)
-    host.scheduler = Scheduler(store, bus, admission, host.values, index, checks, ttl_ms, wall_ms, expired)
-    admission.filter_incoming = host.scheduler.tracker.filter_incoming
-    host.plans = Planner(host.scheduler, store, admission, host.values, wall_ms)
-    host.checks = checks
+def add_scheduling(host, wall_ms, expired=(), **environment):
+    """Give `host` its `values` and `alerts`. By default it has no cluster, so that no check is defined."""
+    alone = {
+        "node_id": "",
+        "name": "",
+        "table": RegistryTable(),
+        "write": lambda entries: None,
+        "machines": None,
+        "reached": tuple,
+        "now": lambda: Now(0.0, wall_ms()),
+    }
+    env = Environment(
+        cluster="home",
+        ttl_ms=host.ttl_ms,
+        store=host.store,
+        bus=host.bus,
+        admission=host.admission,
+        wall_ms=wall_ms,
+        clock_error=lambda: host.admission.clock_error(wall_ms()),
+        save_error=lambda: "",
+        url_error=lambda url: "",
+        expired_plans=expired,
+        **alone | environment,
+    )
+    host.values = Values(host.store, host.bus, host.admission, wall_ms)
+    host.alerts = alerts = Alerts(env, host.values)
+    host.checks, host.scheduler, host.plans = alerts.checks, alerts.scheduler, alerts.plans

@@ -120,7 +120,7 @@ def _fetch(invitation: Invitation, name: str) -> "tuple[Welcome, str]":
     import trio
 
     from cluster.links import invitations
-    from node.node import system_clock
+    from node.clock import system_clock
 
     guest = invitations.Guest(invitations.VERSION, name)
 

@@ -11,7 +11,7 @@ from api.access.rules import Access, Credentials
 from api.login import passwords
 from cluster.keys.cluster_key import ClusterKey
 from cluster.tokens.entry import Entry, key_of
-from node import node as node_module
+from node import clock as clock_module
 from tests.api.live import live, post
 from tests.api.ntfy.test_routes import ask
 from tests.api.rawhttp import eventually
@@ -29,8 +29,8 @@ def digest(text):
 @pytest.fixture
 def skip(monkeypatch):
     """Return a function that moves the node's wall clock forward."""
-    real, ahead = node_module._wall_ms, []
-    monkeypatch.setattr(node_module, "_wall_ms", lambda: real() + 1000 * sum(ahead))
+    real, ahead = clock_module._wall_ms, []
+    monkeypatch.setattr(clock_module, "_wall_ms", lambda: real() + 1000 * sum(ahead))
     return ahead.append
 
 

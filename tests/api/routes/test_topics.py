@@ -11,7 +11,7 @@ from api.http.limits import HttpLimits
 from api.routes.topics import KEYS_MAX, TOPICS_MAX
 from cluster.protocol.messages import WireRecord
 from eventbus import RecordExpired
-from node.node import system_wall_ms
+from node.clock import system_wall_ms
 from tests.api.live import live
 from tests.api.nodes import lone_node
 from tests.api.routes.test_cost import Filled
@@ -40,7 +40,7 @@ def test_hidden_records_and_older_values_do_not_count_and_the_answer_is_bounded(
 @pytest.mark.parametrize("allowed", [ALL, ("a/x", "b")])
 async def test_the_counts_agree_with_the_list_through_all_changes(allowed, monkeypatch):
     chance, now = random.Random(1), system_wall_ms()
-    monkeypatch.setattr("node.node._wall_ms", lambda: now)
+    monkeypatch.setattr("node.clock._wall_ms", lambda: now)
     monkeypatch.setattr(Grant, "require_narrowed", lambda *_: allowed)
     monkeypatch.setattr("api.routes.topics.PIECE_RECORDS", 3)
     labels = ["", "series: x\n", "series: y\n", "ends: delete\nseries: x\n", "ends: clear\nseries: y\n"]

@@ -183,7 +183,7 @@ def test_a_lone_node_reports_damage_until_the_user_dismisses_it(nodes, tmp_path)
 
 
 def test_the_other_machines_tell_of_a_disk_that_cannot_be_written(nodes, tmp_path):
-    nodes.constants["node.node.SWEEP_S_MAX"] = 0.1
+    nodes.constants["node.core.SWEEP_S_MAX"] = 0.1
     pi, nas = (add(nodes, name, tmp_path) for name in ("pi", "nas"))
     nodes.wait_linked()
     define(nas, "jobs/gone")
@@ -197,7 +197,7 @@ def test_the_other_machines_tell_of_a_disk_that_cannot_be_written(nodes, tmp_pat
 
 
 def test_a_registry_that_cannot_be_saved_is_not_fine(nodes, tmp_path):
-    nodes.constants["node.node.SWEEP_S_MAX"] = 0.1
+    nodes.constants["node.core.SWEEP_S_MAX"] = 0.1
     nodes.constants["cluster.tables.service.SAVE_AGAIN_S"] = 0.1
     pi, nas = (add(nodes, name, tmp_path) for name in ("pi", "nas"))
     nodes.wait_linked()

@@ -25,7 +25,18 @@ class CheckHost(RegistryHost, PlanHost):
         return engine
 
     def _add_scheduling(self, expired):
-        add_scheduling(self, self.wall_ms, expired, self.engine.registry_table, self.write)
+        add_scheduling(
+            self,
+            self.wall_ms,
+            expired,
+            node_id=self.node_id.hex(),
+            name=self.address,
+            table=self.engine.registry_table,
+            write=self.write,
+            machines=self.engine.machines,
+            reached=self.engine.reached,
+            now=self.now,
+        )
 
     def write(self, entries):
         self.feed(io.ChangeTable(REGISTRY_FEATURE, entries))

@@ -6,10 +6,7 @@ from math import inf
 
 from cluster.registry.machines import Enrolment
 from eventbus import RecordStored
-from node.members.health import Health
-from node.members.health_checks import StoreCheck, clock_finding, disk_finding
-from node.notify.context import ClusterState, NodeContext
-from node.notify.forwarder import Forwarder
+from node.notify.context import ClusterState
 from tests.sim.lasting.host import CheckHost
 
 
@@ -20,34 +17,7 @@ class NotifyHost(CheckHost):
         self.forwarder = self._tick_s = None
         self._receiver, self._laptops = receiver, laptops
         super().__init__(*arguments)
-        engine = self.engine
-        self.health = Health(
-            self.node_id.hex(),
-            self.address,
-            engine.registry_table,
-            self.write,
-            engine.machines,
-            engine.reached,
-        )
-        self.health.checks += [
-            lambda: disk_finding(self.store.trouble, ""),
-            lambda: clock_finding(self.admission.clock_error(self.wall_ms())),
-            StoreCheck(self.store, self.now),
-        ]
-        context = NodeContext(
-            self.node_id.hex(),
-            self.address,
-            "home",
-            self.store,
-            self.admission,
-            self.checks,
-            self.ttl_ms,
-            self.engine.registry_table,
-            self.write,
-            self.engine.machines,
-            self.health,
-        )
-        self.forwarder = Forwarder(context, lambda url: "")
+        self.health, self.forwarder = self.alerts.health, self.alerts.forwarder
         self.bus.listen(self._on_news)
         self._follow()
 

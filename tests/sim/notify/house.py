@@ -8,7 +8,6 @@ from cluster.protocol import engine_io as io
 from node.admission import PostedRecord
 from node.checks.entries import Check
 from node.checks.messages import alarm_text, back_text
-from node.members.monitor import Monitor
 from node.notify.reasons import Reason
 from storage import MemoryStore
 from tests.sim.lasting.promises import CheckPromises
@@ -33,7 +32,7 @@ class HouseHost(NotifyHost):
     def __init__(self, *arguments):
         self.monitor = self._watch_s = None
         super().__init__(*arguments)
-        self.monitor = Monitor(self.engine.registry_table, self.engine.machines, self.admission, self.ttl_ms)
+        self.monitor = self.alerts.monitor
         self._watch_in(0.0)
 
     def _changed(self, entries):

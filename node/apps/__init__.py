@@ -1,0 +1,1 @@
+"""The applications on top of the core. `node/application.py` has their interface."""

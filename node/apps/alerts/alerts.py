@@ -1,0 +1,110 @@
+"""Join the rules of alerts, for real and simulated nodes alike. No I/O and no clock of its own."""
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
+
+from cluster.protocol.engine_io import Now
+from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.machines import Machines
+from cluster.registry.table import RegistryTable
+from eventbus import EventBus
+from node.admission import Admission
+from node.checks.checks import Checks
+from node.members.alarm_parts import AlarmParts
+from node.members.health import Health
+from node.members.health_checks import StoreCheck, clock_finding, disk_finding
+from node.members.monitor import Monitor
+from node.notify.context import NodeContext
+from node.notify.forwarder import Forwarder
+from node.plans.index import PlanIndex
+from node.scheduling.planner import Planner
+from node.scheduling.scheduler import Scheduler
+from node.series.values import Values
+from storage import Store
+from validator import Record
+
+
+@dataclass(frozen=True, kw_only=True)
+class Environment:
+    """What alerts need of their node. The functions named `_error` return a reason, or "" if all is well.
+
+    Attributes:
+        node_id: in hex.
+        write: writes to `table`, the registry.
+        reached: returns the ids of the other nodes that run, in hex.
+        save_error: says why the registry cannot be saved.
+        url_error: says why this node cannot send to a destination's URL.
+        expired_plans, last_expired: records of the journal that have expired before this start.
+    """
+
+    node_id: str
+    name: str
+    cluster: str
+    ttl_ms: int
+    store: Store
+    bus: EventBus
+    admission: Admission
+    table: RegistryTable
+    write: Callable[[Sequence[RegistryEntry]], None]
+    machines: Machines
+    reached: Callable[[], Collection[str]]
+    now: Callable[[], Now]
+    wall_ms: Callable[[], int]
+    clock_error: Callable[[], str]
+    save_error: Callable[[], str]
+    url_error: Callable[[str], str]
+    expired_plans: Iterable[Record] = ()
+    last_expired: Sequence[Record] = ()
+
+
+class Alerts:
+    """The state of alerts on one node. A driver calls `tick` of `scheduler`, `monitor` and `forwarder`.
+
+    Args:
+        restore: merges what the last run could not save. It is called when the room for alarms can be used,
+            and before checks and plans are loaded.
+    """
+
+    def __init__(self, env: Environment, values: Values, restore: Callable[[], None] | None = None) -> None:
+        store, admission, table = env.store, env.admission, env.table
+        admission.add_hooks(AlarmParts(table))
+        if restore is not None:
+            restore()
+        index = PlanIndex()
+        self.checks = Checks(table, env.write, index, store, admission, env.ttl_ms)
+        values.add_hooks(self.checks)
+        self.scheduler = Scheduler(
+            store=store,
+            bus=env.bus,
+            admission=admission,
+            values=values,
+            index=index,
+            checks=self.checks,
+            ttl_ms=env.ttl_ms,
+            wall_ms=env.wall_ms,
+            expired=env.expired_plans,
+        )
+        self.plans = Planner(self.scheduler, store, admission, values, env.wall_ms)
+        self.monitor = Monitor(table, env.machines, admission, env.ttl_ms)
+        self.health = Health(
+            env.node_id, env.name, table, env.write, env.machines, env.reached, env.bus.guard.failures
+        )
+        self.health.checks += [
+            lambda: disk_finding(store.trouble, env.save_error()),
+            lambda: clock_finding(env.clock_error()),
+            StoreCheck(store, env.now),
+        ]
+        context = NodeContext(
+            node_id=env.node_id,
+            name=env.name,
+            cluster=env.cluster,
+            store=store,
+            admission=admission,
+            checks=self.checks,
+            ttl_ms=env.ttl_ms,
+            table=table,
+            write=env.write,
+            machines=env.machines,
+            health=self.health,
+        )
+        self.forwarder = Forwarder(context, env.url_error, env.last_expired)

@@ -1,0 +1,412 @@
+"""`Core` is a node without applications: validators, a store with expiry, and gossip, joined by the bus.
+
+The store also holds tombstones and reserved records. `get`, `tombstone`, `listing` and `arrivals` filter
+them, so that no route shows one by mistake; the methods of `StoreReplica` do not.
+"""
+
+import secrets
+import socket
+import time
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+import trio
+
+from cluster.address import format_address
+from cluster.broadcast.dissemination import large_among
+from cluster.config import ClusterConfig
+from cluster.engine.engine import EngineConfig
+from cluster.protocol.engine_io import Now
+from cluster.service import ClusterService
+from cluster.sync.negentropy import fingerprint
+from eventbus import EventBus, RecordExpired
+from node.admission import Admission, PostedRecord, Submission, is_hidden, is_reserved
+from node.admission.custom_validators import CustomValidators
+from node.application import Application
+from node.clock import system_clock, wall_clock_of
+from node.data.clock_watch import ClockWatch
+from node.data.commits import Commits
+from node.data.enrolment import enrolment_of
+from node.data.saved_clock import SavedClock
+from node.data.saved_name import name_of_host, saved_name
+from node.data.saved_peers import SavedPeers
+from node.data.saved_registry import SavedRegistry
+from node.data.saved_tokens import SavedTokens
+from node.loop_lag import LoopLag
+from node.new_name import new_name
+from node.replica import StoreReplica
+from node.schema.node import JournalView
+from node.settings.config import Config
+from node.settings.signing_keys import read_signature
+from node.version import VERSION
+from node.waiting import Waiters
+from storage import Kind, Store, StoreLimits, StoreStatistics, candidates_of, durability_of, open_store
+from validator import Record, Validator, Verdict, default_chain, key_bound
+from validator.series_note import SeriesNote, note_id, read_note
+
+_Application = TypeVar("_Application", bound=Application)
+
+# Expired records deleted between two checkpoints: about 2 ms of work.
+SWEEP_RECORDS = 250
+
+# Bounds the delay when the wall clock jumps forward.
+SWEEP_S_MAX = 5.0
+
+
+def data_dir_of(config: Config, store: Store | None) -> Path | None:
+    """Return the data directory. A node whose store is only in memory saves nothing else either."""
+    return None if store is None or durability_of(store) is None else config.data_dir
+
+
+class Core(StoreReplica):
+    """One member of the cluster. Raises KeyFileError if a key file is unusable.
+
+    Args:
+        store: None for a store in memory. The caller closes it.
+        validators: a program's own, which run after the built-in ones.
+        keeps_files: whether to tell peers that this node exchanges the bytes of files.
+
+    Attributes:
+        name: by default two random words, or with `--lan` the host name.
+        boot: changes at each start, so that a cursor from before a restart is recognised.
+        store: for applications to read. Records enter it only through `admission`.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        clock: Callable[[], Now] = system_clock,
+        store: Store | None = None,
+        validators: Iterable[Validator] = (),
+        *,
+        keeps_files: bool = False,
+    ) -> None:
+        self.config = config
+        self.id = secrets.token_bytes(16)
+        self.boot = self.id.hex()[:12]
+        self.started = clock()
+        self.lag = LoopLag(time.perf_counter, time.thread_time)
+        self.bus = EventBus()
+        self.http_urls: list[str] = []
+        self.expired_total = 0
+        self._last_addresses: list[str] = []
+        self._chain = default_chain(
+            config.ttl_ms, read_signature(config.validator, config.validator_key_file)
+        )
+        self._custom = CustomValidators(validators)
+        if store is None:
+            store = open_store(config.ttl_ms, StoreLimits(config.records_max, config.bytes_max))
+        admission = Admission(
+            store, self._chain, self.bus, config.ttl_ms, lambda: self.cluster.old_peer, self._custom
+        )
+        super().__init__(store, admission, wall_clock_of(clock))
+        self.store = store
+        self._applications: list[Application] = []
+        self._candidates = candidates_of(store)
+        self._durability = durability_of(store)
+        self._clock = clock
+        self._commits = None if self._durability is None else Commits(self._durability.writer)
+        data_dir = data_dir_of(config, store)
+        self._saved_peers = SavedPeers(data_dir)
+        of_host = name_of_host(socket.gethostname(), config.http[1]) if config.lan else ""
+        self.name = config.name or saved_name(data_dir, of_host or new_name(self.id))
+        self.data_dir = data_dir
+        self.enrolment = enrolment_of(config, data_dir, self.name, self.id.hex()[:16])
+        self.cluster = ClusterService(self._cluster_config(keeps_files), self.id, self, self.bus, clock)
+        self.tokens = self.cluster.tokens
+        if data_dir is not None:
+            self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
+            self.cluster.registry.use_log(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
+        self.cluster.on_link_up = self._saved_peers.linked.notify
+        self.cluster.on_forget = self._saved_peers.forget
+        self.waiters = Waiters(self.cluster, clock)
+        self.clock_watch = ClockWatch(
+            clock, self._store, self.admission, self.cluster, self.bus, config.ttl_ms, self._on_dropped
+        )
+        self.admission.clock_error = self.clock_watch.error_at
+
+    def add(self, application: _Application) -> _Application:
+        """Add an application, and return it. Call this before `run`."""
+        self._applications.append(application)
+        self.clock_watch.trust_stored()  # What its constructor has restored counts as loaded from the disk.
+        return application
+
+    def now(self) -> Now:
+        return self._clock()
+
+    @property
+    def ready(self) -> bool:
+        """Whether the node listens for clients and has caught up with its peers."""
+        return bool(self.http_urls) and self.cluster.ready
+
+    @property
+    def rules(self) -> str:
+        """The validators and the TTL. Nodes link only if these strings are equal."""
+        names = "+".join([self._chain.name, *self._custom.names])
+        return f"{names} ttl={self.config.ttl_ms}ms"
+
+    def verdict_on(self, posted: PostedRecord) -> Verdict | None:
+        """Return why a post would be invalid. Nothing is stored, and no refusal is counted."""
+        uncounted = Admission(self._store, self._chain, self.bus, self.config.ttl_ms)
+        made = uncounted.dry_run(posted, self.wall_ms())
+        return made.verdict if isinstance(made, Submission) else None
+
+    # --- lifetime ---------------------------------------------------------------------------------------
+
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Run until `close`. Raises OSError if the peer port cannot be bound."""
+        saved_clock = SavedClock(self.data_dir, self.cluster, self.clock_watch.check)
+        if self._durability is not None and self._durability.report.left_out:
+            self.cluster.note_left_out()
+        trio.lowlevel.add_instrument(self.lag)
+        try:
+            async with trio.open_nursery() as nursery:
+                for application in self._applications:
+                    await application.on_starting(nursery)
+                await nursery.start(self.cluster.run)
+                for application in self._applications:
+                    nursery.start_soon(self._run_application, application)
+                nursery.start_soon(self._sweep)
+                nursery.start_soon(self.clock_watch.run)
+                nursery.start_soon(saved_clock.keep)
+                nursery.start_soon(self._saved_peers.keep, self.cluster.addresses)
+                nursery.start_soon(self._saved_peers.keep_callers, self.cluster.has_callers)
+                task_status.started()
+                # `close` closes the event bus. The cluster then stops by itself, and after it the node.
+                await self.cluster.finished.wait()
+                nursery.cancel_scope.cancel()
+        finally:
+            trio.lowlevel.remove_instrument(self.lag)
+            self._notify(lambda application: application.on_stopped())
+        await self._saved_peers.write(self._last_addresses)
+
+    def close(self) -> None:
+        """Begin the shutdown: feeds end, peers get a goodbye, and then `run` returns."""
+        self._last_addresses = self.cluster.addresses()
+        self._notify(lambda application: application.on_closing())
+        self.bus.closed.set()
+
+    async def _run_application(self, application: Application) -> None:
+        if application.is_essential:
+            await application.run()
+        else:
+            await self.bus.guard.restarting(application.part, application.run)
+
+    def _notify(self, call_hook: Callable[[Application], None]) -> None:
+        for application in self._applications:
+            if application.is_essential:
+                call_hook(application)
+            else:
+                with self.bus.guard.catching(application.part):
+                    call_hook(application)
+
+    def _on_dropped(self, id: str) -> None:
+        self._notify(lambda application: application.on_dropped(id))
+
+    async def _sweep(self) -> None:
+        while True:
+            if self._durability is not None and self.clock_watch.is_in_doubt():
+                self._durability.doubt_clock()
+            self._notify(lambda application: application.on_sweep())
+            expired = self._store.expire(self.clock_watch.check().wall_ms, SWEEP_RECORDS)
+            self.bus.publish(*(RecordExpired(record) for record in expired if not is_hidden(record)))
+            self.expired_total += len(expired)
+            if len(expired) == SWEEP_RECORDS:
+                await trio.lowlevel.checkpoint()
+                continue
+            end_ms = self._store.statistics().next_end_ms
+            wait_s = SWEEP_S_MAX if end_ms is None else (end_ms - self.wall_ms()) / 1000
+            await trio.sleep(min(max(wait_s, 0.01), SWEEP_S_MAX))
+
+    def rekey(self) -> None:
+        """Reload the cluster keys, and close links whose key was removed.
+
+        Raises KeyFileError or OSError, and keeps the old keys, if the new ones are unusable.
+        """
+        self.cluster.use_keys(self.config.read_cluster_keys())
+
+    def serving(self, urls: list[str]) -> None:
+        """Note the URLs of the started HTTP server, and advertise the first. `ready` needs this call."""
+        self.http_urls = urls
+        self.cluster.http = urls[0] if urls else ""
+        self.cluster.also_plain = self.config.http_plain and self.config.http_cert is not None
+
+    # --- for clients ------------------------------------------------------------------------------------
+
+    def submit(self, id: str | None, raw: str, signature: str | None) -> Submission:
+        return self.admission.submit(id, raw, signature, self.wall_ms())
+
+    def submit_many(self, posts: Sequence[PostedRecord]) -> list[Submission]:
+        return self.admission.submit_many(posts, self.wall_ms())
+
+    def retract(self, id: str, signature: str | None = None) -> Submission:
+        return self.admission.retract(id, signature, self.wall_ms())
+
+    async def wait_until_safe(self, records: Sequence[Record], *, hand_off: bool = True) -> str:
+        """Wait until posted records may be acknowledged: they are in the journal, if there is one, and the
+        large ones have been handed to a peer. Every protocol calls this before it reports success.
+
+        Args:
+            hand_off: False if the caller itself waits for other nodes, under the client's timeout.
+
+        Returns:
+            why the records are not on the disk, or an empty text.
+        """
+        if hand_off and large_among(records):
+            await self.waiters.hand_off(records)  # the journal's thread writes meanwhile
+        number = self.commit_number(records)
+        return await self.wait_until_saved(number) if number else ""
+
+    def take_warnings(self, records: Sequence[Record]) -> dict[bytes, str]:
+        """Return, by digest and only once, what applications have to tell the client of these posts."""
+        warnings: dict[bytes, str] = {}
+        for application in self._applications:
+            warnings |= application.take_warnings(records)
+        return warnings
+
+    def commit_number(self, records: Iterable[Record]) -> int:
+        """Return the number for `wait_until_saved` that covers these records; 0 if none is pending."""
+        if self._durability is None:
+            return 0
+        return max(map(self._durability.commit_number, records), default=0)
+
+    async def wait_until_saved(self, number: int) -> str:
+        """Return "" once the commit is durable, or the reason why it is not."""
+        return "" if self._commits is None else await self._commits.wait_until_saved(number)
+
+    async def wait_for_peers(self) -> None:
+        """Wait until slow peers have caught up. Call it between the batches of a large post."""
+        await self.cluster.backpressure.wait_for_peers()
+
+    @property
+    def journal(self) -> JournalView | None:
+        if self._durability is None:
+            return None
+        writer, report = self._durability.writer, self._durability.report
+        set_aside = str(report.damaged_path or "")
+        return JournalView(str(report.path), report.restored, writer.waiting, writer.trouble, set_aside)
+
+    def get(self, id: str) -> Record | None:
+        """Return the live record with this id, unless it is a tombstone or reserved."""
+        record = self._store.get(id, self.wall_ms())
+        return None if record is None or is_hidden(record) else record
+
+    def newest(self, name: str) -> Record | None:
+        """Return the current value of a series, if an application knows one."""
+        for application in self._applications:
+            if (record := application.newest(name)) is not None:
+                return record
+        return None
+
+    def tombstone(self, id: str) -> Record | None:
+        """Return the tombstone of this id. The id is free again when it expires."""
+        record = self._store.get(id, self.wall_ms())
+        return record if record is not None and record.is_tombstone and not is_reserved(record) else None
+
+    def retracted_series(self, id: str) -> SeriesNote | None:
+        """Return the series of the record that was retracted under this id, if it had one."""
+        note = self._store.get(note_id(id), self.wall_ms())
+        return None if note is None else read_note(note.raw)
+
+    def listing(self, after: bytes, count_max: int = 1_000) -> list[tuple[bytes, Record | None]]:
+        """Return (key, record) pairs after the key `after`, in order of expiry. Hidden records are None."""
+        records = self.page(after, count_max)
+        return [(record.key, None if is_hidden(record) else record) for record in records]
+
+    def living_tag(self) -> str:
+        """Return a fingerprint of the live records, equal on nodes that are in sync."""
+        oldest = key_bound(self.wall_ms() - self.config.ttl_ms + 1)
+        living = self._store.window(oldest, b"\xff")  # b"\xff" is greater than every key
+        return fingerprint(living, 0, len(living)).hex()
+
+    def arrivals(
+        self,
+        seq: int,
+        count_max: int,
+        *,
+        backwards: bool = False,
+        tombstones: bool = False,
+        prefix: str | tuple[str, ...] = "",
+        kinds: tuple[Kind, ...] = (),
+        floor_ms: int = 0,
+    ) -> list[tuple[int, Record | None]]:
+        """Return (sequence number, record) pairs after `seq`, in arrival order. Hidden records are None.
+
+        `prefix`, `kinds` and `floor_ms` let the store skip records (see `storage.base.Candidates`). It may
+        return others too, so the caller still filters. Fewer than `count_max` pairs mean that none is left.
+
+        Args:
+            backwards: go back from `seq` instead, newest first.
+            tombstones: do not hide tombstones.
+        """
+        prefixes = (prefix,) if prefix and isinstance(prefix, str) else prefix or ()
+        arrived = self._candidates(
+            seq,
+            self.wall_ms(),
+            count_max,
+            backwards=backwards,
+            prefixes=prefixes,
+            kinds=kinds,
+            floor_ms=floor_ms,
+        )
+        leave_out = is_reserved if tombstones else is_hidden
+        return [(seq, None if leave_out(record) else record) for seq, record in arrived]
+
+    def arrivals_tag(self) -> str:
+        """Return a cache validator that changes with each arrival, expiry and restart."""
+        held = self._store.statistics()
+        wall_ms = self.wall_ms()
+        tag = f"{self.boot}-{held.seq}-{held.records}"
+        # Until the sweep removes an expired record, the tag changes every millisecond.
+        if held.next_end_ms is not None and held.next_end_ms <= wall_ms:
+            return f"{tag}-{wall_ms}"
+        return tag
+
+    def ends_at(self, record: Record) -> int:
+        return record.ends_at(self.config.ttl_ms)
+
+    def store_statistics(self) -> StoreStatistics:
+        return self._store.statistics()
+
+    @property
+    def peer_address(self) -> str:
+        """The listening address for peers, as `host:port`."""
+        return format_address(self.config.peer[0], self.cluster.port)
+
+    # --- for the cluster --------------------------------------------------------------------------------
+
+    def has(self, digest: bytes) -> bool:
+        """Return whether the store has this record, or an application this content, such as a whole file."""
+        return self._store.has(digest) or any(each.has_content(digest) for each in self._applications)
+
+    def _cluster_config(self, keeps_files: bool) -> ClusterConfig:
+        c = self.config
+        return ClusterConfig(
+            cluster=c.cluster,
+            name=self.name,
+            rules=self.rules,
+            host=c.peer[0],
+            port=c.peer[1],
+            engine=EngineConfig(
+                c.ttl_ms,
+                c.sync_interval_s,
+                c.join,
+                c.mesh_max,
+                c.mesh_max * 3 // 4,
+                self._saved_peers.read(),
+                c.join_timeout_s,
+                f"{socket.gethostname()} {c.http}" if c.http[1] else "",  # several nodes can ask for port 0
+                self._saved_peers.had_callers(),
+                self.enrolment,
+                waits_to_be_found=c.waits_to_be_found,
+            ),
+            group=c.multicast,
+            lan=c.lan,
+            keys=c.read_cluster_keys(),
+            version=VERSION,
+            keeps_files=keeps_files,
+            file_rate=c.file_rate,
+            public_url=c.public_url,
+            access=c.access,
+        )
