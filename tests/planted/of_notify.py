@@ -93,7 +93,7 @@ def restore_with_another_key():
 
 
 def run_households():
-    for seed in range(12):
+    for seed in (*range(0, 60, 10), *range(1, 7)):
         HouseholdRun(seed).run()
 
 

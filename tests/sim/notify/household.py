@@ -13,7 +13,7 @@ from math import inf
 
 from node.checks.schedule import Schedule
 from node.notify.backlog import REFUSALS_MAX
-from node.notify.rate_limit import LEAK_MS
+from node.notify.rate_limit import BURST, LEAK_MS
 from node.notify.reasons import Reason
 from storage import StoreLimits
 from tests.sim.lasting.cluster import DAY_S
@@ -54,6 +54,7 @@ class HouseholdRun(LastWordRun):
         self._posted_failures = set()  # the digests of those that jobs have posted, and no timer
         self._copies = Counter()
         self._restless = set()  # the hosts that stall, or whose clocks step, again and again
+        self._begins_away = seed % 10 == 0
         self._minute = None
         self._is_calendar_on = True
 
@@ -63,6 +64,8 @@ class HouseholdRun(LastWordRun):
 
     def run(self):
         self._run_calendar()
+        if self._begins_away:
+            self._pause_behind_the_laptop()
         totals = super().run()
         self._come_to_rest()
         return totals
@@ -103,6 +106,15 @@ class HouseholdRun(LastWordRun):
         elif fault == "disk":
             host.store.trouble = "the disk is read-only"
             self._ends.append(partial(setattr, host.store, "trouble", ""))
+
+    def _pause_behind_the_laptop(self):
+        """Make the laptop raise an alarm that no report disproves. Random trips are mostly too short."""
+        self.house.run(1)
+        self._cause("trip", None)
+        self.house.hold(self.house.first[0], "jobs/poll", 100)
+        self.house.run(30)
+        self._ends.pop()()
+        self.house.run(20)
 
     def _disturb(self, host, step_ms):
         if not host.alive:
@@ -163,6 +175,8 @@ class HouseholdRun(LastWordRun):
     # --- every wait ends ----------------------------------------------------------------------------------
 
     def _excused(self):
+        if self.house.rate_limited() and len(self.house.phone()) < BURST:
+            raise Violation("a wait does not end: the rate limit is closed without a flood")
         senders = [
             host.sender() for host in self.world.living() if host.sender().reason is Reason.BACKING_OFF
         ]
