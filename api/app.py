@@ -1,29 +1,29 @@
-"""Assemble the Quart application: blueprints, WebSocket paths and error handlers."""
+"""Assemble the Quart application of a `Node`: the routes of the core and of all applications."""
 
 from functools import cache, partial
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
-from quart import Blueprint, Response, has_websocket_context, request, websocket
+from quart import Blueprint
 from quart_trio import QuartTrio
-from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
 
-from api.access.grant import Need, current_grant, needs, require_declared
+from api import core_routes
+from api.access.grant import Need, needs
 from api.access.named import NamedTokens
 from api.access.rules import Access
 from api.access.sessions import Sessions
 from api.access.topics import TopicPaths
+from api.core_app import add_error_handlers, empty_app, require_right
 from api.dashboard import page
-from api.errors import Problem, file_problem, internal
+from api.dashboard import topics as topic_routes
+from api.dashboard.reference import REFERENCE_PATHS, add_reference
 from api.feeds.hub import Feeds
 from api.files import folders, tus
 from api.files import routes as file_routes
 from api.files.download import Downloads
 from api.files.receive import Receiver
-from api.http.body import LeanHTTP
-from api.http.exchange import Exchange
 from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler
-from api.legacy import accounts, broadcaster, gossip, uploads
+from api.legacy import accounts, broadcaster, uploads
 from api.login import routes as login_routes
 from api.login.passwords import Passwords
 from api.media import jobs, player, videos
@@ -33,19 +33,17 @@ from api.ntfy import routes as ntfy_routes
 from api.ntfy.attachments import Attachments
 from api.ntfy.publishing import Publishing
 from api.routes import admin, listing, metrics, phone, posting, records, status, stream, tokens
-from api.routes import topics as topic_routes
-from api.routes.docs import REFERENCE_PATHS, add_reference
 from api.series import ping, plot
 from api.series import routes as series_routes
 from api.statistics import ServerStatistics
 from api.status import routes as status_routes
 from api.websockets import routes as websocket_routes
-from eventbus.log import Logger
+from node.core import Core
 from node.data.saved_secret import saved_secret
-from node.files.files import FileError
 from node.node import Node
 
-_log = Logger("dayfly.api")
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
 
 
 def create_app(
@@ -64,9 +62,12 @@ def create_app(
         process: what the administrator's routes act on.
     """
     node = feeds.node
+    if not isinstance(node, Node):
+        raise TypeError("create_app needs the feeds of a Node; for a bare Core, use core_app")
     access = access or Access()
     sockets = websocket_routes.SocketRoutes()
-    app = _bare_app()
+    app = empty_app()
+    app.url_map.converters.update(any_id=records.AnyIdConverter, video_part=videos.VideoPartConverter)
     login = _add_access(app, node, access)
     # /docs lists the routes in this order.
     app.register_blueprint(records.make_blueprint(node))
@@ -78,22 +79,22 @@ def create_app(
     app.register_blueprint(file_routes.make_blueprint(feeds, receiver, downloads))
     app.register_blueprint(tus.make_blueprint(receiver))
     app.register_blueprint(folders.make_blueprint(receiver))
-    app.register_blueprint(videos.make_blueprint(feeds, downloads))
+    app.register_blueprint(videos.make_blueprint(node, feeds, downloads))
     app.register_blueprint(jobs.make_blueprint(node))
     app.register_blueprint(player.make_blueprint(node))
-    app.register_blueprint(status.make_blueprint(feeds, limits, statistics, access))
+    app.register_blueprint(status.make_blueprint(feeds, limits, statistics, access, _fields(node)))
     app.register_blueprint(status_routes.make_blueprint(node))
     app.register_blueprint(login)
     app.register_blueprint(admin.make_blueprint(process))
     app.register_blueprint(tokens.make_blueprint(node))
     app.register_blueprint(notify_routes.make_blueprint(node))
-    app.register_blueprint(metrics.make_blueprint(feeds, statistics))
+    app.register_blueprint(metrics.make_blueprint(feeds, statistics, partial(_metrics, node)))
     app.register_blueprint(websocket_routes.make_blueprint(feeds, access, sockets))
     app.register_blueprint(broadcaster.make_blueprint(feeds, access, sockets))
-    app.register_blueprint(gossip.make_blueprint(node))
+    app.register_blueprint(core_routes.make_blueprint(node))
     app.register_blueprint(uploads.make_blueprint(receiver, downloads))
     app.register_blueprint(page.make_blueprint())
-    app.register_blueprint(topic_routes.make_blueprint(feeds))
+    app.register_blueprint(topic_routes.make_blueprint(node))
     app.register_blueprint(plot.make_blueprint(node))
     paths = _add_ntfy(app, feeds, access, sockets, receiver)
     app.register_blueprint(links.make_blueprint(node, downloads))
@@ -103,23 +104,27 @@ def create_app(
     add_reference(app, access)  # last, because it describes all routes that are registered
     # Quart expects a class, but only calls it. So a function that returns an instance works too.
     app.asgi_websocket_class = partial(websocket_routes.LiveWebSocket, sockets)  # type: ignore[assignment]
-    app.register_error_handler(Problem, _show_problem)
-    app.register_error_handler(FileError, _show_file_error)
-    app.register_error_handler(HTTPException, partial(_show_http, paths))
-    app.register_error_handler(Exception, _show_bug)
+    add_error_handlers(app, paths)
     return app
 
 
-def _bare_app() -> QuartTrio:
-    app = QuartTrio("dayfly", static_folder=None)
-    app.asgi_http_class = LeanHTTP
-    app.config["MAX_CONTENT_LENGTH"] = None  # api/http/body.py limits the size of bodies instead
-    app.config["RESPONSE_TIMEOUT"] = None
-    app.config["BODY_TIMEOUT"] = None
-    app.url_map.merge_slashes = False  # an id may contain any slashes
-    app.url_map.converters["any_id"] = records.AnyIdConverter
-    app.url_map.converters["video_part"] = videos.VideoPartConverter
-    return app
+def _fields(node: Node) -> status.ApplicationFields:
+    return status.ApplicationFields(
+        files=node.files.view,
+        targets=node.targets.latest,
+        media=node.videos.view,
+        file_limits=node.uploads.limits,
+        media_limits=node.videos.limits,
+    )
+
+
+def _metrics(node: Node) -> list["Metric"]:
+    # These are imported late, because most nodes are never scraped.
+    from api.files.metrics import file_metrics
+    from api.media.metrics import video_metrics
+    from api.status.metrics import check_metrics, destination_metrics
+
+    return [*file_metrics(node), *check_metrics(node), *destination_metrics(node), *video_metrics(node)]
 
 
 def _add_access(app: QuartTrio, node: Node, access: Access) -> Blueprint:
@@ -138,7 +143,7 @@ def _add_access(app: QuartTrio, node: Node, access: Access) -> Blueprint:
     access.policies.add(accounts.amend)
     passwords = Passwords(node, access)
     app.before_request(accounts.Accounts(node, sessions, passwords).answer)  # first: it needs no right
-    app.before_request(partial(_require_declared, app))
+    app.before_request(partial(require_right, app))
     return login_routes.make_blueprint(sessions, passwords)
 
 
@@ -146,11 +151,11 @@ def _add_ntfy(
     app: QuartTrio, feeds: Feeds, access: Access, sockets: websocket_routes.SocketRoutes, receiver: Receiver
 ) -> TopicPaths:
     """Call after all other blueprints are registered: their names cannot be topics."""
-    node = feeds.node
+    node = receiver.node
     paths = TopicPaths([*(rule.rule for rule in app.url_map.iter_rules()), *REFERENCE_PATHS])
     access.ntfy_paths = paths
     access.policies.add(paths.amend)
-    topics = reading.TopicFeeds(feeds, paths)
+    topics = reading.TopicFeeds(node, feeds, paths)
     app.url_map.converters["topic"] = ntfy_routes.topic_converter(paths)
     app.register_blueprint(account.make_blueprint(node, access.credentials))
     app.register_blueprint(phone.make_blueprint(node, paths))
@@ -164,10 +169,10 @@ def _add_ntfy(
     return paths
 
 
-def fast_routes(node: Node) -> dict[bytes, Handler]:
+def fast_routes(node: Core) -> dict[bytes, Handler]:
     """Return the handlers of the most frequent POSTs, by path. The server calls them without Quart."""
     return {
-        b"/postNewData": needs(Need.POST)(partial(gossip.answer_post, node)),
+        b"/postNewData": needs(Need.POST)(partial(core_routes.answer_post, node)),
         b"/v1/records": needs(Need.POST)(partial(posting.answer_post, node)),
     }
 
@@ -175,40 +180,3 @@ def fast_routes(node: Node) -> dict[bytes, Handler]:
 def fast_topics(app: QuartTrio) -> FastTopics:
     """Return the handlers of small publishes and polls, for an application from `create_app`."""
     return cast("FastTopics", app.extensions["fast_topics"])
-
-
-async def _require_declared(app: QuartTrio) -> None:
-    rule = request.url_rule
-    if rule is not None and not (request.method == "OPTIONS" and rule.provide_automatic_options):
-        require_declared(app.view_functions[rule.endpoint], current_grant())
-
-
-async def _show_problem(problem: Problem) -> Response:
-    scope = websocket.scope if has_websocket_context() else request.scope
-    return Exchange.of(scope).state.refuse(problem, scope["path"]).response()
-
-
-async def _show_file_error(error: FileError) -> Response:
-    return await _show_problem(file_problem(error))
-
-
-async def _show_http(paths: TopicPaths, error: HTTPException) -> Response:
-    if has_websocket_context():
-        problem = Problem("not-found", "no WebSocket at this path; use /v1/ws or /websocket")
-    elif isinstance(error, MethodNotAllowed):
-        allowed = ", ".join(sorted(error.valid_methods or []))
-        problem = Problem(
-            "method", f"this route does not support {request.method[:40]}; use {allowed}", {"allow": allowed}
-        )
-    elif isinstance(error, NotFound):
-        problem = Problem("not-found", "no such route; /docs lists all routes", subcode="no-route")
-    else:
-        problem = Problem("bad-request", str(error.description))
-    if isinstance(error, MethodNotAllowed | NotFound) and not has_websocket_context():
-        problem = paths.explain(problem, request.method, request.path)
-    return await _show_problem(problem)
-
-
-async def _show_bug(error: Exception) -> Response:
-    _log.error("request failed", path=request.path[:200], exc_info=error)
-    return await _show_problem(internal(error))

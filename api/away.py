@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 
-from node.node import Node
+from node.core import Core
 
 
-def away_among(node: Node, unconfirmed: Iterable[str]) -> list[str]:
+def away_among(node: Core, unconfirmed: Iterable[str]) -> list[str]:
     """Return the names of members that are neither reached nor watched, such as a sleeping laptop."""
     away = set()
     expected = {node.name}  # two machines can have the same name

@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from node.files.files import FileError
+from node.schema.file_error import FileError
 from node.subcodes import Subcode
 
 Rendered = tuple[int, str, bytes]  # status, content type, body

@@ -23,8 +23,8 @@ from api.access.rules import Access
 from api.errors import Problem, refusal_problem
 from api.http.state import CURRENT_SLOT
 from node.admission import PostedRecord, PostResult, Submission
+from node.core import Core
 from node.new_id import new_id
-from node.node import Node
 from node.reach import Reach
 from node.waiting import TooManyWaiters, Waiter
 from validator import ID_BYTES_MAX, Record
@@ -81,7 +81,7 @@ class Wait(NamedTuple):
     timeout_s: float
 
 
-def permitted(node: Node, posted: PostedRecord, grant: Grant | None = None) -> PostedRecord:
+def permitted(node: Core, posted: PostedRecord, grant: Grant | None = None) -> PostedRecord:
     """Return `posted`, with an id under the grant's prefix if it needs one. Raises Problem."""
     grant = grant or CURRENT_GRANT.get(None)
     if grant is None or grant.posts_anything:
@@ -99,7 +99,7 @@ def permitted(node: Node, posted: PostedRecord, grant: Grant | None = None) -> P
     return posted
 
 
-def _checked(node: Node, posts: Sequence[Post], grant: Grant | None) -> Sequence[Post]:
+def _checked(node: Core, posts: Sequence[Post], grant: Grant | None) -> Sequence[Post]:
     grant = grant or CURRENT_GRANT.get(None)
     if grant is None or grant.posts_anything:
         return posts
@@ -117,7 +117,7 @@ def _require_retract(id: str, grant: Grant | None = None) -> None:
         grant.require_retract(id)
 
 
-async def publish(node: Node, posted: PostedRecord) -> tuple[Record, bool]:
+async def publish(node: Core, posted: PostedRecord) -> tuple[Record, bool]:
     """Store one record, and return it and whether it is new when it may be acknowledged. Raises Problem."""
     record, is_new = accepted(node, node.submit_many((permitted(node, posted),))[0])
     error = await node.wait_until_safe((record,))
@@ -126,7 +126,7 @@ async def publish(node: Node, posted: PostedRecord) -> tuple[Record, bool]:
     return record, is_new
 
 
-async def publish_with_receipt(node: Node, posted: PostedRecord, wait: Wait | None = None) -> ReceiptView:
+async def publish_with_receipt(node: Core, posted: PostedRecord, wait: Wait | None = None) -> ReceiptView:
     if wait is not None:
         posted = permitted(node, posted)
         return await _settle(node, lambda: node.submit_many((posted,))[0], wait)
@@ -134,13 +134,13 @@ async def publish_with_receipt(node: Node, posted: PostedRecord, wait: Wait | No
     return _receipt_views(node, (record,), stored=is_new)[0]
 
 
-async def retract(node: Node, id: str, signature: str | None, wait: Wait | None = None) -> ReceiptView:
+async def retract(node: Core, id: str, signature: str | None, wait: Wait | None = None) -> ReceiptView:
     """Like `publish_with_receipt`, for a tombstone."""
     _require_retract(id)
     return await _settle(node, lambda: node.retract(id, signature), wait)
 
 
-async def wait_for_registry(node: Node) -> None:
+async def wait_for_registry(node: Core) -> None:
     """Wait until a change of the registry may be acknowledged. Raises Problem."""
     error = f"the disk has not answered for {REGISTRY_SAVE_S_MAX:.0f} s"
     with trio.move_on_after(REGISTRY_SAVE_S_MAX):
@@ -150,7 +150,7 @@ async def wait_for_registry(node: Node) -> None:
 
 
 async def publish_batch(
-    node: Node,
+    node: Core,
     slices: Iterable[Sequence[Post]],
     records_max: int,
     finish: Callable[[list[Receipt]], _Piece],
@@ -197,7 +197,7 @@ class Publisher:
         grant: if set, it is used instead of the current request's.
     """
 
-    def __init__(self, node: Node, access: Access, address: str, *, throttle: bool = False) -> None:
+    def __init__(self, node: Core, access: Access, address: str, *, throttle: bool = False) -> None:
         self._node = node
         self._access = access
         self._address = address
@@ -260,7 +260,7 @@ class Publisher:
 # --- single steps, for uploads and plans, which store their record themselves -------------------------------
 
 
-def accepted(node: Node, submission: Submission) -> tuple[Record, bool]:
+def accepted(node: Core, submission: Submission) -> tuple[Record, bool]:
     """Return the stored record and whether it is new. Raises Problem if it was refused."""
     record, verdict = submission.record, submission.verdict
     if verdict is not None:
@@ -271,8 +271,8 @@ def accepted(node: Node, submission: Submission) -> tuple[Record, bool]:
     return record, submission.result is PostResult.STORED
 
 
-async def wait_until_saved(node: Node, record: Record, wait: Wait | None = None, warning: str = "") -> None:
-    """Wait until a record may be acknowledged; see `Node.wait_until_safe`.
+async def wait_until_saved(node: Core, record: Record, wait: Wait | None = None, warning: str = "") -> None:
+    """Wait until a record may be acknowledged; see `Core.wait_until_safe`.
 
     Raises Problem if the disk cannot be written. The node still holds the record in memory, so the text
     includes the record's warning. Pass that as `warning` if it is taken already.
@@ -289,7 +289,7 @@ def partly_done(refusal: Problem, done: str) -> Problem:
 
 
 @contextmanager
-def begin_wait(node: Node, records_max: int, wait: Wait | None) -> Generator[Waiter | None]:
+def begin_wait(node: Core, records_max: int, wait: Wait | None) -> Generator[Waiter | None]:
     """Register a waiter. Enter this before storing: it raises Problem if too many wait already."""
     if wait is None:
         yield None
@@ -308,7 +308,7 @@ def begin_wait(node: Node, records_max: int, wait: Wait | None) -> Generator[Wai
 # --- receipts ---------------------------------------------------------------------------------------------
 
 
-def take_warning(node: Node, record: Record) -> str:
+def take_warning(node: Core, record: Record) -> str:
     """Return, once, what the client must know of the record that it has posted: that it has ended a check."""
     return node.take_warnings((record,)).get(record.digest, "")
 
@@ -320,7 +320,7 @@ def refusal(id: str, problem: Problem) -> ReceiptView:
     )
 
 
-async def _settle(node: Node, act: Callable[[], Submission], wait: Wait | None) -> ReceiptView:
+async def _settle(node: Core, act: Callable[[], Submission], wait: Wait | None) -> ReceiptView:
     with begin_wait(node, 1, wait) as waiter:
         view, record = _receipt(node, act())
         if waiter is not None:
@@ -345,7 +345,7 @@ def not_saved(error: str, warning: str) -> Problem:
     return Problem("not-durable", detail)
 
 
-def _store(node: Node, sent: Sequence[Post], grant: Grant | None) -> list[Receipt]:
+def _store(node: Core, sent: Sequence[Post], grant: Grant | None) -> list[Receipt]:
     posts = _checked(node, sent, grant)
     submissions = node.submit_many([p for p in posts if isinstance(p, PostedRecord)])
     stored = PostResult.STORED
@@ -364,14 +364,14 @@ def _store(node: Node, sent: Sequence[Post], grant: Grant | None) -> list[Receip
     return receipts
 
 
-def _receipt_or_refusal(node: Node, submission: Submission, id: str) -> Receipt:
+def _receipt_or_refusal(node: Core, submission: Submission, id: str) -> Receipt:
     try:
         return _receipt(node, submission)
     except Problem as problem:
         return refusal(id, problem), None
 
 
-def _receipt(node: Node, submission: Submission) -> tuple[ReceiptView, Record]:
+def _receipt(node: Core, submission: Submission) -> tuple[ReceiptView, Record]:
     record, is_new = accepted(node, submission)
     (view,) = _receipt_views(node, (record,), stored=is_new)
     if record.is_tombstone:
@@ -382,7 +382,7 @@ def _receipt(node: Node, submission: Submission) -> tuple[ReceiptView, Record]:
     return view, record
 
 
-def _refuse_unsaved(node: Node, receipts: list[Receipt], error: str) -> list[Receipt]:
+def _refuse_unsaved(node: Core, receipts: list[Receipt], error: str) -> list[Receipt]:
     return [
         (refusal(record.id, not_saved(error, view.warning)), record)
         if record is not None and node.commit_number((record,))
@@ -391,7 +391,7 @@ def _refuse_unsaved(node: Node, receipts: list[Receipt], error: str) -> list[Rec
     ]
 
 
-def _receipt_views(node: Node, records: Sequence[Record], *, stored: bool) -> list[ReceiptView]:
+def _receipt_views(node: Core, records: Sequence[Record], *, stored: bool) -> list[ReceiptView]:
     status, result = (201, "stored") if stored else (200, "exists")
     ttl_ms = node.config.ttl_ms
     # To compute size and digest without function calls takes 0.25 instead of 0.45 µs (measured).

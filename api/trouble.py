@@ -1,9 +1,9 @@
 """What a node tells its clients about itself, so that they can prefer another node."""
 
-from node.node import Node
+from node.core import Core
 
 
-def trouble_of(node: Node) -> str:
+def trouble_of(node: Core) -> str:
     """Return why the node may not hear of new records: `isolated` or `full`. Return "" if it is well.
 
     A node that was never meant to have peers is not isolated. This runs for each request of a Python client.

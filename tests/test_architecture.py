@@ -26,6 +26,16 @@ LAYERS = {
     "dayfly": {"api", "node", "cluster", "storage", "eventbus", "validator"},
 }
 
+# The applications. All else below `dayfly` is the core, or serves clients.
+APPLICATIONS = (
+    *("node.apps.", "node.series.", "node.plans.", "node.checks.", "node.scheduling.", "node.members."),
+    *("node.notify.", "node.status.", "node.spare_file.", "node.files.", "node.media."),
+    *("api.channel.", "api.dashboard.", "api.series.", "api.notify.", "api.status.", "api.files."),
+    *("api.media.", "api.redis.", "api.ntfy.", "api.legacy."),
+)
+# The modules that join the core with the applications.
+ASSEMBLERS = ("node.node.", "api.app.", "api.__init__.", "dayfly.")
+
 # The one import that runs upwards. It keeps `python -m node` working.
 OLD_ENTRY_POINT = "node/__main__.py"
 
@@ -154,6 +164,15 @@ def imports_beyond_its_layer(path: str, tree: ast.Module) -> Iterator[str]:
             yield f"imports by {name}, which no rule can follow"
 
 
+def imports_an_application(path: str, tree: ast.Module) -> Iterator[str]:
+    """The core imports no application, neither directly nor through a module that assembles them."""
+    above_the_core = APPLICATIONS + ASSEMBLERS
+    if path != OLD_ENTRY_POINT and not path.replace("/", ".").startswith(above_the_core):
+        for name in imported(tree):
+            if f"{name}.".startswith(above_the_core):
+                yield f"belongs to the core and imports {name}"
+
+
 def is_impure(path: str, tree: ast.Module) -> Iterator[str]:
     if is_pure(path):
         for name in imported(tree):
@@ -249,6 +268,7 @@ def is_too_long(path: str, tree: ast.Module) -> Iterator[str]:
 
 RULES: tuple[Rule, ...] = (
     imports_beyond_its_layer,
+    imports_an_application,
     is_impure,
     reaches_into_the_engine,
     hides_a_clock_or_rng,
@@ -271,6 +291,9 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (imports_beyond_its_layer, "node/x.py", "from . import node"),
     (imports_beyond_its_layer, "cluster/x.py", "importlib.import_module('node')"),
     (imports_beyond_its_layer, "dayfly/cli/main.py", "from tests import processes"),
+    (imports_an_application, "node/core.py", "from node.apps import alerts"),
+    (imports_an_application, "api/publish.py", "from node.node import Node"),
+    (imports_an_application, "api/http/x.py", "def f():\n    from api import app"),
     (is_impure, "validator/x.py", "import time"),
     (is_impure, "cluster/engine/x.py", "def f():\n    import trio"),
     (is_impure, "cluster/sync/x.py", "from random import choice"),

@@ -17,9 +17,8 @@ from api.access.proxies import FORWARDED
 from cluster.address import WILDCARD_HOSTS, counted_address, format_address
 from cluster.client_url import LinkedPeer
 from cluster.status import PeerView
-from node.files.files import File
-from node.files.views import CopyView
-from node.node import Node
+from node.core import Core
+from node.schema.files import CopyView
 
 # Not `is_private`: that has the ranges for documentation, which stand for the internet in labs, and lacks
 # the shared range of carriers and VPNs.
@@ -93,14 +92,14 @@ class ClientLocation:
             return f"{peer.http.partition(':')[0]}://{format_address(self.server, port)}" if listens else ""
         return peer.http if self._reaches_listener(host) else ""
 
-    def copies(self, node: Node, file: File) -> list[CopyView]:
-        """Return how much of `file` each node holds, this node first, with URLs for this client."""
-        own, *others = node.files.spread(file)
+    def copies(self, node: Core, spread: Sequence[CopyView]) -> list[CopyView]:
+        """Return the copies of a file, of which this node's is the first, with URLs for this client."""
+        own, *others = spread
         urls = {peer.http: self.url_of(peer) for peer in node.cluster.linked()}
         others = [structs.replace(copy, http=urls.get(copy.http, "")) for copy in others]
         return [structs.replace(own, http=self.own_url), *others]
 
-    def peers(self, node: Node, views: Sequence[PeerView]) -> list[PeerView]:
+    def peers(self, node: Core, views: Sequence[PeerView]) -> list[PeerView]:
         """Return `views` with URLs for this client."""
         linked = {peer.id.hex(): peer for peer in node.cluster.linked()}
         return [

@@ -2,7 +2,7 @@
 
 from bisect import bisect_right
 
-from node.node import Node
+from node.core import Core
 from validator import Record
 
 
@@ -12,7 +12,7 @@ class Backlog:
     They arrive after a feed has opened although most are older, so only their stamps can tell.
     """
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Core) -> None:
         self._cluster = node.cluster
         self._edges: list[int] = []  # for each run of sequence numbers, its first one and the one after it
         self._skew_ms: int | None = None  # how far the slowest peer's clock is ahead of ours

@@ -22,7 +22,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from node.node import Node
+from node.core import Core
 from validator import Record
 
 VERSION: Final = 1
@@ -60,7 +60,7 @@ class Span(NamedTuple):
     cutoff_ms: int
 
     @classmethod
-    def current(cls, node: Node) -> "Span":
+    def current(cls, node: Core) -> "Span":
         now_ms = node.wall_ms()
         cutoff_ms = now_ms + min([0, *node.cluster.least_offsets_ms()]) - SETTLE_MS
         return cls(min(now_ms - node.config.ttl_ms + 1, cutoff_ms), cutoff_ms)
@@ -127,7 +127,7 @@ class Survey:
         first_young_seq: no young record arrived before this one.
     """
 
-    def __init__(self, node: Node, span: Span) -> None:
+    def __init__(self, node: Core, span: Span) -> None:
         self._node = node
         self.span = span
         self.bounds = span.bounds()

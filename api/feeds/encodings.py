@@ -6,8 +6,8 @@ from typing import Protocol, get_args
 
 import msgspec
 
+from node.core import Core
 from node.json_lines import encode_line, escape_breaks
-from node.node import Node
 from validator import Record
 
 
@@ -132,16 +132,16 @@ _KINDS = {kind: str(kind.__struct_config__.tag).encode() for kind in get_args(Fe
 _encode = msgspec.json.Encoder().encode
 
 
-def record_view(node: Node, record: Record, cursor: str = "", source: str = "") -> RecordView:
+def record_view(node: Core, record: Record, cursor: str = "", source: str = "") -> RecordView:
     return RecordView(*_fields(node, record, cursor), source)
 
 
-def record_event(node: Node, record: Record, cursor: str, source: str) -> RecordEvent:
+def record_event(node: Core, record: Record, cursor: str, source: str) -> RecordEvent:
     return RecordEvent(*_fields(node, record, cursor), source)
 
 
 def _fields(
-    node: Node, record: Record, cursor: str
+    node: Core, record: Record, cursor: str
 ) -> tuple[str, str, str, int, int, str, int, str, dict[str, str]]:
     raw, expires_at, digest = record.raw, node.ends_at(record), record.digest.hex()
     size = len(raw) if raw.isascii() else len(raw.encode())

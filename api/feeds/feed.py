@@ -35,7 +35,7 @@ from api.feeds.encodings import (
 )
 from api.feeds.watches import Watch
 from eventbus import Event, PeerDown, PeerUp, RecordExpired, RecordSuperseded
-from node.node import Node
+from node.core import Core
 from validator import Record
 from validator.series import ending_of, is_readable
 
@@ -157,7 +157,7 @@ class ChunkCache:
             as the time, so the lengths of WebSocket frames stay right.
     """
 
-    def __init__(self, node: Node, blank_start: str = "") -> None:
+    def __init__(self, node: Core, blank_start: str = "") -> None:
         self._node = node
         self.notices = Notices()
         self.backlog = Backlog(node)

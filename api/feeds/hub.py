@@ -39,7 +39,7 @@ from eventbus import (
 )
 from eventbus.log import Logger
 from node.admission import RUN_AHEAD_MS_MAX
-from node.node import Node
+from node.core import Core
 
 # Each woken reader adds this to the pause between deliveries, so more readers get larger batches and need
 # no more CPU.
@@ -103,7 +103,7 @@ class FeedLimits:
 class Feeds:
     """`closing` is set when the node stops. Every feed then ends by itself."""
 
-    def __init__(self, node: Node, limits: FeedLimits | None = None) -> None:
+    def __init__(self, node: Core, limits: FeedLimits | None = None) -> None:
         self.node = node
         self.limits = limits or FeedLimits()
         self.statistics = FeedStatistics()

@@ -18,8 +18,8 @@ from api.feeds.cursor import Position, make_cursor
 from api.feeds.encodings import FeedEvent, ResetEvent, RetractedEvent, record_event
 from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES, ChunkCache, Feed, ReplayStep
 from node.admission import is_reserved
+from node.core import Core
 from node.data.saved_secret import saved_secret
-from node.node import Node
 from validator import Record, key_bound
 from validator.series import is_readable
 
@@ -47,7 +47,7 @@ class _Subscriber:
 class Checkpoints:
     """The feeds of one node that have asked for checkpoints."""
 
-    def __init__(self, node: Node, chunks: ChunkCache) -> None:
+    def __init__(self, node: Core, chunks: ChunkCache) -> None:
         self._node = node
         self._chunks = chunks
         self._subscribers: dict[Feed, _Subscriber] = {}
@@ -115,7 +115,7 @@ class Replay:
     records follow in the order of arrival.
     """
 
-    node: Node
+    node: Core
     chunks: ChunkCache
     prefixes: tuple[str, ...]
     readable: tuple[str, ...]

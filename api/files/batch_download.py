@@ -8,9 +8,10 @@ from api.access.grant import Need, needs
 from api.errors import Problem
 from api.files.download import visible_file
 from api.openapi.declare import BYTES, TEXT, Parameter, ResponseDoc, operation
-from node.files.files import File, FileError
-from node.files.views import BATCH_FILES_MAX
+from node.files.files import File
 from node.node import Node
+from node.schema.file_error import FileError
+from node.schema.files import BATCH_FILES_MAX
 from validator.manifest import CHUNK_BYTES
 
 _HEADERS = {

@@ -29,9 +29,10 @@ from api.routes.catching_up import require_ready
 from api.routes.posting import requested_wait
 from node.admission import PostResult, Submission
 from node.files.batch import Batch, Item
-from node.files.files import File, FileError
+from node.files.files import File
 from node.files.uploads import PostedFile
-from node.files.views import BATCH_BYTES_MAX, BATCH_FILES_MAX, BatchFile, BatchRow, BatchView
+from node.schema.file_error import FileError
+from node.schema.files import BATCH_BYTES_MAX, BATCH_FILES_MAX, BatchFile, BatchRow, BatchView
 from validator import ID_BYTES_MAX
 from validator.manifest import CHUNK_BYTES, MODE_BITS, MTIME_MS_MAX
 from validator.series import name_of

@@ -22,11 +22,13 @@ from api.http.exchange import SendNow
 from api.http.limits import HttpLimits
 from api.http.reply import not_modified
 from api.openapi.declare import BYTES, NOT_MODIFIED, TEXT, Parameter, ResponseDoc
-from api.routes.records import visible_record, visible_value
-from node.files.files import File, FileError
+from api.routes.records import visible_record
+from api.series.visible import visible_value
+from node.files.files import File
 from node.files.reading import read_pieces
 from node.inputs.names import base_name
 from node.node import Node
+from node.schema.file_error import FileError
 from validator.manifest import Manifest
 
 # Served inline. All other types are attachments.
@@ -146,7 +148,8 @@ class Downloads:
         except FileError as error:
             # A node that keeps no files does not learn who has them. Any other node can fetch them.
             state = {"no-room": "complete", "files-off": "waiting"}.get(error.code)
-            copies = ClientLocation.of(request.scope, self._node.config.public_url).copies(self._node, file)
+            location = ClientLocation.of(request.scope, self._node.config.public_url)
+            copies = location.copies(self._node, self._files.spread(file))
             able = [copy for copy in copies[1:] if copy.state == state]
             url = next((copy.http for copy in able if copy.http), "")
             if able and not url:

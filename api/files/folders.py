@@ -18,13 +18,14 @@ from api.routes.catching_up import require_ready
 from api.routes.posting import requested_wait
 from api.series.values import check_name
 from node.admission import OwnRecord
-from node.files.files import INDEX_PREFIX, File, FileError
+from node.files.files import INDEX_PREFIX, File
 from node.files.folders import Resolver, Snapshot, StoredIndex, needed_until, successor
-from node.files.index_views import IndexReceipt, RetractedIndexes
 from node.files.indexes import index_files, read_index, write_index
 from node.files.snapshots import Lookups, take_snapshot
 from node.node import Node
 from node.reach import Reach
+from node.schema.file_error import FileError
+from node.schema.folders import IndexReceipt, RetractedIndexes
 from validator import Record
 from validator.folder_index import INDEX_BYTES_MAX, BadIndex, FolderIndex, FolderView, parse_index
 

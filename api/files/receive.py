@@ -36,19 +36,20 @@ from api.routes.misplaced import (
 )
 from api.series.values import check_name
 from node.admission import PostedRecord, PostResult, Submission
-from node.files.files import File, FileError
+from node.files.files import File
 from node.files.held import HeldBytes
 from node.files.indexes import DroppedNames
-from node.files.media_types import type_by_name
 from node.files.uploads import PostedFile, Upload
-from node.files.views import FileView
+from node.inputs.media_types import type_by_name
 from node.inputs.names import base_name
 from node.inputs.text import charset_of
 from node.media.job_index import is_video
-from node.media.views import video_path
 from node.new_id import new_id, new_member
 from node.node import Node
 from node.reach import Reach
+from node.schema.file_error import FileError
+from node.schema.files import FileView
+from node.schema.media import video_path
 from validator import Record
 from validator.attributes import Place, accepted_in
 from validator.label import CONTROL

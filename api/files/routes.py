@@ -45,10 +45,11 @@ from api.routes.listing import LIST_PARAMETERS, ListKind, answer_list, listing_t
 from api.routes.posting import requested_wait
 from api.routes.records import ID, RETRACT_PARAMETERS, RETRACT_PROBLEMS, answer_retract, retract_operation
 from api.series.values import retract_values
+from node.core import Core
 from node.files.files import File
-from node.files.views import FileView
 from node.json_lines import escape_breaks
 from node.node import Node
+from node.schema.files import FileView
 from validator import Record
 from validator.manifest import manifest_of
 from validator.series import is_readable
@@ -152,7 +153,7 @@ _list = operation(
 
 
 def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Blueprint:
-    node, routes, turn = feeds.node, Blueprint("files", __name__), trio.Lock()
+    node, routes, turn = receiver.node, Blueprint("files", __name__), trio.Lock()
 
     @routes.post("/v1/files", strict_slashes=False)
     @needs(Need.POST)
@@ -271,7 +272,7 @@ def _spread_view(node: Node, file: File, location: ClientLocation, grant: Grant)
     return replace(
         file_view(node, file),
         warning=encode_warning(node, file, grant),
-        nodes=location.copies(node, file),
+        nodes=location.copies(node, node.files.spread(file)),
         nodes_unlisted=node.cluster.census.unnamed,
         nodes_lost=node.cluster.lost,
         chunks_lost=node.files.chunks(file)[1],
@@ -285,7 +286,7 @@ def _list_kind(node: Node) -> ListKind:
     if "spread" in request.args and listing_type() == NDJSON:
         describe = partial(_spread_view, node, location=_location(node), grant=current_grant())
 
-    def view(_node: Node, record: Record, cursor: str, _source: str) -> FileView:
+    def view(_node: Core, record: Record, cursor: str, _source: str) -> FileView:
         manifest = manifest_of(record)
         assert manifest is not None  # the list has only files
         return replace(describe(File(record, manifest)), cursor=cursor)

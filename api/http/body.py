@@ -23,7 +23,7 @@ from api.errors import Problem
 from api.http.exchange import CUT, FLUSH, Exchange, SendNow
 from api.http.heads import is_ping, is_upload, may_be_attachment
 from api.http.reply import Reply
-from node.files.files import FileError
+from node.schema.file_error import FileError
 from validator import RAW_BYTES_MAX
 
 # Must arrive within each `HttpLimits.upload_timeout_s`.

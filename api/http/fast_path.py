@@ -23,8 +23,8 @@ from api.http.exchange import log_failure
 from api.http.http1 import GuardedH11
 from api.http.reply import Reply, TopicPost
 from api.http.state import ClientSlot, ServerState
-from node.files.files import FileError
 from node.inputs.json_text import DELAY_NAMES
+from node.schema.file_error import FileError
 from validator.attributes import Place, accepted_in
 
 # Half of one socket read, so head and body can arrive together. For a larger body the saving is negligible.

@@ -18,7 +18,7 @@ from api.errors import (
     problem_json,
     render_ntfy,
 )
-from api.legacy.errors import render_legacy
+from api.legacy_errors import render_legacy
 from node.json_lines import encode_line
 
 

@@ -1,1 +1,1 @@
-"""The routes and error formats of the systems that Dayfly replaces."""
+"""The routes of the broadcaster and the video server that Dayfly replaces."""

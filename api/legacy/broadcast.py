@@ -19,14 +19,14 @@ from api.files.receive import (
     posted_file,
 )
 from api.http.reply import json_response
-from api.legacy.errors import BroadcasterAnswer
+from api.legacy_errors import BroadcasterAnswer
 from api.openapi.declare import JSON
-from node.files.files import FileError
-from node.files.media_types import HEAD_BYTES
 from node.files.targets.queues import Transfer
 from node.files.uploads import PostedFile, Upload, content_type_of
-from node.files.views import TargetView
+from node.inputs.media_types import HEAD_BYTES
 from node.new_id import new_id
+from node.schema.file_error import FileError
+from node.schema.files import TargetView
 
 
 class _Passed(msgspec.Struct, frozen=True):

@@ -27,11 +27,11 @@ from api.files.slots import Slots
 from api.http.body import client_address
 from api.http.reply import json_response
 from api.legacy.broadcast import Broadcast
-from api.legacy.errors import BroadcasterAnswer
+from api.legacy_errors import BroadcasterAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, PLAIN, TEXT, ResponseDoc, operation
 from api.routes.catching_up import misses_need_ready
 from api.routes.records import ID
-from node.files.files import FileError
+from node.schema.file_error import FileError
 
 # Each holds a connection while it waits for the slowest target.
 BROADCASTS_MAX, BROADCASTS_PER_ADDRESS_MAX = 64, 32

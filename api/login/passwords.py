@@ -12,7 +12,7 @@ from api.access.pool import Pool, share_of
 from api.access.rules import Access
 from api.errors import Problem
 from cluster.tokens.entry import Entry
-from node.node import Node
+from node.core import Core
 
 # Argon2id with 19 MiB and two passes, the minimum of OWASP's Password Storage Cheat Sheet.
 MEMORY_KIB, PASSES, LANES = 19 * 1024, 2, 1
@@ -27,7 +27,7 @@ SAME_NAME_MAX: Final = 4
 class Passwords:
     """All methods raise Problem."""
 
-    def __init__(self, node: Node, access: Access) -> None:
+    def __init__(self, node: Core, access: Access) -> None:
         self._node = node
         self._access = access
         self._turn = trio.Lock()

@@ -20,8 +20,8 @@ from api.routes.catching_up import misses_need_ready
 from api.routes.posting import body_bytes
 from node.files.files import File
 from node.media.job_index import Job
-from node.media.views import JOB_STATES, JobsView, VideoView, video_path
 from node.node import Node
+from node.schema.media import JOB_STATES, JobsView, VideoView, video_path
 
 # About 600 kB.
 LISTED_JOBS_MAX: Final = 1_000

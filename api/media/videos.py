@@ -32,8 +32,8 @@ from node.files.files import File
 from node.files.reading import read_pieces
 from node.media.job_index import Job
 from node.media.videos import ReadyVideo
-from node.media.views import VideoView, video_path
 from node.node import Node
+from node.schema.media import VideoView, video_path
 
 # Fallback nodes in a streaming manifest. A player tries each in turn, with a timeout of 3 s.
 SPARE_NODES: Final = 2
@@ -80,8 +80,8 @@ _part = operation(
 )
 
 
-def make_blueprint(feeds: Feeds, downloads: Downloads) -> Blueprint:
-    node, routes = feeds.node, Blueprint("videos", __name__)
+def make_blueprint(node: Node, feeds: Feeds, downloads: Downloads) -> Blueprint:
+    routes = Blueprint("videos", __name__)
 
     @routes.get("/v1/videos/<any_id:id>")
     @needs(Need.READ)
@@ -94,7 +94,7 @@ def make_blueprint(feeds: Feeds, downloads: Downloads) -> Blueprint:
         wait_s = parse_wait_s("wait", request.args.get("wait") or "0s")
         view = node.videos.describe(_job(node, id))
         if wait_s and not view.is_settled:
-            await _wait_for_change(feeds, view, wait_s)
+            await _wait_for_change(node, feeds, view, wait_s)
             view = node.videos.describe(_job(node, id))
         return json_response(view, VIDEO_HEADERS)
 
@@ -156,8 +156,8 @@ def _ready(node: Node, id: str) -> ReadyVideo:
     raise Problem("not-found", f"the video is not ready, its job is {view.state}; play {view.original}")
 
 
-async def _wait_for_change(feeds: Feeds, before: VideoView, wait_s: float) -> None:
-    videos = feeds.node.videos
+async def _wait_for_change(node: Node, feeds: Feeds, before: VideoView, wait_s: float) -> None:
+    videos = node.videos
     with closing(feeds.open("poll", client_address(request.scope))), trio.move_on_after(wait_s) as waiting:
         async with watching(request.scope, lambda _cut: waiting.cancel()):
             while (job := videos.job(before.key)) and videos.state(job) == before.state and not feeds.closing:
@@ -199,7 +199,9 @@ def _bases(node: Node, id: str, video: ReadyVideo) -> list[str]:
     """Return the base URLs for a video's files: this node first, then the peers that hold the most of it."""
     file = node.files.get(video.prefix + video.encoded.names[0])
     location = ClientLocation.of(request.scope, node.config.public_url)
-    chunks = {copy.http: copy.chunks for copy in location.copies(node, file)} if file else {}
+    chunks = (
+        {copy.http: copy.chunks for copy in location.copies(node, node.files.spread(file))} if file else {}
+    )
     others = sorted(other_nodes(node), key=lambda url: -chunks.get(url, 0))
     return ["./", *(f"{url}{video_path(id)}/" for url in others[:SPARE_NODES])]
 

@@ -13,8 +13,9 @@ from api.files.receive import ReceivedFile, Receiver
 from api.http.exchange import Exchange
 from api.http.heads import attachment_too_large
 from api.publish import Wait
-from node.files.files import File, FileError
+from node.files.files import File
 from node.files.uploads import PostedFile
+from node.schema.file_error import FileError
 from node.waiting import HANDOFF_S, HANDOFF_S_PER_MIB
 from validator import RAW_BYTES_MAX
 

@@ -17,8 +17,8 @@ from api.http.params import header_text
 from api.http.reply import media_type
 from api.ntfy.actions import Action, parse_actions, write_actions
 from node.admission import PostedRecord
-from node.files.media_types import HEAD_BYTES, type_by_name, type_by_signature
 from node.files.uploads import PostedFile
+from node.inputs.media_types import HEAD_BYTES, type_by_name, type_by_signature
 from node.inputs.names import base_name, safe_name
 from node.inputs.priority import PRIORITIES, required_level
 from node.inputs.text import NotText, charset_of, decode

@@ -30,6 +30,7 @@ from api.websockets.listen import send_feed
 from api.websockets.socket import Closed, Socket
 from cluster.pacing import LogLimit
 from eventbus.log import Logger
+from node.node import Node
 
 _log = Logger("dayfly.ntfy")
 
@@ -64,11 +65,12 @@ class WantedMessages(NamedTuple):
 
 
 class TopicFeeds:
-    def __init__(self, feeds: Feeds, paths: TopicPaths) -> None:
+    def __init__(self, node: Node, feeds: Feeds, paths: TopicPaths) -> None:
         self.paths = paths
+        self._node = node
         self._feeds = feeds
-        self._resume = ResumeIndex(feeds.node)
-        self._series = Series(feeds.node)
+        self._resume = ResumeIndex(node)
+        self._series = Series(node)
         self._logged = LogLimit()
 
     def check_topic(self, topic: str) -> str:
@@ -112,7 +114,7 @@ class TopicFeeds:
 
     def base_url(self, scope: HTTPScope | WebsocketScope) -> str:
         """Return the start of the links for this reader. Apps send their login only to their own server."""
-        return ClientLocation.of(scope, self._feeds.node.config.public_url).own_url
+        return ClientLocation.of(scope, self._node.config.public_url).own_url
 
     async def answer(
         self, topics: str, form: Form, params: NtfyParams, address: str, last_id: str, base_url: str = ""
@@ -154,7 +156,7 @@ class TopicFeeds:
                 async for frames in pieces:
                     await socket.send(frames)
             raise Closed(NORMAL_END, "")
-        greeting = wanted.encoding.control_event("open", self._feeds.node.wall_ms())
+        greeting = wanted.encoding.control_event("open", self._node.wall_ms())
         greeting += b"".join(wanted.scheduled or ())
         socket.ping_interval_s = KEEP_ALIVE_S
         reader = self._feeds.open("ntfy", socket.address)
@@ -185,7 +187,7 @@ class TopicFeeds:
         encoding = MessageEncoding(form, topics, wanted, self._series, polls, base_url)
         scheduled = None
         if is_true(params.text("x-scheduled", "scheduled", "sched")) and since not in ("none", "latest"):
-            views = waiting(self._feeds.node, encoding.prefixes)
+            views = waiting(self._node, encoding.prefixes)
             scheduled = filter(None, (encoding.encode((view,)) for view in views))
         feed = self._feeds.follow(start, encoding.prefixes, encoding)
         return WantedMessages(feed, encoding, polls, scheduled)
@@ -204,7 +206,7 @@ class TopicFeeds:
     async def _pieces(
         self, reader: Reader, wanted: WantedMessages, send_now: SendNow
     ) -> AsyncGenerator[bytes]:
-        node, control_event = self._feeds.node, wanted.encoding.control_event
+        node, control_event = self._node, wanted.encoding.control_event
         yield control_event("open", node.wall_ms())
         for data in wanted.scheduled or ():
             yield data

@@ -8,9 +8,9 @@ from hashlib import sha256
 from typing import Final
 
 from api.access.topics import FILE_ROUTES, WITHOUT_V1, is_name
+from api.channel import Channel, Notice, Wording
 from api.ntfy.message_id import id_of
 from api.ntfy.posting import BINARY
-from node.delivery.channel import Channel, Notice, Wording
 from node.delivery.endpoint import Endpoint
 from node.delivery.failure import Failure
 from node.node import Node

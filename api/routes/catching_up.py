@@ -18,7 +18,7 @@ from api.errors import Problem
 from api.feeds.cursor import Position
 from api.http.reply import warning_header
 from api.openapi.declare import TEXT, Parameter
-from node.node import Node
+from node.core import Core
 
 # Outlasts `ALONE_GRACE_S`, so that a lone node that has just started answers late instead of refusing.
 HOLD_S = 3.0
@@ -36,7 +36,7 @@ _P = ParamSpec("_P")
 _View = Callable[_P, Awaitable[Response]]
 
 
-def warn_while_incomplete(routes: Blueprint, node: Node) -> None:
+def warn_while_incomplete(routes: Blueprint, node: Core) -> None:
     """Make the whole application of `routes` warn its readers while the node lacks records."""
 
     @routes.after_app_request
@@ -49,7 +49,7 @@ def warn_while_incomplete(routes: Blueprint, node: Node) -> None:
         return response
 
 
-async def require_ready(node: Node) -> None:
+async def require_ready(node: Core) -> None:
     """Wait through the first seconds after the start. Raises Problem if the node is then not ready."""
     with trio.move_on_at(node.started.s + HOLD_S):
         while not node.ready:  # noqa: ASYNC110 - readiness has no event
@@ -59,7 +59,7 @@ async def require_ready(node: Node) -> None:
         raise Problem("catching-up", detail, {"retry-after": "1"})
 
 
-async def require_comparable(node: Node, start: Position, checkpoint: str) -> None:
+async def require_comparable(node: Core, start: Position, checkpoint: str) -> None:
     """Raise Problem if a feed resumes at a checkpoint while the node copies records: all would differ."""
     if not start.reset or checkpoint in ("", "new"):
         return
@@ -71,19 +71,19 @@ async def require_comparable(node: Node, start: Position, checkpoint: str) -> No
             raise
 
 
-async def await_registry(node: Node) -> None:
+async def await_registry(node: Core) -> None:
     """Wait through the first seconds after the start. It never refuses, because a report must not be lost."""
     with trio.move_on_at(node.started.s + HOLD_S):
         while node.http_urls and not node.cluster.registry.is_ready:  # noqa: ASYNC110 - it has no event
             await trio.sleep(POLL_S)
 
 
-async def require_ready_if_preferred(node: Node) -> None:
+async def require_ready_if_preferred(node: Core) -> None:
     if not node.ready and "caught-up" in request.headers.get("prefer", ""):
         await require_ready(node)
 
 
-def misses_need_ready(node: Node) -> Callable[[_View[_P]], _View[_P]]:
+def misses_need_ready(node: Core) -> Callable[[_View[_P]], _View[_P]]:
     """Decorate a view so that only a ready node says `not-found`. After a miss, the view may run again."""
 
     def decorate(view: _View[_P]) -> _View[_P]:

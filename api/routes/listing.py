@@ -23,8 +23,8 @@ from api.http.reply import LISTED, json_response, listing_headers, not_modified
 from api.openapi.declare import JSON, NDJSON, NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
 from api.routes.catching_up import PREFER, require_ready_if_preferred
 from api.routes.selection import Selection
+from node.core import Core
 from node.json_lines import encode_line
-from node.node import Node
 from validator import Record
 
 PAGE_RECORDS_DEFAULT = 100
@@ -67,7 +67,7 @@ class ListKind(NamedTuple):
         page: takes the fields of `PageView`.
     """
 
-    view: Callable[[Node, Record, str, str], msgspec.Struct]
+    view: Callable[[Core, Record, str, str], msgspec.Struct]
     page: Callable[..., msgspec.Struct]
     only_files: bool = False
 
@@ -173,7 +173,7 @@ def _selection(feeds: Feeds, query: Query, *, tombstones: bool) -> Selection:
     )
 
 
-def _headers(node: Node, position: Position, kind: str) -> dict[str, str]:
+def _headers(node: Core, position: Position, kind: str) -> dict[str, str]:
     # The tag changes when the node restarts, because the cursors in the list change too.
     tag = f"{node.arrivals_tag()}-{position.floor_ms}-{kind}"
     return {**listing_headers(tag), "content-type": kind, "vary": "Accept"}

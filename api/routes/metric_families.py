@@ -1,4 +1,4 @@
-"""The metrics that `/metrics` shows.
+"""The core's metrics for `/metrics`.
 
 No label holds a record's id or a client's address, so the number of series depends only on the number of
 peers and rules.
@@ -7,7 +7,6 @@ peers and rules.
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import accumulate
-from typing import get_args
 
 from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
@@ -15,25 +14,22 @@ from prometheus_client.registry import Collector
 
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
 from api.statistics import ServerStatistics
-from node.checks.state import State
+from node.core import Core
 from node.logs import log_output
-from node.media.views import JOB_STATES
-from node.node import Node
 from node.schema.node import UpstreamStatistics
 from node.version import VERSION
 from node.waiting import Histogram
 
 # Yields the metrics of one part of the node; listed in `SOURCES`.
-Source = Callable[[Node], Iterator[Metric]]
+Source = Callable[[Core], Iterator[Metric]]
 
 PEER_STATES = ("up", "suspect", "member", "stopped", "lost")
-FILE_STATES = ("complete", "fetching", "waiting", "on-demand", "no-room")
 
 
-def exposition(feeds: Feeds, statistics: ServerStatistics) -> bytes:
+def exposition(feeds: Feeds, statistics: ServerStatistics, of_applications: Iterable[Metric]) -> bytes:
     """Return all metrics in the text format of Prometheus."""
     families = [family for source in SOURCES for family in source(feeds.node)]
-    families += [*_feeds(feeds.statistics), *_http(statistics)]
+    families += [*of_applications, *_feeds(feeds.statistics), *_http(statistics)]
     families += _upstream(statistics.upstream or UpstreamStatistics())
     return generate_latest(_Reading(families))
 
@@ -59,7 +55,7 @@ def metric(name: str, help: str, value: float | Mapping[str, float], label: str 
     return family
 
 
-def _node(node: Node) -> Iterator[Metric]:
+def _node(node: Core) -> Iterator[Metric]:
     started_s = node.started.wall_ms / 1000
     lag = node.lag.view()
     dropped = log_output.dropped_total
@@ -72,7 +68,7 @@ def _node(node: Node) -> Iterator[Metric]:
     yield metric("dayfly_part_failures_total", "Internal errors, by part.", node.bus.guard.failures, "part")
 
 
-def _store(node: Node) -> Iterator[Metric]:
+def _store(node: Core) -> Iterator[Metric]:
     store = node.store_statistics()
     end_ms = store.next_end_ms
     age_s = 0.0 if end_ms is None else max(node.wall_ms() + node.config.ttl_ms - end_ms, 0) / 1000
@@ -90,7 +86,7 @@ def _store(node: Node) -> Iterator[Metric]:
         yield metric("dayfly_journal_trouble", "1 while nothing can be written to disk.", failing)
 
 
-def _admission(node: Node) -> Iterator[Metric]:
+def _admission(node: Core) -> Iterator[Metric]:
     totals = node.admission.totals
     refused = node.admission.refused
     yield metric("dayfly_accepted_total", "New records from clients.", totals["accepted"])
@@ -101,7 +97,7 @@ def _admission(node: Node) -> Iterator[Metric]:
     yield metric("dayfly_refused_total", "Records from clients that were refused.", refused, "code")
 
 
-def _cluster(node: Node) -> Iterator[Metric]:
+def _cluster(node: Core) -> Iterator[Metric]:
     status = node.cluster.status()
     totals = status.totals
     states = Counter(peer.state for peer in status.peers)
@@ -135,76 +131,14 @@ def _cluster(node: Node) -> Iterator[Metric]:
     yield skew
 
 
-def _files(node: Node) -> Iterator[Metric]:
-    files = node.files.view()
-    totals = files.totals
-    states = {state: files.states.get(state, 0) for state in FILE_STATES}
-    moved = {"in": totals["bytes_in"], "out": totals["bytes_out"]}
-    bad = {
-        "disk": totals["damaged_chunks"],
-        "peer": totals["wrong_chunks"],
-        "line": totals["failed_requests"],
-    }
-    yield metric("dayfly_files", "Files, by what this node does with them.", states, "state")
-    yield metric("dayfly_files_no_source", "Files with chunks that no linked node holds.", files.no_source)
-    yield metric("dayfly_files_bytes", "Size of all files that have room on this node.", files.bytes)
-    yield metric("dayfly_files_bytes_max", "How large all files together may be.", files.bytes_max)
-    yield metric("dayfly_chunk_bytes_total", "Bytes of files exchanged with peers.", moved, "dir")
-    yield metric("dayfly_chunk_errors_total", "Chunks that had to be fetched again.", bad, "cause")
-
-
-def _waiters(node: Node) -> Iterator[Metric]:
+def _waiters(node: Core) -> Iterator[Metric]:
     waiters = node.waiters
     help = "Time until all nodes held a record, for posts with `wait`."
     yield metric("dayfly_waiting_records", "Records that wait for confirmations.", waiters.waiting_records)
-    yield _histogram("dayfly_reach_seconds", help, waiters.reach)
+    yield histogram("dayfly_reach_seconds", help, waiters.reach)
 
 
-def _plans(node: Node) -> Iterator[Metric]:
-    waiting, late = node.plans.counts()
-    totals = node.plans.scheduler.totals
-    states = dict.fromkeys(get_args(State), 0)
-    succeeded_s: dict[str, float] = {}
-    took_s: dict[str, float] = {}
-    for status in node.checks.under("", "", node.wall_ms()):
-        states[status.state] += 1
-        history = node.checks.reports.history(status.name)
-        if history.success is not None:
-            succeeded_s[status.name] = history.success.at / 1000
-        if history.runs and history.runs[-1].took is not None:
-            took_s[status.name] = history.runs[-1].took / 1000
-    yield metric("dayfly_series_waiting", "Names with a message for later or an expected report.", waiting)
-    yield metric("dayfly_series_late", "Checks that are late or have failed.", late)
-    yield metric("dayfly_checks", "Checks of the cluster, by their state.", states, "state")
-    help = "When a check last succeeded, in Unix time."
-    yield metric("dayfly_check_last_success_timestamp_seconds", help, succeeded_s, "check")
-    yield metric("dayfly_check_last_run_seconds", "How long a check's last run took.", took_s, "check")
-    yield metric("dayfly_planned_total", "Messages for later, by what this node did.", totals, "result")
-
-
-def _rules(node: Node) -> Iterator[Metric]:
-    views = [(sender.rule.name, sender.status()) for sender in node.forwarder.senders.values()]
-    views.sort(key=lambda each: (each[1].state == "failing", each[0]))  # the worse namesake counts
-    failing = {name: view.state == "failing" for name, view in views}
-    nodes = {name: len(view.nodes) for name, view in views}
-    waiting = {name: view.waiting for name, view in views}
-    yield metric("dayfly_notify_failing", "1 while a notification rule fails.", failing, "rule")
-    yield metric("dayfly_notify_nodes", "Nodes in line for a rule.", nodes, "rule")
-    yield metric("dayfly_notify_waiting", "Records that a rule has not sent yet.", waiting, "rule")
-
-
-def _videos(node: Node) -> Iterator[Metric]:
-    view = node.videos.view()
-    worker = node.videos.worker
-    states = {state: view.states.get(state, 0) for state in JOB_STATES}
-    yield metric("dayfly_jobs", "Videos of the cluster, by the state of their job.", states, "state")
-    yield metric("dayfly_encoders_busy", "Videos that this node encodes now.", view.encoding)
-    yield metric("dayfly_encoder_trouble", "1 while this node takes no jobs.", bool(view.trouble))
-    yield metric("dayfly_encoded_video_seconds_total", "Video that this node has made.", worker.video_s_total)
-    yield _histogram("dayfly_encode_seconds", "Time that this node took for one video.", worker.took)
-
-
-def _histogram(name: str, help: str, values: Histogram) -> Metric:
+def histogram(name: str, help: str, values: Histogram) -> Metric:
     buckets = list(zip(map(str, (*values.bounds, "+Inf")), accumulate(values.counts), strict=True))
     return HistogramMetricFamily(name, help, buckets, values.sum)
 
@@ -240,4 +174,4 @@ def _feeds(counts: FeedStatistics) -> Iterator[Metric]:
     yield metric("dayfly_feed_records_total", "Records sent to clients of feeds.", records, "kind")
 
 
-SOURCES: tuple[Source, ...] = (_node, _store, _admission, _cluster, _files, _waiters, _plans, _rules, _videos)
+SOURCES: tuple[Source, ...] = (_node, _store, _admission, _cluster, _waiters)

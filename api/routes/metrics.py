@@ -1,6 +1,7 @@
 """`/metrics`, for Prometheus."""
 
-from typing import Final
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Final
 
 from quart import Blueprint, Response
 
@@ -9,10 +10,15 @@ from api.feeds.hub import Feeds
 from api.openapi.declare import PLAIN, TEXT, ResponseDoc, operation
 from api.statistics import ServerStatistics
 
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
+
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
-def make_blueprint(feeds: Feeds, statistics: ServerStatistics) -> Blueprint:
+def make_blueprint(
+    feeds: Feeds, statistics: ServerStatistics, of_applications: Callable[[], Iterable["Metric"]]
+) -> Blueprint:
     routes = Blueprint("metrics", __name__)
 
     @routes.get("/metrics")
@@ -23,6 +29,6 @@ def make_blueprint(feeds: Feeds, statistics: ServerStatistics) -> Blueprint:
         from api.routes.metric_families import exposition  # 0.7 MB, and most nodes are never scraped
 
         headers = {"content-type": CONTENT_TYPE, "cache-control": "no-store"}
-        return Response(exposition(feeds, statistics), 200, headers)
+        return Response(exposition(feeds, statistics, of_applications()), 200, headers)
 
     return routes

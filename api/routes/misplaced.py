@@ -18,9 +18,9 @@ from api.http.params import Query, header_text, parse_attributes, parse_json
 from api.http.reply import warning_header
 from api.openapi.declare import operation_of
 from node.admission import PostedRecord
+from node.core import Core
 from node.inputs.json_text import ignored_note, place_or_ignore
 from node.inputs.priority import priority_level
-from node.node import Node
 from validator.label import LABEL_NAMES
 
 RECORD_PARAMETERS = (*PostedRecord.__struct_fields__, *LABEL_NAMES)
@@ -33,14 +33,14 @@ _CANNOT_WAIT = "this route does not take it; use /v1/records, /v1/series or /v1/
 _Value = TypeVar("_Value")
 
 
-def install(routes: Blueprint, node: Node) -> None:
+def install(routes: Blueprint, node: Core) -> None:
     """Prepare the whole application of `routes` for the functions that read the current request."""
     routes.record_once(lambda state: state.app.extensions.update(node=node))
     routes.after_app_request(_warn_of_ignored)
 
 
 def parse_placed(
-    node: Node,
+    node: Core,
     body: bytes,
     decoder: msgspec.json.Decoder[_Value],
     names: Sequence[str],
@@ -174,11 +174,11 @@ def _in_query(name: str) -> bool:
     return name in map(str.lower, request.args)
 
 
-def _node() -> Node:
-    return cast("Node", current_app.extensions["node"])
+def _node() -> Core:
+    return cast("Core", current_app.extensions["node"])
 
 
-def _problem_of(node: Node, posted: PostedRecord) -> Problem | None:
+def _problem_of(node: Core, posted: PostedRecord) -> Problem | None:
     """Return why the node would refuse the record, if it would.
 
     A missing signature does not count, because a later field may bring it.

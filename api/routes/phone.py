@@ -18,7 +18,7 @@ from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
 from cluster.discovery.multicast import own_addresses
 from cluster.status import PeerView
 from cluster.tokens.entry import format_prefix
-from node.node import Node
+from node.core import Core
 from node.schema.phone import PhoneCode, PhoneStep, PhoneView
 from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
 from node.settings.config import Config
@@ -43,7 +43,7 @@ class Certificate(NamedTuple):
     hosts: frozenset[str]
 
 
-def make_blueprint(node: Node, paths: TopicPaths) -> Blueprint:
+def make_blueprint(node: Core, paths: TopicPaths) -> Blueprint:
     routes, config, pem = Blueprint("phone", __name__), node.config, b""
     # Read now, because a renewed file is served only after a restart.
     if config.http_cert is not None and config.http_cert.is_file():

@@ -44,9 +44,9 @@ from api.routes.misplaced import (
     with_misplaced,
 )
 from node.admission import PostedRecord
+from node.core import Core
 from node.inputs.text import charset_of, guess_warning
 from node.json_lines import escape_breaks
-from node.node import Node
 
 
 class _ExactRecord(PostedRecord, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -89,7 +89,7 @@ async def body_bytes() -> bytes:
 
 
 async def answer_post(
-    node: Node, body: bytes, content_type: str, wait: Wait | None = None, ignored: Sequence[str] = ()
+    node: Core, body: bytes, content_type: str, wait: Wait | None = None, ignored: Sequence[str] = ()
 ) -> Reply:
     """Store the posted records, and return their receipts.
 
@@ -108,7 +108,7 @@ async def answer_post(
     return await post_one(node, posted, wait, [guess] if guess else ())
 
 
-def _parse_record(node: Node, data: bytes, notes: list[str], advice: str, content_type: str) -> PostedRecord:
+def _parse_record(node: Core, data: bytes, notes: list[str], advice: str, content_type: str) -> PostedRecord:
     names = PostedRecord.__struct_fields__
     return parse_placed(node, data, _DECODER, names, lambda posted: posted, notes, advice, content_type)
 
@@ -134,7 +134,7 @@ def posted_text(body: bytes, id: str | None = None) -> PostedRecord:
     return record_of(with_misplaced(own, RECORD_PARAMETERS, record_of))
 
 
-async def post_one(node: Node, posted: PostedRecord, wait: Wait | None, ignored: Sequence[str] = ()) -> Reply:
+async def post_one(node: Core, posted: PostedRecord, wait: Wait | None, ignored: Sequence[str] = ()) -> Reply:
     view = await publish_with_receipt(node, posted, wait)
     headers = {"location": f"/v1/records/{quote(view.id, safe='')}", "content-type": JSON}
     if ignored:
@@ -146,13 +146,13 @@ def _warned(view: ReceiptView, ignored: Sequence[str]) -> ReceiptView:
     return view if view.code else msgspec.structs.replace(view, warning=warning_of([*ignored, view.warning]))
 
 
-async def retract_one(node: Node, id: str, signature: str | None, wait: Wait | None) -> Reply:
+async def retract_one(node: Core, id: str, signature: str | None, wait: Wait | None) -> Reply:
     view = await retract(node, id, signature, wait)
     return Reply(view.status, warned({"content-type": JSON}, view.warning), _ENCODER.encode(view) + b"\n")
 
 
 async def _post_batch(
-    node: Node, body: bytes, content_type: str, wait: Wait | None, ignored: Sequence[str]
+    node: Core, body: bytes, content_type: str, wait: Wait | None, ignored: Sequence[str]
 ) -> Reply:
     body = utf8_lines(body, content_type)
     lines = body.split(b"\n", BATCH_LINES_MAX + 1)

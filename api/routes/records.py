@@ -33,9 +33,9 @@ from api.routes.posting import (
     retract_one,
 )
 from node.admission import PostedRecord
-from node.node import Node
+from node.core import Core
 from validator import ID_BYTES_MAX, Record
-from validator.series import is_notice, is_readable
+from validator.series import is_readable
 
 ID = Parameter(
     "id",
@@ -109,7 +109,7 @@ class AnyIdConverter(BaseConverter):
     part_isolating = False
 
 
-def make_blueprint(node: Node) -> Blueprint:
+def make_blueprint(node: Core) -> Blueprint:
     routes = Blueprint("records", __name__)
     install(routes, node)
     warn_while_incomplete(routes, node)
@@ -172,18 +172,18 @@ def _beside_json(name: str) -> Problem:
     return Problem("bad-request", detail)
 
 
-def record_response(node: Node, record: Record) -> Response:
+def record_response(node: Core, record: Record) -> Response:
     headers = {"etag": f'"{record.digest.hex()}"', "cache-control": "no-cache", "content-type": JSON}
     return not_modified(headers) or json_response(record_view(node, record), headers)
 
 
-async def answer_retract(node: Node, id: str) -> Response:
+async def answer_retract(node: Core, id: str) -> Response:
     check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
     signature = parse_attributes(request.headers).get("signature")
     return (await retract_one(node, id, signature, requested_wait())).response()
 
 
-def visible_record(node: Node, id: str) -> Record:
+def visible_record(node: Core, id: str) -> Record:
     """`id` is from the path of the current request. Raises Problem if there is no live record."""
     check_utf8(request.scope["raw_path"], "bad-id", "id in the path")
     grant = current_grant()
@@ -197,18 +197,3 @@ def visible_record(node: Node, id: str) -> Record:
     if not is_readable(record, grant.read):
         raise grant.refusal("read the name to which this value belongs", "read", grant.read)
     return record
-
-
-def visible_value(node: Node, name: str) -> Record:
-    """Like `visible_record`, for the newest value of a name."""
-    check_utf8(request.scope["raw_path"], "bad-id", "name in the path")
-    current_grant().require_read(name)
-    if (newest := node.series.newest(name)) is not None:
-        return newest
-    if (last := node.series.last_value(name)) is not None and not (
-        is_notice(last) and node.checks.takes_values(name)
-    ):
-        raise Problem("not-found", "the value of this name was deleted")
-    if node.tombstone(name) is not None:
-        return visible_record(node, name)
-    raise Problem("not-found", "this name has no value, or it has expired")

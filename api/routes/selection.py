@@ -12,7 +12,7 @@ import trio
 from api.access.grant import ALL, Prefixes, minimal
 from api.feeds.backlog import Backlog
 from api.feeds.cursor import Position
-from node.node import Node
+from node.core import Core
 from validator import Record
 from validator.manifest import manifest_of
 from validator.series import ending_of, is_readable, name_of
@@ -56,7 +56,7 @@ class Selection:
     def prefixes(self) -> Prefixes:
         return (self.prefix,) if self.allowed == ALL else self.allowed
 
-    async def records(self, node: Node, lock: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
+    async def records(self, node: Core, lock: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
         """Yield matches with their sequence numbers, and `(last seq examined, None)` after each piece.
 
         Requests share `lock`, so that parallel scans delay other tasks no more than a single one.
@@ -71,14 +71,14 @@ class Selection:
             if seq is not None:
                 yield seq, None
 
-    async def _next_piece(self, node: Node, seq: int) -> tuple[list[tuple[int, Record]], int | None]:
+    async def _next_piece(self, node: Core, seq: int) -> tuple[list[tuple[int, Record]], int | None]:
         """Return the matches of one piece, and the `seq` to continue from (None at the end)."""
         position, prefixes, search = self.position, self.prefixes, _folded(self.search, self.search)
         found: list[tuple[int, Record]] = []
         floor_ms, backwards = position.floor_ms, position.before_seq is not None
         last_seq, chars = None, 0
         arrived = self._candidates(node, seq, backwards)
-        newest_of = cache(node.series.newest) if self.only_newest else None
+        newest_of = cache(node.newest) if self.only_newest else None
         for last_seq, record in arrived:
             if last_seq <= position.after_seq:  # only if the client reads backwards
                 return found, None
@@ -116,7 +116,7 @@ class Selection:
     def _name_matches(self, record: Record, prefixes: Prefixes) -> bool:
         return self.only_newest and name_of(record).startswith(prefixes)
 
-    def _candidates(self, node: Node, seq: int, backwards: bool) -> list[tuple[int, Record | None]]:
+    def _candidates(self, node: Core, seq: int, backwards: bool) -> list[tuple[int, Record | None]]:
         """Return the next piece. Going forward, the last piece ends at the newest sequence number."""
         end = node.store_statistics().seq
         kinds: tuple[Literal["file", "tombstone"], ...] = ("file",) if self.only_files else ()

@@ -1,5 +1,8 @@
 """Health, readiness, `/v1/node` and `/v1/peers`."""
 
+from collections.abc import Callable
+from typing import NamedTuple
+
 import msgspec
 from quart import Blueprint, Response, request
 
@@ -20,10 +23,10 @@ from cluster.config import LINK_LIMITS
 from cluster.registry.machines import MEMBER, REPLACED
 from cluster.status import LinksView, PeerView
 from cluster.tokens.access import anonymous_prefixes
-from node.files.views import FilesView, TargetView
+from node.core import Core
 from node.loop_lag import LagView
-from node.media.views import MediaView
-from node.node import Node
+from node.schema.files import FilesView, TargetView
+from node.schema.media import MediaView
 from node.schema.node import AccessView, JournalView
 from node.settings.exposure import exposed_endpoints
 from node.version import VERSION
@@ -179,12 +182,43 @@ class ForgottenView(msgspec.Struct, frozen=True):
     old_disks: list[str] = []
 
 
+class ApplicationFields(NamedTuple):
+    """The functions that return the applications' fields of `/v1/node`."""
+
+    files: Callable[[], FilesView]
+    targets: Callable[[], list[TargetView]]
+    media: Callable[[], MediaView]
+    file_limits: Callable[[], dict[str, int]]
+    media_limits: Callable[[], dict[str, float]]
+
+
 def make_blueprint(
-    feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, access: Access
+    feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, access: Access, fields: ApplicationFields
 ) -> Blueprint:
     node = feeds.node
     routes = Blueprint("status", __name__)
 
+    _add_probes(routes, node)
+
+    @routes.get("/v1/node")
+    @needs(Need.ANY)
+    @operation(
+        ResponseDoc(200, "The state of the node.", {JSON: (NodeView, ReducedNodeView)}),
+        example="curl {node}/v1/node",
+    )
+    async def show_node() -> Response:
+        """Show the state of this node, its counters and its limits.
+
+        A client that may not read everything gets a reduced answer."""
+        if not current_grant().reads_everything:
+            return json_response(_reduced_view(feeds, limits, fields), _HEADERS)
+        return json_response(_node_view(feeds, limits, statistics, access, fields), _HEADERS)
+
+    _add_peer_routes(routes, feeds)
+    return routes
+
+
+def _add_probes(routes: Blueprint, node: Core) -> None:
     @routes.get("/healthz")
     @needs(Need.PUBLIC)
     @exempt(Exemption.PROBE)
@@ -221,23 +255,6 @@ def make_blueprint(
     async def status() -> Response:
         """Answer 200 without content, for clients of Dayfly's predecessor."""
         return _text("")
-
-    @routes.get("/v1/node")
-    @needs(Need.ANY)
-    @operation(
-        ResponseDoc(200, "The state of the node.", {JSON: (NodeView, ReducedNodeView)}),
-        example="curl {node}/v1/node",
-    )
-    async def show_node() -> Response:
-        """Show the state of this node, its counters and its limits.
-
-        A client that may not read everything gets a reduced answer."""
-        if not current_grant().reads_everything:
-            return json_response(_reduced_view(feeds, limits), _HEADERS)
-        return json_response(_node_view(feeds, limits, statistics, access), _HEADERS)
-
-    _add_peer_routes(routes, feeds)
-    return routes
 
 
 def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
@@ -287,7 +304,7 @@ def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
         return json_response(forgotten, _HEADERS)
 
 
-def _forget(node: Node, key: str, *, has_old_disk: bool) -> list[PeerView]:
+def _forget(node: Core, key: str, *, has_old_disk: bool) -> list[PeerView]:
     peers, shown = node.cluster.status().peers, repr(key[:80])
     named = [p for p in peers if p.is_called(key)]
     departed = [p for p in named if p.state in ("stopped", "lost")]
@@ -305,7 +322,9 @@ def _forget(node: Node, key: str, *, has_old_disk: bool) -> list[PeerView]:
     return departed
 
 
-def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, access: Access) -> NodeView:
+def _node_view(
+    feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, access: Access, fields: ApplicationFields
+) -> NodeView:
     node = feeds.node
     store, status = node.store_statistics(), node.cluster.status()
     machines = node.cluster.registry.machines
@@ -335,9 +354,9 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, a
         bytes=store.bytes,
         oldest_time_stamp=None if store.next_end_ms is None else store.next_end_ms - node.config.ttl_ms,
         journal=node.journal,
-        files=node.files.view(),
-        targets=node.targets.latest(),
-        media=node.videos.view(),
+        files=fields.files(),
+        targets=fields.targets(),
+        media=fields.media(),
         admission={**node.admission.totals},
         gossip=status.totals,
         member=machines.own_id if machines.own else "",
@@ -345,13 +364,13 @@ def _node_view(feeds: Feeds, limits: HttpLimits, statistics: ServerStatistics, a
         loop_lag=node.lag.view(),
         clients=statistics,
         feeds=feeds.statistics,
-        limits=_limits_view(feeds, limits),
+        limits=_limits_view(feeds, limits, fields),
         isolated=status.isolated,
         default_prefix=current_grant().default_prefix,
     )
 
 
-def _reduced_view(feeds: Feeds, limits: HttpLimits) -> ReducedNodeView:
+def _reduced_view(feeds: Feeds, limits: HttpLimits, fields: ApplicationFields) -> ReducedNodeView:
     node, anyone = feeds.node, feeds.node.config.access
     return ReducedNodeView(
         id=node.id.hex(),
@@ -367,13 +386,13 @@ def _reduced_view(feeds: Feeds, limits: HttpLimits) -> ReducedNodeView:
         rules=node.rules,
         wall_ms=node.wall_ms(),
         ready=node.ready,
-        limits=_limits_view(feeds, limits),
+        limits=_limits_view(feeds, limits, fields),
         reduced=True,
         default_prefix=current_grant().default_prefix,
     )
 
 
-def _limits_view(feeds: Feeds, limits: HttpLimits) -> LimitsView:
+def _limits_view(feeds: Feeds, limits: HttpLimits, fields: ApplicationFields) -> LimitsView:
     config, store = feeds.node.config, feeds.node.store_statistics()
     return LimitsView(
         ttl_ms=config.ttl_ms,
@@ -393,14 +412,14 @@ def _limits_view(feeds: Feeds, limits: HttpLimits) -> LimitsView:
         wait_timeout_s_max=WAIT_TIMEOUT_S_MAX,
         waiting_records_max=AWAITED_RECORDS_MAX,
         **LINK_LIMITS,
-        files=feeds.node.uploads.limits(),
-        media=feeds.node.videos.limits(),
+        files=fields.file_limits(),
+        media=fields.media_limits(),
         http=limits,
         feeds=feeds.limits,
     )
 
 
-def _access_view(node: Node, peers: list[PeerView], access: Access) -> AccessView:
+def _access_view(node: Core, peers: list[PeerView], access: Access) -> AccessView:
     config, running = node.config, [peer for peer in peers if peer.is_running]
     return AccessView(
         writing="open" if config.access.anyone_posts else "protected",
@@ -415,7 +434,7 @@ def _access_view(node: Node, peers: list[PeerView], access: Access) -> AccessVie
     )
 
 
-def _refusal_line(node: Node) -> str:
+def _refusal_line(node: Core) -> str:
     error = (node.journal and node.journal.trouble) or node.clock_watch.error()
     return f"posts are refused: {error}\n" if error else ""
 

@@ -17,7 +17,7 @@ from api.routes.misplaced import warned
 from api.routes.posting import body_bytes
 from cluster.tokens.entry import Entry, format_prefix, holds_token, key_of, new_token
 from cluster.tokens.service import Confirmation, TableError
-from node.node import Node
+from node.core import Core
 from node.schema.admin import AddedTokenView, ConfirmationView, RevokedView, TokensView, TokenView
 from node.settings.tokens_file import comma_warning, expiry_ms, make_entry
 
@@ -48,7 +48,7 @@ class NewToken(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 _DECODER = msgspec.json.Decoder(NewToken)
 
 
-def make_blueprint(node: Node) -> Blueprint:
+def make_blueprint(node: Core) -> Blueprint:
     blueprint = Blueprint("tokens", __name__)
 
     @blueprint.post(_PATH)
@@ -87,7 +87,7 @@ def make_blueprint(node: Node) -> Blueprint:
     return blueprint
 
 
-def _token_view(entry: Entry, node: Node) -> TokenView:
+def _token_view(entry: Entry, node: Core) -> TokenView:
     return TokenView(
         entry.name,
         "anonymous" if entry.anonymous else "account" if entry.password_hash else "token",
@@ -110,7 +110,7 @@ def _confirmation_view(c: Confirmation) -> ConfirmationView:
     )
 
 
-async def _add(node: Node, new: NewToken) -> Response:
+async def _add(node: Core, new: NewToken) -> Response:
     token, now_ms = new_token(secrets.SystemRandom()), node.wall_ms()
     try:
         entry = make_entry(
@@ -139,7 +139,7 @@ async def _add(node: Node, new: NewToken) -> Response:
     return json_response(view, warned(_HEADERS, comma_warning(entry)))
 
 
-async def _equal_entry(node: Node, wanted: Entry) -> Entry | None:
+async def _equal_entry(node: Core, wanted: Entry) -> Entry | None:
     """Return the valid entry of this name, if there is one. Raises Problem if it has other rights."""
     named = await _changed(node.tokens.named_in_table(wanted.name))
     valid = [entry for entry in named if entry.is_valid(node.wall_ms())]
@@ -157,7 +157,7 @@ def _terms(entry: Entry) -> tuple[object, ...]:
     return (*prefixes, entry.encode, entry.anonymous, entry.expires_ms is None)
 
 
-async def _revoke(node: Node, name: str) -> RevokedView:
+async def _revoke(node: Core, name: str) -> RevokedView:
     tokens, shown = node.tokens, repr(name[:80])
     is_known = any(entry.name == name for entry in tokens.entries())
     if not is_known and holds_token(name):  # the answer must not quote it

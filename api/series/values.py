@@ -19,8 +19,9 @@ from api.openapi.declare import JSON, TEXT
 from api.publish import SLICE_LINES, Wait, accepted, begin_wait, partly_done, wait_for_registry
 from api.routes.catching_up import require_ready, require_ready_if_preferred
 from api.routes.listing import PAGE_BYTES_MAX, PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
-from api.routes.records import record_response, visible_value
+from api.routes.records import record_response
 from api.series.views import HistoryView, RetractedSeriesView
+from api.series.visible import visible_value
 from node.admission import PostedRecord
 from node.new_id import new_member
 from node.node import Node

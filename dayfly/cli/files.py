@@ -27,8 +27,8 @@ from node.client.download import destination
 from node.client.transfer import OnFileProgress, file_path
 from node.inputs.duration import duration_s
 from node.inputs.names import plain
-from node.media.views import play_path
 from node.new_id import new_id
+from node.schema.media import play_path
 from node.settings.folders import cache_folder
 from node.settings.values import positive
 from node.system import expand_wildcards, outlast_readers

@@ -17,8 +17,8 @@ from node.client.listing import record_groups
 from node.client.progress import WatchState
 from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S
 from node.client.transfer import FileProgress, OnFileProgress
-from node.files.views import FileView
-from node.media.views import VideoView
+from node.schema.files import FileView
+from node.schema.media import VideoView
 from node.schema.records import ReceivedRecord
 from node.schema.results import Definition, Pause, PauseReceipt, Plan, Receipt, Series
 from node.schema.status import CheckDetail, Status

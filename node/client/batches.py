@@ -7,9 +7,9 @@ from urllib.parse import urlencode
 import msgspec
 
 from node.client.transfer import FileTransfer
-from node.files.views import BatchFile, BatchView
 from node.http_client.errors import NodeUnreachable
 from node.http_client.media_types import OCTETS
+from node.schema.files import BatchFile, BatchView
 from validator.manifest import Manifest
 
 # The most that a node accepts as `timeout`.

@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from node.client.transfer import OnFileProgress
     from node.client.value_watch import ValueWatch
     from node.client.watch import Watch
-    from node.files.views import FileView
-    from node.media.views import VideoView
+    from node.schema.files import FileView
+    from node.schema.media import VideoView
     from node.schema.status import CheckDetail, Status
 
 # A client remembers this many of its posts. Earlier ones lie further back than the delay of an answer.
@@ -447,7 +447,7 @@ class Client(BaseClient):
         self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
     ) -> Sequence[FileView]:
         """Return the files that have not expired, oldest first. Arguments and errors are those of `list`."""
-        from node.files.views import FileView  # slow import
+        from node.schema.files import FileView  # slow import
 
         with self.ask_list("files", since=since, prefix=prefix, search=search, last=last) as response:
             files = [file for _, file in response.items(FileView)]
@@ -459,7 +459,7 @@ class Client(BaseClient):
         Args:
             wait_s: if encoding has not ended, wait up to this many seconds (at most 60) for a new state.
         """
-        from node.media.views import VideoView, video_path  # slow import
+        from node.schema.media import VideoView, video_path  # slow import
 
         with self.ask("GET", f"{video_path(id)}?wait={round(wait_s * 1000)}ms") as response:
             return response.decode(VideoView)

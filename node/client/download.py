@@ -14,9 +14,9 @@ from urllib.parse import quote, urlsplit
 
 from node.client.request import NodeAddress, NodeResponse
 from node.client.transfer import BLOCK_BYTES, FileProgress, FileTransfer, file_path
-from node.files.views import FileView
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.inputs.names import safe_name, windows_name
+from node.schema.files import FileView
 from validator.manifest import CHUNK_BYTES
 
 # Proxies allow a request line of about 8 KB.

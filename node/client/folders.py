@@ -9,9 +9,9 @@ import msgspec
 from node.client.client import Client
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import BLOCK_BYTES, STALL_S, FileTransfer
-from node.files.index_views import IndexReceipt, RetractedIndexes
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.media_types import JSON
+from node.schema.folders import IndexReceipt, RetractedIndexes
 from validator.folder_index import INDEX_BYTES_MAX, FolderIndex, FolderView, parse_view
 
 

@@ -4,8 +4,8 @@ from node.client.progress import WatchState
 from node.client.transfer import FileProgress
 from node.client.value_watch import ValueWatch
 from node.client.watch import Watch
-from node.files.views import CopyView, FileView, TargetView
-from node.media.views import VideoView
+from node.schema.files import CopyView, FileView, TargetView
+from node.schema.media import VideoView
 from node.schema.status import CheckDetail, CheckStatus, DestinationStatus, MachineStatus, Status
 
 __all__ = [

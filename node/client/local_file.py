@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from node.client.request import BadOption
 from node.client.transfer import BLOCK_BYTES, FileProgress, FileTransfer
-from node.files.media_types import HEAD_BYTES, type_by_content, type_by_name
+from node.inputs.media_types import HEAD_BYTES, type_by_content, type_by_name
 from node.inputs.names import base_name
 from node.inputs.text import decode
 from node.system import HAS_MODES

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from node.client.policy import Patience, RequestError, Step, decide, pause_s
 from node.client.request import NodeAddress, NodeResponse, NodeSilent
 from node.client.transport import Repeat, Request, Transport
-from node.files.views import FileView
 from node.http_client.errors import CATCHING_UP, NodeRefused, NodeUnreachable
 from node.http_client.media_types import NDJSON
+from node.schema.files import FileView
 
 BLOCK_BYTES = 256 * 1024
 

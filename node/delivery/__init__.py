@@ -4,8 +4,7 @@
     sink         a `send` function, and its retries
     endpoint     an HTTP POST, for a `send` function to call
     signing      the headers of a webhook
-    channel      a node's queue in front of a sink
-    statistics   the counters of a channel
+    statistics   the counters of a channel, which is a node's queue in front of a sink (`api/channel.py`)
 
 Files have their own queues, in `node/files/targets`. Alerts have none: see `node/notify`.
 """

@@ -13,11 +13,12 @@ from random import Random
 import trio
 
 from eventbus.log import Logger
-from node.files.files import File, FileError
+from node.files.files import File
 from node.files.folders import announced_until
 from node.files.indexes import index_files, read_index, write_index
 from node.files.snapshots import Lookups, take_snapshot
 from node.files.uploads import Uploads
+from node.schema.file_error import FileError
 
 _log = Logger("dayfly.files")
 

@@ -16,10 +16,11 @@ from msgspec.structs import replace
 from cluster.files.availability import COMPLETE
 from node.admission import PostedRecord, Submission
 from node.files.copies import Content
-from node.files.files import File, FileError
+from node.files.files import File
 from node.files.held import COPY_GONE, HeldBytes
-from node.files.media_types import HEAD_BYTES, depends_on_content
 from node.files.uploads import PostedFile, Uploads, check_digest, disk_errors, reads_as_utf8
+from node.inputs.media_types import HEAD_BYTES, depends_on_content
+from node.schema.file_error import FileError
 from storage.files import Blob, Reservation, save_whole
 from validator.manifest import Manifest
 from validator.series import name_in

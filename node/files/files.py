@@ -24,7 +24,8 @@ from node.admission import is_reserved
 from node.admission.file_conflicts import as_version
 from node.files.copies import Content, Copies
 from node.files.replica_map import ReplicaMap
-from node.files.views import CopyView, FilesView
+from node.schema.file_error import FileError
+from node.schema.files import CopyView, FilesView
 from node.settings.config import Config
 from storage import Store, durability_of
 from storage.files import BlobStore
@@ -49,15 +50,6 @@ SPACE_RETRY_S = 5.0
 TURN_FILES = 250
 
 _Item = TypeVar("_Item")
-
-
-class FileError(Exception):
-    """A failed read or write. `code` is for programs, `detail` for people."""
-
-    def __init__(self, code: str, detail: str) -> None:
-        super().__init__(detail)
-        self.code = code
-        self.detail = detail
 
 
 class File(NamedTuple):

@@ -11,8 +11,9 @@ from pathlib import Path
 from cluster.files.availability import COMPLETE
 from node.admission import is_reserved
 from node.files.copies import Content
-from node.files.files import FileError, Files
-from node.files.media_types import HEAD_BYTES
+from node.files.files import Files
+from node.inputs.media_types import HEAD_BYTES
+from node.schema.file_error import FileError
 from storage.files import Blob, Damaged, Spool
 from validator.manifest import CHUNK_BYTES, Manifest
 

@@ -12,11 +12,12 @@ import msgspec
 import trio
 
 from node.admission import OwnRecord, Submission
-from node.files.files import INDEX_PREFIX, File, FileError, Files
+from node.files.files import INDEX_PREFIX, File, Files
 from node.files.folders import StoredIndex
 from node.files.reading import read_pieces
 from node.files.uploads import PostedFile, Uploads
 from node.new_id import new_id
+from node.schema.file_error import FileError
 from node.series.values import Values
 from validator.folder_index import INDEX_BYTES_MAX, BadIndex, check_index, decode_limited, is_inside
 from validator.label import TTL_S_MIN

@@ -7,7 +7,8 @@ from functools import partial
 import trio
 
 from cluster.files.availability import NO_ROOM, Availability
-from node.files.files import File, FileError, Files
+from node.files.files import File, Files
+from node.schema.file_error import FileError
 from storage.files import Blob
 from validator.manifest import CHUNK_BYTES
 

@@ -8,7 +8,7 @@ from cluster.files.availability import COMPLETE, FETCHING, NO_ROOM, WAITING, Ava
 from cluster.files.census import FarNode
 from cluster.protocol.messages import CopyReport
 from cluster.service import ClusterService
-from node.files.views import BarrierView, CopyView
+from node.schema.files import BarrierView, CopyView
 
 OFF = "off"
 

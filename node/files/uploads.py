@@ -18,11 +18,12 @@ from cluster.files.swarm import ASKED_PEERS_MAX, FETCHED_FILES_MAX
 from eventbus.log import Logger
 from node.admission import Admission, PostedRecord, PostResult, Submission, is_reserved
 from node.files.copies import Content, space_error
-from node.files.files import FILES_MAX, TOO_MANY_FILES, File, FileError, Files
+from node.files.files import FILES_MAX, TOO_MANY_FILES, File, Files
 from node.files.held import HashingSpool, HeldBytes
-from node.files.media_types import HEAD_BYTES, type_by_content
+from node.inputs.media_types import HEAD_BYTES, type_by_content
 from node.inputs.text import sniff
 from node.new_id import new_member
+from node.schema.file_error import FileError
 from node.series.values import Values
 from storage.files import NoSpace, Reservation, Spool
 from storage.files.blob import BYTES_NAME

@@ -15,12 +15,13 @@ from eventbus import Wakeup
 from node.admission.hooks import AdmissionHooks
 from node.application import Application
 from node.core import Core
-from node.files.files import File, FileError
+from node.files.files import File
 from node.files.uploads import Uploads
 from node.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex
 from node.media.jobs import CLAIM_GRACE_S, JOB_TRIES_MAX, JobStatus, Scheduler
-from node.media.views import MediaView, QualityView, TryView, VideoView, play_path, video_path
 from node.media.worker import JOB_FREE_BYTES, Worker
+from node.schema.file_error import FileError
+from node.schema.media import MediaView, QualityView, TryView, VideoView, play_path, video_path
 from storage import durability_of
 from validator import Record
 

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from cluster.protocol.engine_io import Now
 from eventbus.log import Logger
 from node.admission import Admission, OwnRecord, PostedRecord, PostResult, Submission
-from node.files.files import FileError
 from node.files.uploads import PostedFile, Uploads
 from node.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex
 from node.media.jobs import winner_of
 from node.media.programs import NO_ENCODING, CpuPriority, Programs, find_programs
+from node.schema.file_error import FileError
 from node.settings.config import Config
 from node.system import confines_programs
 from node.waiting import Histogram

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from hashlib import sha256
 
-from node.files.views import BATCH_FILES_MAX
+from node.schema.files import BATCH_FILES_MAX
 from scripts.benches.machine import cpu_s
 from scripts.benches.nodes import Client, bench_cluster
 from scripts.benches.report import Figures, Step

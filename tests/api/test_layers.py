@@ -1,4 +1,4 @@
-"""No import runs upwards inside `api`. ARCHITECTURE.md gives the order and the exception."""
+"""No import runs upwards inside `api`."""
 
 import ast
 from pathlib import Path
@@ -7,24 +7,11 @@ API = Path(__file__).resolve().parents[2] / "api"
 
 # Lowest first. Each may import only those before it.
 LAYERS = (
-    *(
-        "statistics",
-        "errors",
-        "access",
-        "openapi",
-        "http",
-        "publish",
-        "away",
-        "trouble",
-        "feeds",
-        "dashboard",
-    ),
-    *("routes", "login", "series", "notify", "status", "files", "websockets", "media", "redis", "ntfy"),
-    *("legacy", "app", "__init__"),
+    *("statistics", "errors", "legacy_errors", "access", "openapi", "http", "publish", "away", "trouble"),
+    *("feeds", "routes", "login", "websockets", "core_routes", "core_app"),
+    *("channel", "dashboard", "series", "notify", "status", "files", "media", "redis", "ntfy", "legacy"),
+    *("app", "__init__"),
 )
-
-# The server refuses some requests before routing, and must do so in the format of the path.
-EXCEPTIONS = {("http/reply.py", "api.legacy.errors")}
 
 
 def api_imports(path):
@@ -59,10 +46,4 @@ def test_no_import_runs_upwards():
         for module in api_imports(path)
         if rank(module) > LAYERS.index(layer(path))
     }
-    assert upwards == EXCEPTIONS
-
-
-def test_the_exception_pulls_in_nothing_else():
-    assert {*api_imports(API / "legacy/errors.py"), *api_imports(API / "legacy/__init__.py")} == {
-        "api.errors"
-    }
+    assert upwards == set()

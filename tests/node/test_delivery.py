@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from node.delivery.channel import BACKOFF
+from api.channel import BACKOFF
 from node.delivery.sink import Failure, Sink
 
 

@@ -14,9 +14,9 @@ from dayfly.cli.peer_words import Peer, undialable
 from dayfly.cli.reach_words import ISOLATED, listed
 from dayfly.cli.table import byte_size
 from node.capacity import is_store_full
-from node.files.views import FilesView, TargetView
-from node.media.views import MediaView
 from node.members.monitor import STOPPED_FACTOR
+from node.schema.files import FilesView, TargetView
+from node.schema.media import MediaView
 from node.schema.node import UpstreamStatistics
 from node.system import shell_line
 from node.terminal import EXIT_UNREACHABLE

@@ -41,10 +41,10 @@ from node.client.local_file import BadFile, LocalFile, read_file, sent_name
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import FileTransfer, OnFileProgress
 from node.client.upload import FileMetadata, FileSender, UploadLocations, is_same_file, is_stale, needs_upload
-from node.files.views import FilesView
 from node.inputs.duration import DAY_S, duration_s
 from node.inputs.names import plain
 from node.reach import Reach
+from node.schema.files import FilesView
 from node.terminal import tell
 from validator.folder_index import PATH_CHARS_MAX, FolderIndex, IndexedFile
 from validator.label import TTL_S_MIN

@@ -21,9 +21,9 @@ from node.client.encoding import record_path
 from node.client.folders import retract_indexes
 from node.client.request import NodeResponse
 from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
-from node.files.index_views import RetractedIndexes
 from node.inputs.names import plain
 from node.inputs.prefix import prefix_warning
+from node.schema.folders import RetractedIndexes
 from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, end, tell, warn
 from validator.series import name_in
 

@@ -20,7 +20,7 @@ from node.files.files import FILES_MAX, File, Files
 from node.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFile
 from node.files.targets.upload_tee import Reader, UploadTee
 from node.files.uploads import Upload
-from node.files.views import TargetView
+from node.schema.files import TargetView
 from node.settings.targets import BUCKET_OPTIONS, Target
 from storage.system import open_file
 

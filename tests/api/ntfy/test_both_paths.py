@@ -14,7 +14,7 @@ from api.http.http1 import GuardedH11
 from api.http.reply import FastTopics
 from api.http.state import ServerState
 from api.ntfy.publishing import Publishing
-from node.files.files import FileError
+from node.schema.file_error import FileError
 from tests.api.live import live
 from tests.api.ntfy import cases
 

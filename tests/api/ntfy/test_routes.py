@@ -232,7 +232,9 @@ async def test_a_silent_stream_shows_that_it_lives(autojump_clock: MockClock) ->
     async with trio.open_nursery() as nursery:
         nursery.start_soon(feeds.run)
         CURRENT_GRANT.set(EVERYTHING)
-        response = await TopicFeeds(feeds, TopicPaths([])).answer("a", "json", NtfyParams({}, {}), "", "")
+        response = await TopicFeeds(feeds.node, feeds, TopicPaths([])).answer(
+            "a", "json", NtfyParams({}, {}), "", ""
+        )
         assert isinstance(response, LiveResponse)
         written = []
 

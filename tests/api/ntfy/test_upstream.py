@@ -7,7 +7,7 @@ from hashlib import sha256
 
 import pytest
 
-from node.delivery.channel import REQUESTS_PER_TOPIC_MAX
+from api.channel import REQUESTS_PER_TOPIC_MAX
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.processes import cluster, free_port, wait_until

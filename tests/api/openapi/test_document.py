@@ -14,10 +14,10 @@ from quart import Blueprint
 from quart_trio import QuartTrio
 
 from api import Access, Credentials, Feeds, HttpLimits, ServerStatistics, create_app
+from api.dashboard.reference import add_reference, routes_of
 from api.errors import STATUS_BY_CODE, TITLE_BY_CODE
 from api.openapi.declare import operation
 from api.openapi.document import openapi_path
-from api.routes.docs import add_reference, routes_of
 from tests.api.live import live, make_node
 from tests.api.nodes import lone_node
 from tests.processes import NodeProcess

@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 
 from api.access.grant import ALL, Grant
+from api.dashboard.topics import KEYS_MAX, TOPICS_MAX
 from api.http.limits import HttpLimits
-from api.routes.topics import KEYS_MAX, TOPICS_MAX
 from cluster.protocol.messages import WireRecord
 from eventbus import RecordExpired
 from node.clock import system_wall_ms
@@ -42,7 +42,7 @@ async def test_the_counts_agree_with_the_list_through_all_changes(allowed, monke
     chance, now = random.Random(1), system_wall_ms()
     monkeypatch.setattr("node.clock._wall_ms", lambda: now)
     monkeypatch.setattr(Grant, "require_narrowed", lambda *_: allowed)
-    monkeypatch.setattr("api.routes.topics.PIECE_RECORDS", 3)
+    monkeypatch.setattr("api.dashboard.topics.PIECE_RECORDS", 3)
     labels = ["", "series: x\n", "series: y\n", "ends: delete\nseries: x\n", "ends: clear\nseries: y\n"]
     async with live(HttpLimits(connections_per_address_max=500)) as running:
         it = Filled(running, 10)

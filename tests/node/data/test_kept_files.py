@@ -13,11 +13,11 @@ from cluster.membership.clock_disputes import DisputingMember
 from cluster.protocol.engine_io import Now
 from node.admission import PostedRecord
 from node.data.open_journal import open_journal
-from node.files.files import FileError
 from node.files.reading import read_pieces
 from node.files.uploads import PostedFile
 from node.media.job_index import Claim, Encoded, Job, JobIndex
 from node.node import Node
+from node.schema.file_error import FileError
 from storage import StoreUnusable
 from tests.cluster.peer import config, running, until
 from tests.files import MIB, folders, noise

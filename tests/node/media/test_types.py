@@ -6,7 +6,7 @@ import pytest
 
 from node.client.local_file import read_file
 from node.client.transfer import FileTransfer
-from node.files.media_types import type_by_content, type_by_name
+from node.inputs.media_types import type_by_content, type_by_name
 from node.media.job_index import is_video
 from validator.manifest import Manifest
 

@@ -69,7 +69,7 @@ async def test_linked_nodes_show_one_message(tmp_path, no_minimum):
 async def test_a_message_that_all_nodes_fire_wakes_a_phone_once(tmp_path, no_minimum, monkeypatch, wakers):
     monkeypatch.setattr("cluster.engine.readiness.ALONE_GRACE_S", 0.05)
     if wakers > 1:  # a stall that is longer than a turn lets two nodes claim at once
-        monkeypatch.setattr("node.delivery.channel.TURN_S", 2.0)
+        monkeypatch.setattr("api.channel.TURN_S", 2.0)
     with hook() as (url, requests):
         settings = {"ntfy_upstream": url.rpartition("/")[0], "public_url": "https://phone.example"}
         async with (

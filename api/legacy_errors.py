@@ -1,7 +1,6 @@
 """The response and error formats of the legacy routes.
 
-The HTTP server imports this module, because it refuses some requests before routing. Import only `api.errors`
-here.
+The HTTP server needs them too, because it refuses some requests before routing.
 """
 
 from typing import Any, Final

@@ -1,4 +1,7 @@
-"""The two routes of the legacy gossip server. Successful responses are identical to its own."""
+"""The two routes that define Dayfly: `/postNewData` and `/listAllRecentData`.
+
+Successful responses are identical to those of Dayfly's predecessor, the legacy gossip server.
+"""
 
 from collections.abc import AsyncIterator
 from typing import Annotated
@@ -11,13 +14,13 @@ from api.access.grant import ALL, Need, Prefixes, current_grant, needs
 from api.access.policy import Exemption, exempt
 from api.errors import Problem
 from api.http.reply import LISTED, Reply, listing_headers, not_modified
-from api.legacy.errors import LEGACY_JSON, OriginalAnswer
+from api.legacy_errors import LEGACY_JSON, OriginalAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, RECORD, ResponseDoc, operation
 from api.publish import publish
 from api.routes.misplaced import parse_placed, warned, warning_of
 from api.routes.posting import body_bytes
 from node.admission import PostedRecord
-from node.node import Node
+from node.core import Core
 from validator import Record
 from validator.series import is_readable
 
@@ -66,7 +69,7 @@ _list = operation(
 )
 
 
-def make_blueprint(node: Node) -> Blueprint:
+def make_blueprint(node: Core) -> Blueprint:
     routes = Blueprint("gossip", __name__)
     lock = trio.Lock()
 
@@ -93,7 +96,7 @@ def make_blueprint(node: Node) -> Blueprint:
     return routes
 
 
-async def answer_post(node: Node, body: bytes, content_type: str) -> Reply:
+async def answer_post(node: Core, body: bytes, content_type: str) -> Reply:
     # As in the legacy server, the media type is ignored, and names match in any letter case.
     names = OriginalRecord.__struct_fields__
     ignored: list[str] = []
@@ -125,7 +128,7 @@ def _as_posted(sent: OriginalRecord) -> PostedRecord:
     return PostedRecord(sent.raw, sent.id, sent.signature)
 
 
-async def _listing(node: Node, lock: trio.Lock, allowed: Prefixes) -> AsyncIterator[bytes]:
+async def _listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> AsyncIterator[bytes]:
     yield b'{"data_list":['
     before, after, separator = None, b"", b""
     while after != before:
@@ -139,7 +142,7 @@ async def _listing(node: Node, lock: trio.Lock, allowed: Prefixes) -> AsyncItera
     yield b"]}"
 
 
-def encode_piece(node: Node, after: bytes, allowed: Prefixes = ALL) -> tuple[bytes, bytes]:
+def encode_piece(node: Core, after: bytes, allowed: Prefixes = ALL) -> tuple[bytes, bytes]:
     """Encode the next records after the sort key `after` (empty at the start).
 
     Also return the key to continue from, which equals `after` at the end.

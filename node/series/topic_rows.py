@@ -7,7 +7,8 @@ text outlives its record here.
 
 from collections.abc import Iterable
 
-from node.node import Node
+from node.core import Core
+from node.series.values import Values
 from storage import Index
 from storage.sums import TIME_BYTES
 from validator import Record
@@ -24,10 +25,11 @@ class TopicRows:
         keys: the keys of all rows.
     """
 
-    def __init__(self, node: Node, allowed: tuple[str, ...], under: tuple[str, ...]) -> None:
+    def __init__(self, node: Core, series: Values, allowed: tuple[str, ...], under: tuple[str, ...]) -> None:
         self.topics: dict[str, dict[str, Record]] = {}
         self.keys = Index()
         self._node = node
+        self._series = series
         self._allowed = allowed
         self._under = under
         self._values: dict[str, Record] = {}  # by name: the row of each series
@@ -47,7 +49,7 @@ class TopicRows:
         for _, record in arrived:
             if record is None:
                 continue
-            if node.series.is_shared(record):
+            if self._series.is_shared(record):
                 names[name_of(record)] = None
                 if ending_of(record) == "delete":
                     self._deletes[record.id] = record
@@ -68,7 +70,7 @@ class TopicRows:
         row = self.topics.get(_prefix(id), {}).get(id)
         if row is not None and not self._node.has(row.digest):
             self._discard(row)
-            if self._node.series.is_shared(row):
+            if self._series.is_shared(row):
                 self._settle(name_of(row))
 
     def _may_read(self, record: Record, name: str) -> bool:
@@ -76,8 +78,8 @@ class TopicRows:
 
     def _settle(self, name: str) -> None:
         """Make the current value the only row of a series."""
-        newest = self._node.series.newest(name)
-        for before in (self._values.pop(name, None), self._node.series.plain(name)):
+        newest = self._series.newest(name)
+        for before in (self._values.pop(name, None), self._series.plain(name)):
             if before is not None and (newest is None or before.key != newest.key):
                 self._discard(before)
         if newest is not None and self._may_read(newest, name):

@@ -10,12 +10,12 @@ from cachetools import LRUCache
 from quart import Blueprint, Response
 
 from api.access.grant import Need, Prefixes, current_grant, needs
-from api.feeds.hub import Feeds
 from api.http.reply import json_response
 from api.openapi.declare import JSON, ResponseDoc, operation
 from api.routes.selection import PIECE_RECORDS, covering_names
 from eventbus import Event, RecordExpired, RecordRetracted, RecordStored, RecordSuperseded
-from node.topic_rows import TopicRows
+from node.node import Node
+from node.series.topic_rows import TopicRows
 
 TOPICS_MAX: Final = 200
 KEYS_MAX: Final = 100  # mirrored in api/dashboard/static/topics.js
@@ -47,8 +47,8 @@ class TopicsView(msgspec.Struct):
     next_expiry: int | None
 
 
-def make_blueprint(feeds: Feeds) -> Blueprint:
-    routes, node = Blueprint("topics", __name__), feeds.node
+def make_blueprint(node: Node) -> Blueprint:
+    routes = Blueprint("topics", __name__)
     lock = trio.Lock()  # many open pages delay other tasks no more than one
     by_rights = LRUCache[Prefixes, TopicRows](RIGHTS_MAX)
 
@@ -65,7 +65,7 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
         allowed = current_grant().require_narrowed([""])
         if not by_rights:  # a node that nobody asks needs no listener
             node.bus.listen(on_events, "topics")
-        rows = by_rights.setdefault(allowed, TopicRows(node, allowed, covering_names(allowed)))
+        rows = by_rights.setdefault(allowed, TopicRows(node, node.series, allowed, covering_names(allowed)))
         more = True
         while more:
             async with lock:

@@ -1,0 +1,83 @@
+"""The Quart application of a bare `Core`, and the steps that `api/app.py` shares with it."""
+
+from functools import partial
+
+from quart import Response, has_websocket_context, request, websocket
+from quart_trio import QuartTrio
+from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
+
+from api import core_routes
+from api.access.grant import current_grant, require_declared
+from api.access.topics import TopicPaths
+from api.errors import Problem, file_problem, internal
+from api.http.body import LeanHTTP
+from api.http.exchange import Exchange
+from eventbus.log import Logger
+from node.core import Core
+from node.schema.file_error import FileError
+
+_log = Logger("dayfly.api")
+
+
+def core_app(core: Core) -> QuartTrio:
+    """Return an application with only the two routes of the core, for `serve`."""
+    app = empty_app()
+    app.before_request(partial(require_right, app))
+    app.register_blueprint(core_routes.make_blueprint(core))
+    add_error_handlers(app)
+    return app
+
+
+def empty_app() -> QuartTrio:
+    app = QuartTrio("dayfly", static_folder=None)
+    app.asgi_http_class = LeanHTTP
+    app.config["MAX_CONTENT_LENGTH"] = None  # api/http/body.py limits the size of bodies instead
+    app.config["RESPONSE_TIMEOUT"] = None
+    app.config["BODY_TIMEOUT"] = None
+    app.url_map.merge_slashes = False  # an id may contain any slashes
+    return app
+
+
+async def require_right(app: QuartTrio) -> None:
+    rule = request.url_rule
+    if rule is not None and not (request.method == "OPTIONS" and rule.provide_automatic_options):
+        require_declared(app.view_functions[rule.endpoint], current_grant())
+
+
+def add_error_handlers(app: QuartTrio, paths: TopicPaths | None = None) -> None:
+    """Turn exceptions into responses. `paths` explains a wrong path that may be meant as a topic."""
+    app.register_error_handler(Problem, _show_problem)
+    app.register_error_handler(FileError, _show_file_error)
+    app.register_error_handler(HTTPException, partial(_show_http, paths))
+    app.register_error_handler(Exception, _show_bug)
+
+
+async def _show_problem(problem: Problem) -> Response:
+    scope = websocket.scope if has_websocket_context() else request.scope
+    return Exchange.of(scope).state.refuse(problem, scope["path"]).response()
+
+
+async def _show_file_error(error: FileError) -> Response:
+    return await _show_problem(file_problem(error))
+
+
+async def _show_http(paths: TopicPaths | None, error: HTTPException) -> Response:
+    if has_websocket_context():
+        problem = Problem("not-found", "no WebSocket at this path; use /v1/ws or /websocket")
+    elif isinstance(error, MethodNotAllowed):
+        allowed = ", ".join(sorted(error.valid_methods or []))
+        problem = Problem(
+            "method", f"this route does not support {request.method[:40]}; use {allowed}", {"allow": allowed}
+        )
+    elif isinstance(error, NotFound):
+        problem = Problem("not-found", "no such route; /docs lists all routes", subcode="no-route")
+    else:
+        problem = Problem("bad-request", str(error.description))
+    if paths is not None and isinstance(error, MethodNotAllowed | NotFound) and not has_websocket_context():
+        problem = paths.explain(problem, request.method, request.path)
+    return await _show_problem(problem)
+
+
+async def _show_bug(error: Exception) -> Response:
+    _log.error("request failed", path=request.path[:200], exc_info=error)
+    return await _show_problem(internal(error))

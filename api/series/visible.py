@@ -1,0 +1,26 @@
+"""Look up the current value of a name for a client."""
+
+from quart import request
+
+from api.access.grant import current_grant
+from api.errors import Problem
+from api.http.params import check_utf8
+from api.routes.records import visible_record
+from node.node import Node
+from validator import Record
+from validator.series import is_notice
+
+
+def visible_value(node: Node, name: str) -> Record:
+    """Like `visible_record`, for the newest value of a name."""
+    check_utf8(request.scope["raw_path"], "bad-id", "name in the path")
+    current_grant().require_read(name)
+    if (newest := node.series.newest(name)) is not None:
+        return newest
+    if (last := node.series.last_value(name)) is not None and not (
+        is_notice(last) and node.checks.takes_values(name)
+    ):
+        raise Problem("not-found", "the value of this name was deleted")
+    if node.tombstone(name) is not None:
+        return visible_record(node, name)
+    raise Problem("not-found", "this name has no value, or it has expired")
