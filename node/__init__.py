@@ -1,1 +1,1 @@
-"""One Dayfly node. `node.Node` wires the store, admission and `cluster` together; `api` serves it."""
+"""One Dayfly node. Start with `core`; `node` adds the applications to it, and the package `api` serves it."""
