@@ -244,6 +244,20 @@ def moves_cursor() -> bool:
     return os.environ.get("TERM", "" if sys.platform == "win32" else "dumb") not in ("dumb", "unknown")
 
 
+def startable_name(program: str) -> str:
+    """Return the name under which `Popen` finds a program.
+
+    Windows finds only .exe files by their name, and no .cmd. Elsewhere the name stays as it was typed,
+    because programs print it in their errors.
+    """
+    if sys.platform == "win32":
+        import shutil
+
+        return shutil.which(program) or program
+    else:
+        return program
+
+
 def in_foreground(terminal: int) -> bool:
     """False after `dayfly demo &`."""
     if sys.platform == "win32":

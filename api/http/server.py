@@ -77,18 +77,11 @@ async def serve(
         OSError: the address cannot be bound.
         ValueError: `bind` is not `host:port`.
     """
-    state, wrapped = (
-        ServerState(
-            fit_to_files(limits),
-            statistics,
-            access,
-            fast_routes,
-            fast_topics,
-            also_plain=also_plain,
-            trouble=trouble,
-        ),
-        ASGIWrapper(app),
+    fitted = fit_to_files(limits)
+    state = ServerState(
+        fitted, statistics, access, fast_routes, fast_topics, also_plain=also_plain, trouble=trouble
     )
+    wrapped = ASGIWrapper(app)
 
     async def run_connection(stream: trio.SocketStream) -> None:
         if begin is not None and not begin.is_set():

@@ -10,7 +10,6 @@ import trio
 
 from cluster.pacing import backoff_s
 from dayfly.bridges.scripts import as_script
-from eventbus.wakeup import Wakeup
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
 from node.delivery.failure import Failure
@@ -94,8 +93,8 @@ class BatchRunner:
         self._queue = deque[tuple[Delivery, ReceivedRecord]]()
         self._queued_bytes = 0
         self._has_ended = False
-        self._arrived = Wakeup()
-        self._taken = Wakeup()
+        self._arrived = trio.Event()
+        self._taken = trio.Event()
         self._running = trio.CancelScope()
         self._sending = trio.CancelScope()
 
@@ -105,11 +104,12 @@ class BatchRunner:
                 nursery.start_soon(self._read_ahead, wait_for_batch)
                 while self._queue or not self._has_ended:
                     if not self._queue:
-                        await self._arrived.take()
+                        await self._arrived.wait()
+                        self._arrived = trio.Event()
                     count = min(len(self._queue), self._sink.size_max)
                     batch = dict(self._queue.popleft() for _ in range(count))
                     self._queued_bytes -= sum(record.size for record in batch.values())
-                    self._taken.notify()
+                    self._taken.set()
                     await self._deliver(batch)
 
     def stop(self) -> None:
@@ -122,13 +122,17 @@ class BatchRunner:
             records = [(each, each.record) for each in batch if each.record is not None]
             self._queue += records
             self._queued_bytes += sum(record.size for _, record in records)
-            self._arrived.notify()
+            self._arrived.set()
             if not records:  # Behind a record that is stuck, keepalives would pile up without bound.
-                await self._taken.take()
+                await self._wait_until_taken()
             while len(self._queue) >= self._sink.size_max or self._queued_bytes >= _READ_AHEAD_BYTES:
-                await self._taken.take()
+                await self._wait_until_taken()
         self._has_ended = True
-        self._arrived.notify()
+        self._arrived.set()
+
+    async def _wait_until_taken(self) -> None:
+        await self._taken.wait()
+        self._taken = trio.Event()
 
     async def _deliver(self, waiting: dict[Delivery, ReceivedRecord]) -> None:
         tries = 0

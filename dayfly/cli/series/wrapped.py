@@ -3,7 +3,6 @@
 import errno
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -16,7 +15,7 @@ from typing import IO, NamedTuple
 
 from dayfly.bridges.scripts import as_script
 from node.inputs.output import CUT, last_bytes, readable
-from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS, in_foreground
+from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS, in_foreground, startable_name
 from node.terminal import EXIT_REFUSED
 
 # With its first line, the failure fits into one notification of 4 KiB.
@@ -58,11 +57,7 @@ class Outcome(NamedTuple):
 
 def run(command: Sequence[str]) -> Outcome:
     """Run the command to its end, and return how it ended."""
-    words = list(command)
-    # Windows finds only .exe files by their name, and no .cmd. Elsewhere the name stays as it was typed,
-    # because programs print it in their errors.
-    if sys.platform == "win32":
-        words[0] = shutil.which(words[0]) or words[0]
+    words = [startable_name(command[0]), *command[1:]]
     tail = _Tail()
     start_s = time.monotonic()
     with _forwarding_signals() as (children, early):
