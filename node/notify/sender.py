@@ -183,9 +183,8 @@ class RuleSender:
         self._open_alerts.drop_needless_corrections(free, now)
         if len(self.backlog) < waiting:
             return self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
-        if self._is_backing_off(free, now):
-            return Reason.BACKING_OFF
-        if free or self.rule.every_ms:
+        # If the first item is held, the next may be one that is repeated only rarely. That delays no probe.
+        if (free or self.rule.every_ms) and not self._is_backing_off(free, now):
             return self._job_for(free, held, now)
         if Reason.RELINKING in held.values() and self._relinking.is_unconnected(now):
             return jobs.for_probe()

@@ -3,7 +3,9 @@
 import pytest
 
 from node.delivery.failure import Failure
+from node.notify.relinking import RELINK_S_MAX
 from tests.sim.notify.cluster import NTFY, WEBHOOK, NotifyCluster
+from tests.sim.notify.house import House
 
 UNAVAILABLE = Failure("503", away=True, status=503)
 FORBIDDEN = Failure("403", status=403)
@@ -104,3 +106,34 @@ def test_one_lost_answer_after_many_refusals_causes_no_long_pause(monkeypatch):
     cluster.run(50)
     receiver.refusals.clear()
     cluster.wait_for(record, 62)
+
+
+@pytest.fixture
+def house_after_a_hang(monkeypatch):
+    """The service answers again, but the next repeat of the message "old" is half an hour away."""
+    monkeypatch.setattr("node.notify.forwarder.POLL_S", 1.0)
+    monkeypatch.setattr("node.notify.retry.UNANSWERED_BACKOFF", (1_800.0, 1_800.0, 2.0))
+    house = House((0, 0), ttl_s=3_600)
+    house.receiver.loses_answers = True
+    house.post(house.first[0], "old")
+    house.run(70)
+    house.receiver.loses_answers = False
+    assert house.receiver.texts() == ["old"] * 3
+    return house
+
+
+def test_a_new_message_does_not_wait_for_the_repeat_of_an_unanswered_one(house_after_a_hang):
+    house = house_after_a_hang
+    house.wait_for(house.post(house.first[0]), 2)
+
+
+def test_an_alarm_that_waits_for_a_connection_does_not_wait_for_that_repeat_either(house_after_a_hang):
+    house = house_after_a_hang
+    receiver = house.receiver
+    survivor, dead = house.first
+    receiver.is_away = True
+    house.stop(dead, "power")
+    assert house.world.run_until(lambda: survivor.view().last_error == "cannot connect", 60, 0.5)
+    receiver.is_away = False
+    house.run(RELINK_S_MAX + 10)
+    assert any(text.startswith(f"{dead.address} is down") for text in receiver.texts())
