@@ -82,7 +82,7 @@ PURE: dict[str, tuple[str, ...]] = {
     "node/scheduling": ("driver",),
     "node/series": (),
     "node/media": ("programs", "confine", "process", "encoder", "worker", "videos"),
-    "dayfly/cli/service": ("command", "managers", "node_service", "inbox_service", "presence"),
+    "dayfly/cli/service": ("command", "environment", "managers", "node_service", "inbox_service", "presence"),
     "api/access": ("grant_watcher",),
     "api/feeds": ("hub", "reader", "fanout"),
     "api/ntfy": ("upstream", "routes", "publishing", "reading", "series", "resume"),

@@ -1,6 +1,8 @@
 """Start the servers for a node's clients: HTTP, and Redis if it is configured."""
 
 import ssl
+from collections.abc import Generator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from hashlib import sha256
@@ -87,14 +89,9 @@ async def start_listeners(
         finally:
             http_stopped.set()
 
-    try:
-        # Bound before the node starts, because it advertises its HTTP address to peers.
+    # Bound before the node starts, because it advertises its HTTP address to peers.
+    with _binding_http(bind):
         node.serving(await nursery.start(run_http))
-    except OSError as error:
-        why = error_text(error)
-        raise StartError(
-            f"cannot listen for clients on {bind}: {why}; choose another port with --http"
-        ) from None
     control.register()
     if config.http_cert is not None and config.http_cert.name == CERTIFICATE_FILE:
         nursery.start_soon(_watch_expiry, node, config.http_cert.read_bytes(), stopping)
@@ -103,6 +100,17 @@ async def start_listeners(
         state = ServerState(limits, statistics, access, also_plain=config.http_plain)
         await nursery.start(_run_redis, feeds, state, config.redis, stopping)
     return http_stopped
+
+
+@contextmanager
+def _binding_http(bind: str) -> Generator[None]:
+    try:
+        yield
+    except OSError as error:
+        why = error_text(error)
+        raise StartError(
+            f"cannot listen for clients on {bind}: {why}; choose another port with --http"
+        ) from None
 
 
 def _limits(config: Config) -> HttpLimits:
