@@ -146,7 +146,7 @@ class _Tus:
         # This counts the requests that begin an upload. The node has the stored ones, and checks the total.
         self._beginning = Pool("unfinished uploads", math.inf, share_of(RESUMABLE_MAX), retry_s=5)
         node = receiver.node
-        node.uploads.is_orphan = self._is_orphan
+        node.uploads.add_orphan_check(self._is_orphan)
         node.tokens.on_revoked(lambda _: node.uploads.sweep())
 
     def _is_orphan(self, upload: Upload) -> bool:

@@ -277,7 +277,6 @@ class Uploads:
     Attributes:
         resumable: by `Upload.token`.
         opened: set once the unfinished uploads of the previous run are loaded.
-        is_orphan: says whether nobody may continue a resumable upload any more. The API sets it.
     """
 
     def __init__(
@@ -287,7 +286,7 @@ class Uploads:
         self.wall_ms = wall_ms
         self.resumable: dict[str, Upload] = {}
         self.opened = trio.Event()
-        self.is_orphan: Callable[[Upload], bool] = lambda _: False
+        self._orphan_checks: list[Callable[[Upload], bool]] = []
         self._admission = admission
         self._values = values
 
@@ -418,10 +417,14 @@ class Uploads:
             self.sweep()
             await trio.sleep(60)
 
+    def add_orphan_check(self, is_orphan: Callable[[Upload], bool]) -> None:
+        """Add a function that tells `sweep` whether nobody may continue a resumable upload any more."""
+        self._orphan_checks.append(is_orphan)
+
     def sweep(self) -> None:
         """Delete the expired and the orphaned uploads that no request is using."""
         for upload in [each for each in self.resumable.values() if not each.is_open]:
-            if self.is_orphan(upload):
+            if any(is_orphan(upload) for is_orphan in self._orphan_checks):
                 _log.info("deleting an upload: its token was revoked", bytes=upload.offset)
                 upload.discard()
             elif upload.ends_s <= trio.current_time():

@@ -16,7 +16,7 @@ _log = Logger("dayfly.node")
 async def run_scheduler(scheduler: Scheduler, cluster: ClusterService, clock: Callable[[], Now]) -> None:
     """Run until cancelled. Without plans it sleeps."""
     wakeup = Wakeup()
-    scheduler.next_tick.wake = wakeup.notify
+    scheduler.next_tick.listen(wakeup.notify)
     while True:
         with trio.move_on_after(scheduler.wait_s(clock())):
             await wakeup.take()

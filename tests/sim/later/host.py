@@ -33,7 +33,7 @@ class PlanHost(DrivenHost):
         if not released:
             expired = [record for record in journal if record not in living and read_plan(record)]
             self._add_scheduling(expired)
-            self.scheduler.next_tick.wake = partial(self._keep_in, 0.0)
+            self.scheduler.next_tick.listen(partial(self._keep_in, 0.0))
             self._keep_in(self.scheduler.wait_s(self.now()))
         self.bus.listen(self._on_events)
 
