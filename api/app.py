@@ -12,31 +12,31 @@ from api.access.named import NamedTokens
 from api.access.rules import Access
 from api.access.sessions import Sessions
 from api.access.topics import TopicPaths
+from api.apps.dashboard import page
+from api.apps.dashboard import topics as topic_routes
+from api.apps.dashboard.reference import REFERENCE_PATHS, add_reference
+from api.apps.files import folders, tus
+from api.apps.files import routes as file_routes
+from api.apps.files.download import Downloads
+from api.apps.files.receive import Receiver
+from api.apps.legacy import accounts, broadcaster, uploads
+from api.apps.media import jobs, player, videos
+from api.apps.notify import routes as notify_routes
+from api.apps.ntfy import account, links, reading
+from api.apps.ntfy import routes as ntfy_routes
+from api.apps.ntfy.attachments import Attachments
+from api.apps.ntfy.publishing import Publishing
+from api.apps.series import ping, plot
+from api.apps.series import routes as series_routes
+from api.apps.status import routes as status_routes
 from api.core_app import add_error_handlers, empty_app, require_right
-from api.dashboard import page
-from api.dashboard import topics as topic_routes
-from api.dashboard.reference import REFERENCE_PATHS, add_reference
 from api.feeds.hub import Feeds
-from api.files import folders, tus
-from api.files import routes as file_routes
-from api.files.download import Downloads
-from api.files.receive import Receiver
 from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler
-from api.legacy import accounts, broadcaster, uploads
 from api.login import routes as login_routes
 from api.login.passwords import Passwords
-from api.media import jobs, player, videos
-from api.notify import routes as notify_routes
-from api.ntfy import account, links, reading
-from api.ntfy import routes as ntfy_routes
-from api.ntfy.attachments import Attachments
-from api.ntfy.publishing import Publishing
 from api.routes import admin, listing, metrics, phone, posting, records, status, stream, tokens
-from api.series import ping, plot
-from api.series import routes as series_routes
 from api.statistics import ServerStatistics
-from api.status import routes as status_routes
 from api.websockets import routes as websocket_routes
 from node.core import Core
 from node.data.saved_secret import saved_secret
@@ -120,9 +120,9 @@ def _fields(node: Node) -> status.ApplicationFields:
 
 def _metrics(node: Node) -> list["Metric"]:
     # These are imported late, because most nodes are never scraped.
-    from api.files.metrics import file_metrics
-    from api.media.metrics import video_metrics
-    from api.status.metrics import check_metrics, destination_metrics
+    from api.apps.files.metrics import file_metrics
+    from api.apps.media.metrics import video_metrics
+    from api.apps.status.metrics import check_metrics, destination_metrics
 
     return [*file_metrics(node), *check_metrics(node), *destination_metrics(node), *video_metrics(node)]
 

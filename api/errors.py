@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from node.schema.file_error import FileError
-from node.subcodes import Subcode
+from node.schema.subcodes import Subcode
 
 Rendered = tuple[int, str, bytes]  # status, content type, body
 

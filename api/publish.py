@@ -24,9 +24,9 @@ from api.errors import Problem, refusal_problem
 from api.http.state import CURRENT_SLOT
 from node.admission import PostedRecord, PostResult, Submission
 from node.core import Core
-from node.new_id import new_id
-from node.reach import Reach
-from node.waiting import TooManyWaiters, Waiter
+from node.names.new_id import new_id
+from node.replication.waiting import TooManyWaiters, Waiter
+from node.schema.reach import Reach
 from validator import ID_BYTES_MAX, Record
 from validator.manifest import FILE_TYPE
 from validator.series import name_in

@@ -24,7 +24,6 @@ from eventbus import EventBus, RecordExpired
 from node.admission import Admission, PostedRecord, Submission, is_hidden, is_reserved
 from node.admission.custom_validators import CustomValidators
 from node.application import Application
-from node.clock import system_clock, wall_clock_of
 from node.data.clock_watch import ClockWatch
 from node.data.commits import Commits
 from node.data.enrolment import enrolment_of
@@ -33,14 +32,15 @@ from node.data.saved_name import name_of_host, saved_name
 from node.data.saved_peers import SavedPeers
 from node.data.saved_registry import SavedRegistry
 from node.data.saved_tokens import SavedTokens
-from node.loop_lag import LoopLag
-from node.new_name import new_name
-from node.replica import StoreReplica
+from node.names.new_name import new_name
+from node.process.clock import system_clock, wall_clock_of
+from node.process.loop_lag import LoopLag
+from node.replication.replica import StoreReplica
+from node.replication.waiting import Waiters
 from node.schema.node import JournalView
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature
 from node.version import VERSION
-from node.waiting import Waiters
 from storage import Kind, Store, StoreLimits, StoreStatistics, candidates_of, durability_of, open_store
 from validator import Record, Validator, Verdict, default_chain, key_bound
 from validator.series_note import SeriesNote, note_id, read_note

@@ -4,12 +4,12 @@ from collections.abc import Callable, Iterable
 
 from cluster.protocol.engine_io import Now
 from node.apps.alerts.application import AlertsApplication
-from node.clock import system_clock
+from node.apps.files.application import FilesApplication
+from node.apps.files.files import files_mode
+from node.apps.media.videos import Videos
+from node.apps.values.values import Values
 from node.core import Core, data_dir_of
-from node.files.application import FilesApplication
-from node.files.files import files_mode
-from node.media.videos import Videos
-from node.series.values import Values
+from node.process.clock import system_clock
 from node.settings.config import Config
 from storage import Store
 from storage.files import BlobStore

@@ -139,7 +139,7 @@ def raise_open_files_max(wanted: int) -> None:
 
 
 def confines_programs() -> bool:
-    """Whether node/media/confine.py works here. ffmpeg reads untrusted files, and never runs without it."""
+    """Whether `media.confine` works here. ffmpeg reads untrusted files, and never runs without it."""
     return sys.platform != "win32"
 
 

@@ -621,7 +621,7 @@ def ntfy(
     record-growth      a node with 200,000 records, against a tenth
     """
     from scripts.benches.ntfy import allow_open_files, ntfy_row  # needs the packages for tests
-    from tests.api.ntfy.original import PATH
+    from tests.api.apps.ntfy.original import PATH
 
     rows = only or NTFY_ROWS
     if not all(row.endswith("growth") for row in rows) and shutil.which("ntfy", path=PATH) is None:

@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-STATIC = "api/dashboard/static"
+STATIC = "api/apps/dashboard/static"
 EXAMPLES = "docs/examples"
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "dayfly-tests/node_modules/.bin"
 
@@ -40,7 +40,7 @@ def check(root: Path) -> bool:
         static = shutil.copytree(root / STATIC, Path(folder, STATIC))
         if (root / EXAMPLES).exists():
             shutil.copytree(root / EXAMPLES, Path(folder, EXAMPLES))
-        for file in (root / "api/dashboard/vendor").glob("*.js"):
+        for file in (root / "api/apps/dashboard/vendor").glob("*.js"):
             (static / file.name).write_bytes(b"// @ts-nocheck\n" + file.read_bytes())
         passed = [_run(command, modules, folder) for command in ((*PRETTIER, "--check"), OXLINT, TSC)]
     print(f"checked {len(modules)} modules")

@@ -29,7 +29,7 @@ pytest_plugins = ["tests.durations", "tests.failed_parts"]
 
 LONGEST_FIRST = (
     "dashboard/",
-    "node/media/",
+    "node/apps/media/",
     "hosts/test_forwarding.py",
     "hosts/test_members.py",
     "hosts/test_ten_hosts.py",
@@ -58,8 +58,8 @@ LONGEST_FIRST = (
 TOGETHER = {
     "dashboard/test_play.py": "videos",
     "dashboard/": "browser",
-    "api/media/": "videos",
-    "node/media/": "videos",
+    "api/apps/media/": "videos",
+    "node/apps/media/": "videos",
     "system/test_videos.py": "videos",
 }
 """Files that run one after another in one process, because they share a browser or keep a core busy."""
@@ -70,8 +70,8 @@ HEAVY_IMPORTS = {
     "dashboard": "playwright",
     "deploy/test_proxy.py": "playwright",
     "docs/test_amqp_example.py": "pika",
-    "node/notify/test_real_receivers.py": "aiosmtpd",
-    "node/notify/test_services.py": "aiosmtpd",
+    "node/apps/alerts/notify/test_real_receivers.py": "aiosmtpd",
+    "node/apps/alerts/notify/test_services.py": "aiosmtpd",
 }
 """Heavy tests that import a package which only `scripts/test --all` installs."""
 

@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from dayfly.__main__ import main
-from node.media.worker import Worker
+from node.apps.media.worker import Worker
 
 ROOT = Path(__file__).resolve().parent.parent
 COMMAND = [sys.executable, "-m", "dayfly"]

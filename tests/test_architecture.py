@@ -27,12 +27,9 @@ LAYERS = {
 }
 
 # The applications. All else below `dayfly` is the core, or serves clients.
-APPLICATIONS = (
-    *("node.apps.", "node.series.", "node.plans.", "node.checks.", "node.scheduling.", "node.members."),
-    *("node.notify.", "node.status.", "node.spare_file.", "node.files.", "node.media."),
-    *("api.channel.", "api.dashboard.", "api.series.", "api.notify.", "api.status.", "api.files."),
-    *("api.media.", "api.redis.", "api.ntfy.", "api.legacy."),
-)
+APPLICATIONS = ("node.apps.", "api.apps.")
+# These only keep the import paths of earlier releases.
+ALIASES = ("node.notify.",)
 # The modules that join the core with the applications.
 ASSEMBLERS = ("node.node.", "api.app.", "api.__init__.", "dayfly.")
 
@@ -72,22 +69,22 @@ PURE: dict[str, tuple[str, ...]] = {
     "cluster/registry": ("service",),
     "cluster/tables": ("service",),
     "cluster/tokens": ("service",),
-    "node/apps/alerts": ("application",),
-    "node/checks": (),
-    "node/notify": ("driver", "destinations"),
-    "node/members": ("driver",),
-    "node/status": (),
+    "node/apps/alerts": ("application", "spare_file"),
+    "node/apps/alerts/checks": (),
+    "node/apps/alerts/notify": ("driver", "destinations"),
+    "node/apps/alerts/members": ("driver",),
+    "node/apps/alerts/status": (),
     "node/inputs": (),
-    "node/plans": (),
-    "node/scheduling": ("driver",),
-    "node/series": (),
-    "node/media": ("programs", "confine", "process", "encoder", "worker", "videos"),
+    "node/apps/alerts/plans": (),
+    "node/apps/alerts/scheduling": ("driver",),
+    "node/apps/values": (),
+    "node/apps/media": ("programs", "confine", "process", "encoder", "worker", "videos"),
     "dayfly/cli/service": ("command", "environment", "managers", "node_service", "inbox_service", "presence"),
     "api/access": ("grant_watcher",),
     "api/feeds": ("hub", "reader", "fanout"),
-    "api/ntfy": ("upstream", "routes", "publishing", "reading", "series", "resume"),
+    "api/apps/ntfy": ("upstream", "routes", "publishing", "reading", "series", "resume"),
     "api/openapi": (),
-    "api/redis": ("session", "server"),
+    "api/apps/redis": ("session", "server"),
 }
 
 WALL_CLOCK = {
@@ -96,7 +93,7 @@ WALL_CLOCK = {
 }
 # Besides the demo: the node, the client, which makes ids and renews files, and the commands that show an age.
 WALL_CLOCK_READERS = {
-    "node/clock.py",
+    "node/process/clock.py",
     "node/client/client.py",
     "node/client/upload.py",
     "node/client/watch_start.py",
@@ -107,7 +104,7 @@ PLATFORM_NAMES = (
     *("sys.platform", "os.name", "os.uname", "platform.system"),
     *("fcntl", "resource", "termios", "tty", "pwd", "grp", "msvcrt", "winreg", "_winapi"),
 )
-PLATFORM_FILES = {"storage/system.py", "cluster/system.py", "node/system.py", "node/media/confine.py"}
+PLATFORM_FILES = {"storage/system.py", "cluster/system.py", "node/system.py", "node/apps/media/confine.py"}
 
 FUNCTION_LINES_MAX = 60
 
@@ -166,7 +163,7 @@ def imports_beyond_its_layer(path: str, tree: ast.Module) -> Iterator[str]:
 
 def imports_an_application(path: str, tree: ast.Module) -> Iterator[str]:
     """The core imports no application, neither directly nor through a module that assembles them."""
-    above_the_core = APPLICATIONS + ASSEMBLERS
+    above_the_core = APPLICATIONS + ALIASES + ASSEMBLERS
     if path != OLD_ENTRY_POINT and not path.replace("/", ".").startswith(above_the_core):
         for name in imported(tree):
             if f"{name}.".startswith(above_the_core):
@@ -344,7 +341,7 @@ def test_every_rule_finds_what_it_forbids(rule: Rule, path: str, source: str) ->
     [
         ("cluster/x.py", "from random import Random\nRandom(7)\nTTLCache(1, 2, timer=t)\nimport eventbus"),
         ("dayfly/cli/main.py", "import api, dayfly.cli.running.serve"),
-        ("node/clock.py", "import time\nimport cluster\ntime.time_ns()"),
+        ("node/process/clock.py", "import time\nimport cluster\ntime.time_ns()"),
         ("cluster/links/link.py", "import trio\ntrio.current_time()"),
         ("cluster/config.py", "from cluster.connection import WRITE_TIMEOUT_S"),
         ("storage/journal/file.py", "import os, sqlite3\nfrom storage.journal_format import X"),
@@ -366,7 +363,7 @@ def test_bridges_are_only_clients() -> None:
         "node.delivery.",
         "node.http_client.",
         "node.inputs.",
-        "node.new_id.",
+        "node.names.new_id.",
         "node.schema.",
         "node.settings.values.",
         "node.system.",

@@ -25,13 +25,13 @@ Ending = Literal["clear", "delete"]
 
 WHOLE: Final = "//"
 
-# The ids of plans (node/plans/plan.py), with the version of their format.
+# The ids of plans (node/apps/alerts/plans/plan.py), with the version of their format.
 PLAN_PREFIX: Final = ".later/plan-v1/"
-# The ids of the starts of runs (node/checks/starts.py).
+# The ids of the starts of runs (node/apps/alerts/checks/starts.py).
 START_PREFIX: Final = ".later/start-v1/"
-# The ids of forwarding's log (node/notify/notification_log.py).
+# The ids of forwarding's log (node/apps/alerts/notify/notification_log.py).
 NOTIFY_PREFIX: Final = ".later/notify-v1/"
-# The ids of the texts of paused failures (node/checks/held_failures.py).
+# The ids of the texts of paused failures (node/apps/alerts/checks/held_failures.py).
 HELD_PREFIX: Final = ".later/held-v1/"
 
 # On a failure, and on the plan that follows it. The next report reads it there, because the failure can

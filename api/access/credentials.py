@@ -44,7 +44,7 @@ class Credentials:
         scheme, _, given = authorization.strip().partition(b" ")
         if scheme.lower() not in (b"basic", b"bearer"):
             return None
-        # Home Assistant sends a user and password as a token (`api/ntfy/account.py`).
+        # Home Assistant sends a user and password as a token (`api/apps/ntfy/account.py`).
         user, password = _split_basic(given.strip())
         token = given.strip() if scheme.lower() == b"bearer" else b""
         # Always compare with all secrets, so that the timing leaks nothing.

@@ -37,7 +37,7 @@ class Grant:
         encode: whether its uploads may be given to ffmpeg.
         posts_anything: whether it may post any record unchecked, even a manifest. Only flags give this.
         unifiedpush: whether it may send small messages to the topics of UnifiedPush.
-        is_push: `post` has the topic of this request only by that right, so `api.ntfy.push` limits it.
+        is_push: `post` has the topic of this request only by that right, so `api.apps.ntfy.push` limits it.
         default_prefix: goes before the ids that the node makes.
         name, key: of the token's entry; empty for a secret from a flag, and for no token.
         is_account: of the legacy video site. Its prefixes are everything, and `Sessions` limits its paths.

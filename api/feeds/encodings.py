@@ -7,7 +7,7 @@ from typing import Protocol, get_args
 import msgspec
 
 from node.core import Core
-from node.json_lines import encode_line, escape_breaks
+from node.schema.json_lines import encode_line, escape_breaks
 from validator import Record
 
 

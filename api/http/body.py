@@ -4,8 +4,8 @@
 cancels the view on a disconnect, although the record may be stored already; it never releases a connection
 whose client leaves during the end of the response; and it does not bound the memory of bodies.
 
-Only uploads read their bodies themselves (api/files/bodies.py). A post to an ntfy topic may be a text or a
-file, so it is read like any other until it proves too long or too slow, and the view reads the rest.
+Only uploads read their bodies themselves (api/apps/files/bodies.py). A post to an ntfy topic may be a text or
+a file, so it is read like any other until it proves too long or too slow, and the view reads the rest.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterable, Callable

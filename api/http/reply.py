@@ -19,7 +19,7 @@ from api.errors import (
     render_ntfy,
 )
 from api.legacy_errors import render_legacy
-from node.json_lines import encode_line
+from node.schema.json_lines import encode_line
 
 
 class Reply(NamedTuple):

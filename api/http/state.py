@@ -21,7 +21,7 @@ from api.http.reply import FastTopics, Handler, Reply
 from api.http.waiting import TOTAL, WaitingRoom
 from api.statistics import ServerStatistics
 from cluster.address import counted_address
-from node.waiting import AWAITED_RECORDS_MAX
+from node.replication.waiting import AWAITED_RECORDS_MAX
 
 # After a restart, subscribers connect faster than their requests are read. So a connection past a limit of
 # requests waits this long, and again as long as others have become subscribers meanwhile.

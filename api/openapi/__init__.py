@@ -1,1 +1,1 @@
-"""The OpenAPI document and its HTML page, which api/dashboard/reference.py serves. This code does no I/O."""
+"""The OpenAPI document and its HTML page, which api/apps/dashboard serves. This code does no I/O."""

@@ -24,7 +24,7 @@ from api.openapi.declare import JSON, NDJSON, NOT_MODIFIED, TEXT, Parameter, Res
 from api.routes.catching_up import PREFER, require_ready_if_preferred
 from api.routes.selection import Selection
 from node.core import Core
-from node.json_lines import encode_line
+from node.schema.json_lines import encode_line
 from validator import Record
 
 PAGE_RECORDS_DEFAULT = 100

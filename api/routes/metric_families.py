@@ -15,10 +15,10 @@ from prometheus_client.registry import Collector
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
 from api.statistics import ServerStatistics
 from node.core import Core
-from node.logs import log_output
+from node.process.logs import log_output
+from node.replication.waiting import Histogram
 from node.schema.node import UpstreamStatistics
 from node.version import VERSION
-from node.waiting import Histogram
 
 # Yields the metrics of one part of the node; listed in `SOURCES`.
 Source = Callable[[Core], Iterator[Metric]]

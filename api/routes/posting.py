@@ -46,7 +46,7 @@ from api.routes.misplaced import (
 from node.admission import PostedRecord
 from node.core import Core
 from node.inputs.text import charset_of, guess_warning
-from node.json_lines import escape_breaks
+from node.schema.json_lines import escape_breaks
 
 
 class _ExactRecord(PostedRecord, frozen=True, gc=False, forbid_unknown_fields=True):

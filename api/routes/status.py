@@ -24,13 +24,13 @@ from cluster.registry.machines import MEMBER, REPLACED
 from cluster.status import LinksView, PeerView
 from cluster.tokens.access import anonymous_prefixes
 from node.core import Core
-from node.loop_lag import LagView
+from node.process.loop_lag import LagView
+from node.replication.waiting import AWAITED_RECORDS_MAX
 from node.schema.files import FilesView, TargetView
 from node.schema.media import MediaView
 from node.schema.node import AccessView, JournalView
 from node.settings.exposure import exposed_endpoints
 from node.version import VERSION
-from node.waiting import AWAITED_RECORDS_MAX
 from validator import (
     ATTRIBUTES_MAX,
     FUTURE_MS_MAX,

@@ -1,4 +1,4 @@
-"""BitTorrent-style transfer of file chunks between nodes. `node/files` decides which files to fetch.
+"""BitTorrent-style transfer of file chunks between nodes. `node/apps/files` decides which files to fetch.
 
 This code does no I/O, except in `data_connections`.
 """

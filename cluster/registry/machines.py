@@ -28,7 +28,7 @@ from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import RegistryTable, read_value
 from validator import FUTURE_MS_MAX
 
-# The kinds of entries that a member's id names. `node/members/monitor.py` writes the last two.
+# The kinds of entries that a member's id names. `node/apps/alerts/members/monitor.py` writes the last two.
 MEMBER: Final = "member"
 REPLACED: Final = "replaced"
 ABSENCE: Final = "absence"

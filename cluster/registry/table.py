@@ -35,9 +35,9 @@ from cluster.tables.table import Table
 MERGED_MAX = 2 * ENTRIES_MAX
 MERGED_BYTES_MAX = 2 * BYTES_MAX
 
-# The kind of the lazy entries: the newest report of each check (`node.checks`).
+# The kind of the lazy entries: the newest report of each check (`node.apps.alerts.checks`).
 REPORT = "report"
-# The kind of the destinations (`node.notify.rule`).
+# The kind of the destinations (`node.apps.alerts.notify.rule`).
 RULE = "rule"
 
 # The values of these kinds hold what users have written, which must leave the disk when it is removed.

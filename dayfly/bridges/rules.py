@@ -15,7 +15,7 @@ from typing import NamedTuple
 from dayfly.bridges.source import NewRecord
 from node.client import ReceivedRecord
 from node.inputs.text import NotText, charset_of, decode, sniff
-from node.new_id import new_id
+from node.names.new_id import new_id
 from validator import RAW_BYTES_MAX, TTL_S_MIN
 from validator.label import ATTRIBUTE_NAMES
 from validator.manifest import FILE_TYPE

@@ -20,8 +20,8 @@ from dayfly.cli.watch import since_option, state_option
 from node.client import BadOption, Client, NodeRefused, ReceivedRecord
 from node.client.request import secret_option
 from node.inputs.names import UNSAFE
+from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell
 from node.settings.certificates import trusting
-from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell
 
 if TYPE_CHECKING:
     from dayfly.bridges.mqtt import Broker

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 import click
 
 from dayfly.cli.peer_words import FORGET_HINT
-from node.terminal import EXIT_PARTIAL
+from node.process.terminal import EXIT_PARTIAL
 
 allow_away_option = click.option(
     "--allow-away",

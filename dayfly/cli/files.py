@@ -27,12 +27,12 @@ from node.client.download import destination
 from node.client.transfer import OnFileProgress, file_path
 from node.inputs.duration import duration_s
 from node.inputs.names import plain
-from node.new_id import new_id
+from node.names.new_id import new_id
+from node.process.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, shown_json, tell
 from node.schema.media import play_path
 from node.settings.folders import cache_folder
 from node.settings.values import positive
 from node.system import expand_wildcards, outlast_readers
-from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_USAGE, end, shown_json, tell
 
 _STDIN = Path("-")
 # Paths of open descriptors, as from `<(command)`. Their last part is not a file name.

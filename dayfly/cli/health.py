@@ -13,9 +13,9 @@ from typing import NoReturn
 
 from cluster.address import format_address
 from node.inputs.names import plain
+from node.process.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end
 from node.settings.sources import ConfigError, gather, read_setting
 from node.settings.table import SETTINGS
-from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end
 
 # For the connect, and then for each read.
 RESPONSE_S_MAX = 5.0

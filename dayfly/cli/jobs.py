@@ -17,8 +17,8 @@ from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transport import Repeat, Request
 from node.http_client.media_types import JSON
 from node.inputs.names import plain
+from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end, shown_json
 from node.schema.media import JOB_STATES, JobsView
-from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, shown_json
 
 
 @click.command()

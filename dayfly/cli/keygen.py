@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
-from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
+from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end
 
 
 @click.command()

@@ -14,7 +14,7 @@ from node.client import Client, NodeRefused, ReceivedRecord
 from node.client.encoding import record_path
 from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
 from node.inputs.names import display_key
-from node.terminal import EXIT_REFUSED, end
+from node.process.terminal import EXIT_REFUSED, end
 
 _NAMED_MAX = 5
 

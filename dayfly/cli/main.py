@@ -14,10 +14,10 @@ import click
 from dayfly.cli.commands import SECTIONS, LazyCommands
 from dayfly.cli.near_misses import warn_of_misspelt_variables
 from dayfly.cli.stray_words import warn_of_stray_words
+from node.process.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end
 from node.settings.folders import ForeignHome, state_folder
 from node.settings.sources import ConfigError
 from node.system import outlast_readers
-from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end
 from node.version import VERSION
 
 # These end when their reader does. All others finish their work, so that their exit code is true.

@@ -5,8 +5,8 @@ from collections.abc import Collection, Sequence
 
 import click
 
+from node.process.terminal import warn
 from node.settings.table import ENV_PREFIX, SETTINGS
-from node.terminal import warn
 
 # These commands look at the variables of all settings. `install` is that of `service`.
 _WITH_SETTINGS = ("demo", "doctor", "install", "up")

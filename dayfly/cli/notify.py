@@ -21,6 +21,7 @@ from node.http_client.errors import NodeRefused
 from node.inputs.duration import duration_text
 from node.inputs.names import plain
 from node.inputs.priority import PRIORITIES
+from node.process.terminal import EXIT_REFUSED
 from node.schema.notify import (
     AddedRuleView,
     NewRule,
@@ -30,7 +31,6 @@ from node.schema.notify import (
     TestedRuleView,
     name_error,
 )
-from node.terminal import EXIT_REFUSED
 
 # The node answers only when its tests have ended.
 _RESPONSE_S_MAX = 120.0

@@ -13,7 +13,7 @@ from dayfly.cli.table import print_table, wrapped
 from node.client import Client
 from node.http_client.errors import NodeRefused
 from node.inputs.names import plain
-from node.terminal import EXIT_USAGE, end
+from node.process.terminal import EXIT_USAGE, end
 
 
 class _PeersAsSent(msgspec.Struct):

@@ -14,8 +14,8 @@ from dayfly.cli.options import json_option, node_options, text_to_send, wants_js
 from dayfly.cli.table import wrapped
 from node.client import Client, NodeRefused
 from node.inputs.names import plain
+from node.process.terminal import EXIT_REFUSED, end
 from node.schema.phone import PhoneCode, PhoneStep, PhoneView
-from node.terminal import EXIT_REFUSED, end
 
 # Black on white from the colour cube, because themes change the first 16 colours. They are part of the
 # code and no decoration, so NO_COLOR does not apply.

@@ -6,7 +6,7 @@ import click
 
 from dayfly.cli.options import text_to_send
 from node.inputs.prefix import prefix_warning
-from node.terminal import warn
+from node.process.terminal import warn
 
 
 def _checked(ctx: click.Context, param: click.Parameter, value: str | None, *, makes_ids: bool) -> str | None:

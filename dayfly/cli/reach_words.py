@@ -3,8 +3,8 @@
 from collections.abc import Collection
 
 from node.inputs.names import plain
-from node.reach import Reach
-from node.terminal import tell
+from node.process.terminal import tell
+from node.schema.reach import Reach
 
 ISOLATED = "this node should have peers and has none"
 

@@ -17,7 +17,7 @@ from dayfly.cli.series.folding import READ_RECORDS_MAX, fold
 from dayfly.cli.series.plans import print_waiting
 from dayfly.cli.table import byte_size, print_table, time_span
 from node.client import Client, FileView, NodeRefused, Pause, ReceivedRecord
-from node.terminal import EXIT_USAGE, end, shown_json
+from node.process.terminal import EXIT_USAGE, end, shown_json
 
 
 @click.command("list")

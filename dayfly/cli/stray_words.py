@@ -12,9 +12,9 @@ from itertools import takewhile
 import click
 
 from node.inputs.duration import duration_s
+from node.process.terminal import warn
 from node.settings.values import size_bytes
 from node.system import shell_line
-from node.terminal import warn
 
 # The longest time is like "on next friday at 9 am utc".
 _WORDS_MAX = 7

@@ -10,7 +10,7 @@ from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
 from dayfly.cli.prefixes import prefix_to_read
 from node.client import Client
-from node.terminal import EXIT_USAGE, end
+from node.process.terminal import EXIT_USAGE, end
 
 since_option = click.option(
     "--since",

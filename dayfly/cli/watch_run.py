@@ -25,8 +25,8 @@ from node.client.progress import Delivery, Progress
 from node.client.state_file import StateFile
 from node.delivery.sink import Sink
 from node.inputs.names import plain
+from node.process.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, shown_json, tell
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
-from node.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, shown_json, tell
 from validator.series import name_in
 
 # Shortest interval between saves; one takes about 10 ms.

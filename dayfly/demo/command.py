@@ -5,11 +5,11 @@ import os
 import click
 
 from dayfly.demo.story import NAMES, Plan
+from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end
 from node.settings.config import Config, load
 from node.settings.key_files import KeyFileError
 from node.settings.sources import ConfigError, SettingText, file_beside_setup, gather, read_setting
 from node.settings.values import DOWN_AFTER_S_MIN
-from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
 
 
 @click.command()

@@ -14,7 +14,7 @@ import trio
 
 from dayfly.demo.folders import child_environment
 from dayfly.demo.story import LOOPBACK, NAMES, NodeSnapshot, State
-from node.members.notices import PREFIX
+from node.apps.alerts.members.notices import PREFIX
 from node.schema.records import ReceivedRecord, RecordPage
 from node.system import OWN_PROCESS_GROUP, ask_to_stop, runs_shell_scripts, shell_line
 

@@ -17,9 +17,9 @@ from dayfly.cli.running.listeners import StartError
 from dayfly.cli.running.serve import first_message, serve
 from eventbus.log import Logger, node_logger
 from node.node import Node
+from node.process.terminal import first_error
 from node.settings.config import Config
 from node.settings.key_files import KeyFileError
-from node.terminal import first_error
 from validator import Validator
 
 _log = Logger("dayfly.node")

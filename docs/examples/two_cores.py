@@ -22,7 +22,7 @@ from eventbus import Event, RecordStored
 from node.admission import is_hidden
 from node.application import Application
 from node.core import Core
-from node.logs import logging_to_stderr
+from node.process.logs import logging_to_stderr
 from node.settings.config import load
 from node.settings.sources import gather
 

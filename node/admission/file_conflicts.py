@@ -19,7 +19,7 @@ from typing import Final, Protocol
 from eventbus.log import Logger
 from node.admission.hooks import AdmissionHooks
 from node.admission.posts import PostResult, Submission, is_reserved
-from node.new_id import make_id
+from node.names.new_id import make_id
 from storage import Store
 from validator import Record
 from validator.label import label_error

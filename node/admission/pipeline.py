@@ -19,7 +19,7 @@ from node.admission.hooks import AdmissionHooks
 from node.admission.posts import RESERVED_PREFIXES, OwnRecord, PostedRecord, PostResult, Submission, is_hidden
 from node.admission.series_order import SeriesOrder
 from node.inputs.duration import duration_s
-from node.new_id import new_id
+from node.names.new_id import new_id
 from storage import (
     IdTaken,
     Inserted,

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from node.client.client import Client
 from node.client.request import BadOption
 from node.http_client.errors import NodeRefused, NodeUnreachable
-from node.reach import Reach
+from node.schema.reach import Reach
 from node.schema.records import ReceivedRecord, RecordPage
 from node.schema.results import (
     Check,

@@ -22,7 +22,7 @@ from node.client.series import (
 )
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.inputs.run import HOST_HEADER, exit_of, failure_heading, failures_of, host_of, without_heading
-from node.new_id import new_id
+from node.names.new_id import new_id
 from node.schema.results import Definition, Pause, PauseReceipt, Plan
 from node.schema.status import CheckDetail, CheckPage, Status
 from validator.series import FAILED_TAG, id_under

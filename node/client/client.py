@@ -19,7 +19,7 @@ from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress, NodeResponse, n
 from node.client.series import OLD_NODE, SeriesRequests, due_query
 from node.http_client.errors import NodeRefused
 from node.inputs.text import guess_warning
-from node.new_id import new_id
+from node.names.new_id import new_id
 from node.schema.records import ReceivedRecord, RecordPage
 from node.schema.results import Definition, Pause, PauseReceipt, Plan, Series
 from node.schema.results import Receipt as Receipt

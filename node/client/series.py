@@ -14,7 +14,7 @@ from node.client.request import LISTING_LIMIT, BadOption, NodeResponse
 from node.http_client.errors import NodeRefused
 from node.inputs.duration import duration_s
 from node.inputs.text import guess_warning
-from node.new_id import new_member
+from node.names.new_id import new_member
 from node.schema.records import ReceivedRecord
 from node.schema.results import Plan, Series
 from validator.series import FAILED_TAG

@@ -30,9 +30,9 @@ from node.client.signing import KeyFileSigner, stored_attributes
 from node.client.transfer import BLOCK_BYTES, STALL_S, FileProgress, FileTransfer, file_path
 from node.http_client.errors import NodeRefused
 from node.http_client.tus import TusUpload
-from node.new_id import make_id, new_member
-from node.reach import Reach
+from node.names.new_id import make_id, new_member
 from node.schema.files import BatchRow, CopyView, FileView
+from node.schema.reach import Reach
 from node.schema.records import ReceivedRecord
 from validator.folder_index import FolderView
 from validator.manifest import FILE_TYPE, Manifest, parse_manifest

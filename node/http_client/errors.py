@@ -1,6 +1,6 @@
 """The two ways in which a request fails: an error status, or no answer."""
 
-from node.subcodes import infer_subcode
+from node.schema.subcodes import infer_subcode
 
 CATCHING_UP = "catching-up"
 

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from node.reach import Reach
+from node.schema.reach import Reach
 
 # The limits of one batch. Bytes count only if they are sent, and each such file is at most one chunk.
 BATCH_FILES_MAX = 1_000

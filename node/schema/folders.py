@@ -2,7 +2,7 @@
 
 import msgspec
 
-from node.reach import Reach
+from node.schema.reach import Reach
 
 
 class IndexReceipt(msgspec.Struct, frozen=True):

@@ -4,7 +4,7 @@ from typing import Literal
 
 import msgspec
 
-from node.reach import Reach
+from node.schema.reach import Reach
 from node.schema.records import ReceivedRecord
 
 

@@ -18,7 +18,7 @@ import ifaddr
 
 from cluster.keys.cluster_key import ClusterKey
 from node import system as machine
-from node.clock import system_wall_ms
+from node.process.clock import system_wall_ms
 from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
 from node.settings.config import Config, load
 from node.settings.folders import ForeignHome, config_folder, data_folder, for_writing

@@ -18,7 +18,7 @@ from typing import Any
 from scripts.benches.machine import exact_cpu_s, rss_mb
 from scripts.benches.nodes import TIMEOUT_S, bench_cluster, connect
 from scripts.benches.report import Case, Figures, Step
-from tests.api.ntfy.original import ntfy_server
+from tests.api.apps.ntfy.original import ntfy_server
 from tests.processes import NodeProcess
 
 TITLE = "Backup done"

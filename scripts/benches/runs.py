@@ -17,13 +17,13 @@ import msgspec
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.shares import CHECKS_MAX
 from cluster.registry.table import REPORT, RegistryTable, read_value
-from node.checks.entries import CHECK, Check, Report
-from node.checks.history import short_id
-from node.checks.reports import Reports
-from node.checks.schedule import DAY_MS, Schedule
+from node.apps.alerts.checks.entries import CHECK, Check, Report
+from node.apps.alerts.checks.history import short_id
+from node.apps.alerts.checks.reports import Reports
+from node.apps.alerts.checks.schedule import DAY_MS, Schedule
+from node.apps.alerts.plans.plan import Plan, RunNote
 from node.data.saved_registry import SavedRegistry
 from node.inputs.run import RUNS_MAX
-from node.plans.plan import Plan, RunNote
 from scripts.benches.disk_writes import REGISTRY_SAVED_EVERY_MINUTES, written_bytes
 from scripts.benches.machine import bytes_between, exact_cpu_s
 from scripts.benches.nodes import Client

@@ -23,11 +23,11 @@ from trio.testing import MockClock
 from cluster.protocol.engine_io import Now
 from cluster.protocol.table_messages import RegistryEntry
 from node.admission import PostedRecord
-from node.checks.entries import CHECK, Check
-from node.checks.schedule import DAY_MS, Schedule
+from node.apps.alerts.checks.entries import CHECK, Check
+from node.apps.alerts.checks.schedule import DAY_MS, Schedule
+from node.apps.alerts.scheduling.results import Scheduled
 from node.data.saved_registry import SavedRegistry
 from node.node import Node
-from node.scheduling.results import Scheduled
 from node.settings.config import load
 from node.settings.sources import gather
 from scripts.benches.machine import exact_cpu_s, rss_mb

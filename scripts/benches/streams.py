@@ -21,8 +21,8 @@ from typing import NamedTuple
 from scripts.benches.machine import exact_cpu_s
 from scripts.benches.nodes import bench_cluster, connect, listening
 from scripts.benches.report import Case, Figures, Step
+from tests.api.apps.ntfy.original import ntfy_server
 from tests.api.live import handshake
-from tests.api.ntfy.original import ntfy_server
 from tests.api.rawhttp import frame
 from tests.processes import cluster, free_port
 from tests.releases.wheels import unpack

@@ -1,4 +1,4 @@
-"""File content on disk, verified chunk by chunk. `node/files` decides which files to keep."""
+"""File content on disk, verified chunk by chunk. `node/apps/files` decides which files to keep."""
 
 from storage.files.batch import save_whole
 from storage.files.blob import Blob, Damaged

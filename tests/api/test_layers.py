@@ -19,19 +19,19 @@ def api_imports(path):
         if isinstance(node, ast.Import):
             modules = [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
-            modules = [f"api.{alias.name}" for alias in node.names] if node.module == "api" else [node.module]
+            modules = [f"{node.module}.{alias.name}" for alias in node.names]
         else:
             continue
         yield from (module for module in modules if module.split(".")[0] == "api")
 
 
 def layer(path):
-    return path.relative_to(API).parts[0].removesuffix(".py")
+    return path.relative_to(API).as_posix().removeprefix("apps/").partition("/")[0].removesuffix(".py")
 
 
 def rank(module):
     """`api` itself and the names that it exports belong to the top layer."""
-    name = module.partition(".")[2].partition(".")[0]
+    name = module.partition(".")[2].removeprefix("apps.").partition(".")[0]
     return LAYERS.index(name if name in LAYERS else "__init__")
 
 

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from node.terminal import shown_json
+from node.process.terminal import shown_json
+from tests.api.apps.ntfy.test_routes import ask
 from tests.api.live import live, post
-from tests.api.ntfy.test_routes import ask
 
 TEXT = "a\u2028b\u2029c\x85d\\\u2028…"
 

@@ -3,9 +3,9 @@
 import math
 
 from api.access.rules import Access
+from api.apps.redis.channels import SubscriberCounts
+from api.apps.redis.session import RedisSession
 from api.publish import SLICE_LINES, Publisher
-from api.redis.channels import SubscriberCounts
-from api.redis.session import RedisSession
 from node.admission import PostedRecord
 from tests.api.live import live
 

@@ -1,6 +1,6 @@
 """Using the page: themes, keyboard, accessibility, widths and sign-in.
 
-How the node serves the page is tested in tests/api/dashboard/test_page.py.
+How the node serves the page is tested in tests/api/apps/dashboard/test_page.py.
 """
 
 from typing import Any

@@ -6,7 +6,7 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import expect
 
-from tests.api.dashboard.test_series import NUMBERS, TEXTS, values
+from tests.api.apps.dashboard.test_series import NUMBERS, TEXTS, values
 from tests.dashboard.conftest import single
 from tests.dashboard.test_page import violations
 

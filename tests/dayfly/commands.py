@@ -24,7 +24,7 @@ ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith(LEFT_OUT)
 SHORTER = {"dayfly.cli.series.retrying.RETRY_S": 1.0}
 """Waits of the command that no test should sit through."""
 
-PATIENT = {"cluster.tables.service.CONFIRM_S": 20.0, "api.notify.adding.JOIN_S": 20.0}
+PATIENT = {"cluster.tables.service.CONFIRM_S": 20.0, "api.apps.notify.adding.JOIN_S": 20.0}
 """Constants for a cluster whose running nodes must all confirm a change, even with a slow disk."""
 
 STYLES = {"\x1b[1m", "\x1b[0m"}

@@ -51,7 +51,7 @@ def test_the_unit_gives_the_node_few_rights(tmp_path: Path) -> None:
 
 def test_the_unit_allows_the_calls_that_confine_ffmpeg() -> None:
     """`@resources` forbids them, and `confine.py` skips what is forbidden."""
-    made = re.findall(r"os\.(sched_set\w+)", (ROOT / "node" / "media" / "confine.py").read_text())
+    made = re.findall(r"os\.(sched_set\w+)", (ROOT / "node/apps/media/confine.py").read_text())
     allowed = re.findall(r"^SystemCallFilter=(.*)", UNIT.partition("~@privileged @resources")[2], re.M)
     assert set(" ".join(allowed).split()) == {"setpriority", *made}
 

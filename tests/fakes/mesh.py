@@ -16,7 +16,7 @@ from cluster.protocol.compatibility import incompatible
 from cluster.protocol.engine_io import Now
 from cluster.protocol.messages import Bye, Hello, Message, Page, Push
 from node.admission import PostResult
-from node.replica import StoreReplica
+from node.replication.replica import StoreReplica
 from storage import StoreLimits
 from tests.sim.host import Host
 from tests.sim.wire import frames

@@ -34,7 +34,7 @@ async def test_a_lack_of_descriptors_is_logged_once_a_minute(autojump_clock):
 
 PEER_PORT = """
 import errno, trio, trio.testing
-from node.logs import logging_to_stderr
+from node.process.logs import logging_to_stderr
 
 class Exhausted(trio.abc.Listener):
     async def accept(self):

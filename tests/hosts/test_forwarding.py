@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.api.ntfy.original import ntfy_server
+from tests.api.apps.ntfy.original import ntfy_server
 from tests.foreign import need
 from tests.hosts.machines import Machine, wait_linked
 from tests.hosts.network import network

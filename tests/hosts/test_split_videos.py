@@ -20,7 +20,7 @@ def test_one_result_stays_everywhere_and_nothing_of_the_other(net: Network, tmp_
     # Two machines seldom make the same bytes. Here, another quality setting causes that.
     other = ffmpeg_after(tmp_path, 'set -- $(echo "$@" | sed "s/-crf 23/-crf 30/")')
     with host_cluster() as cluster:
-        cluster.constants["node.media.jobs.CLAIM_GRACE_S"] = 8.0
+        cluster.constants["node.apps.media.jobs.CLAIM_GRACE_S"] = 8.0
         alone = cluster.add_on(net.hosts[0], "--data-dir", str(data[0]), *gate.options).wait_ready()
         put(alone, "film.mp4", clip("plain.mp4"))
         gate.wait_running(1)

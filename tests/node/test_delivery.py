@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from api.channel import BACKOFF
+from api.apps.channel import BACKOFF
 from node.delivery.sink import Failure, Sink
 
 

@@ -6,13 +6,13 @@ from unittest.mock import Mock
 
 import pytest
 
-import node.notify
 from api.errors import internal
 from cluster.links.invitations import VERSION, Guest, Invitations
 from cluster.protocol.engine_io import Now
-from node.checks.schedule import DAY_MS, Schedule
-from node.media.worker import RunningEncoder, Worker
-from node.notify import driver
+from node.apps.alerts import notify
+from node.apps.alerts.checks.schedule import DAY_MS, Schedule
+from node.apps.alerts.notify import driver
+from node.apps.media.worker import RunningEncoder, Worker
 
 
 @pytest.mark.parametrize("module", ["cronsim", "zoneinfo"])
@@ -26,8 +26,8 @@ def test_a_calendar_that_cannot_be_loaded_is_due_a_day_later_until_it_can(module
 
 
 async def test_a_sender_that_cannot_be_loaded_fails_the_request_and_not_the_node(monkeypatch):
-    monkeypatch.delattr(node.notify, "destinations", raising=False)
-    monkeypatch.setitem(sys.modules, "node.notify.destinations", None)
+    monkeypatch.delattr(notify, "destinations", raising=False)
+    monkeypatch.setitem(sys.modules, "node.apps.alerts.notify.destinations", None)
     assert driver.url_error("https://example.org/") == ""  # so the node stands in line, and tries again
     unused = SimpleNamespace()
     refusal = await driver._send(unused, unused, unused, 1.0, 0)
@@ -43,7 +43,7 @@ def test_a_welcome_that_cannot_be_loaded_refuses_the_guest_and_spares_the_node()
 
 
 async def test_an_encoder_that_cannot_be_loaded_ends_the_try_and_not_the_node(monkeypatch):
-    for module in ("node.media.probe", "node.media.encoder"):
+    for module in ("node.apps.media.probe", "node.apps.media.encoder"):
         monkeypatch.setitem(sys.modules, module, None)
     job, on_end = Mock(), Mock()
     worker = Worker(Mock(), SimpleNamespace(jobs={}), Mock(), Mock(), lambda: Now(0.0, 0), on_end)

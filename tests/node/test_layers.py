@@ -10,12 +10,12 @@ ROOT = Path(__file__).parents[2]
 # Which of these parts each may import. `node` is node/node.py, which joins them all.
 ALLOWED = {
     "plans": set(),
-    "series": set(),
+    "values": set(),
     "client": set(),
     "checks": {"plans"},
     "members": {"plans", "checks"},
     "notify": {"plans", "checks", "members"},
-    "scheduling": {"plans", "checks", "series"},
+    "scheduling": {"plans", "checks", "values"},
 }
 PARTS = {*ALLOWED, "node"}
 
@@ -27,12 +27,13 @@ def parts_imported_by(path):
             names += [alias.name for alias in statement.names]
         elif isinstance(statement, ast.ImportFrom):
             names += [f"{statement.module}.{alias.name}" for alias in statement.names]
+    names = [name.replace(".apps.alerts.", ".").replace(".apps.", ".") for name in names]
     return {name.split(".")[1] for name in names if name.startswith("node.")} & PARTS
 
 
 @pytest.mark.parametrize("part", ALLOWED)
 def test_no_import_leads_back_up(part):
-    paths = sorted((ROOT / "node" / part).rglob("*.py"))
+    paths = sorted((ROOT / "node").glob(f"**/{part}/**/*.py"))
     assert paths
     for path in paths:
         assert parts_imported_by(path) - {part} <= ALLOWED[part], path

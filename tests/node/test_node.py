@@ -14,7 +14,7 @@ from cluster.protocol.replica import Replica
 from eventbus import Event, RecordExpired
 from node.admission import PostResult
 from node.core import SWEEP_RECORDS, SWEEP_S_MAX
-from node.new_name import new_name
+from node.names.new_name import new_name
 from node.node import Node
 from node.settings.config import load
 from node.settings.sources import gather

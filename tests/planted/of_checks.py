@@ -2,10 +2,10 @@
 
 from msgspec.structs import replace
 
-from node.checks.alarms import Alarms
-from node.checks.alert_schedule import AlertSchedule
-from node.checks.checks import Checks
-from node.scheduling.planner import Planner
+from node.apps.alerts.checks.alarms import Alarms
+from node.apps.alerts.checks.alert_schedule import AlertSchedule
+from node.apps.alerts.checks.checks import Checks
+from node.apps.alerts.scheduling.planner import Planner
 from tests.planted.bug import Bug
 from tests.planted.of_plans import instead, not_saved, story
 from tests.sim.lasting import test_stories as stories

@@ -4,8 +4,8 @@ from cluster.protocol.engine_io import ChangeTable
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.machines import ABSENCE, NOTICE
 from cluster.registry.table import RegistryTable
-from node.members import monitor
-from node.members.monitor import Monitor
+from node.apps.alerts.members import monitor
+from node.apps.alerts.members.monitor import Monitor
 from tests.planted.bug import Bug
 from tests.planted.of_plans import instead, not_saved, stamped_when_stored, story
 from tests.sim.members import test_stories as stories

@@ -8,16 +8,16 @@ from msgspec.structs import replace
 
 from cluster.membership.clock_disputes import ClockDisputes
 from cluster.membership.suspicions import Suspicions
-from node import spare_file
-from node.checks import origins
+from node.apps.alerts import spare_file
+from node.apps.alerts.checks import origins
+from node.apps.alerts.notify import backlog, settling, troubles
+from node.apps.alerts.notify.notification_log import NotificationLog, Ticket
+from node.apps.alerts.notify.open_alerts import OpenAlerts
+from node.apps.alerts.notify.rate_limit import LeakyBucket
+from node.apps.alerts.notify.told import ToldEntries
+from node.apps.alerts.scheduling.false_alarms import FalseAlarms
 from node.delivery.failure import Failure
-from node.notify import backlog, settling, troubles
-from node.notify.notification_log import NotificationLog, Ticket
-from node.notify.open_alerts import OpenAlerts
-from node.notify.rate_limit import LeakyBucket
-from node.notify.told import ToldEntries
-from node.scheduling.false_alarms import FalseAlarms
-from tests.node import test_spare_file
+from tests.node.apps.alerts import test_spare_file
 from tests.planted.bug import Bug, Catcher
 from tests.planted.of_plans import instead, story
 from tests.sim.clocks import test_stories as clocks
@@ -34,7 +34,7 @@ def no_settling(patch):
 
 
 def log_of(log_type):
-    return lambda patch: patch.setattr("node.notify.sender.NotificationLog", log_type)
+    return lambda patch: patch.setattr("node.apps.alerts.notify.sender.NotificationLog", log_type)
 
 
 def tickets_with(taken):
@@ -57,7 +57,7 @@ class StampedByOwnClock(NotificationLog):
 
 
 def no_crossings(patch):
-    patch.setattr("node.notify.crossings.Crossings.take", lambda self, now: [])
+    patch.setattr("node.apps.alerts.notify.crossings.Crossings.take", lambda self, now: [])
 
 
 def corrections_ignore_pauses(patch):
@@ -168,7 +168,7 @@ BUGS = (
         "a spare file outlives its key",
         "entries from before a rekey come back",
         spare_files_have_every_key,
-        Catcher("tests/node/test_spare_file.py (another key)", restore_with_another_key),
+        Catcher("tests/node/apps/alerts/test_spare_file.py (another key)", restore_with_another_key),
         "another key",
     ),
     Bug(

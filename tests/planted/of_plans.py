@@ -6,9 +6,9 @@ from cluster.engine import contacts
 from cluster.tables.exchange import Exchange
 from node.admission import Admission
 from node.admission.series_order import SeriesOrder
-from node.plans import firing, order
-from node.plans.plan import Lifetimes
-from node.scheduling.false_alarms import FalseAlarms
+from node.apps.alerts.plans import firing, order
+from node.apps.alerts.plans.plan import Lifetimes
+from node.apps.alerts.scheduling.false_alarms import FalseAlarms
 from tests.planted.bug import Bug, Catcher, case
 from tests.sim.later import test_stories as stories
 
@@ -90,7 +90,7 @@ BUGS = (
     Bug(
         "a plan shorter than the skew",
         "with a short TTL, a renewal has expired when it reaches a node whose clock is ahead",
-        lambda patch: patch.setattr("node.plans.plan.LIFE_MS_MIN", 10_000),
+        lambda patch: patch.setattr("node.apps.alerts.plans.plan.LIFE_MS_MIN", 10_000),
         story(stories.test_with_a_short_ttl_a_renewal_still_reaches_a_clock_that_is_far_ahead),
         "false alarm",
     ),

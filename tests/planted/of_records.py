@@ -12,7 +12,7 @@ from node.admission import Admission
 from storage import IdTaken, Inserted, MemoryStore, StoreFull
 from storage.index import Index
 from tests.contracts import test_store_contract as contract
-from tests.node import test_admission as admission
+from tests.node.admission import test_admission as admission
 from tests.planted.bug import SEEDS, Bug, case
 from validator import Record
 

@@ -92,13 +92,14 @@ def scattered():
     for text in (*literals("node", str), *literals("dayfly", str)):
         if re.fullmatch(r"(DAYFLY|BROADCASTER|READER)_[A-Z_]+", text):
             yield f"setting {text}"
-    for word in literals("api/redis", bytes):
+    has_apps = Path("api/apps").is_dir()  # from 0.5.0 on
+    for word in literals("api/apps/redis" if has_apps else "api/redis", bytes):
         if re.fullmatch(rb"[A-Z]{4,}", word):
             yield f"command of Redis {word.decode()}"
     for number in literals("api", int):
         if 40_000 < number < 51_000 and number % 100:
             yield f"code of ntfy {number}"
-    for name, value in vars(import_module("node.terminal")).items():
+    for name, value in vars(import_module("node.process.terminal" if has_apps else "node.terminal")).items():
         if name.startswith("EXIT_"):
             yield f"code {name} {value}"
 

@@ -7,8 +7,8 @@ import sys
 import msgspec
 import pytest
 
-from node.notify.notification_log import Delivered, Ticket
-from node.notify.rate_limit import OTHERS, category_for
+from node.apps.alerts.notify.notification_log import Delivered, Ticket
+from node.apps.alerts.notify.rate_limit import OTHERS, category_for
 from tests.releases.wheels import unpack
 
 pytestmark = pytest.mark.heavy

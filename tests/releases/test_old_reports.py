@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from tests.api.apps.ntfy.test_routes import ask
 from tests.api.live import live
-from tests.api.ntfy.test_routes import ask
 
 REPORT = "/v1/series/jobs/a?in=1h&back=back"
 

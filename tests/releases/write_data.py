@@ -29,8 +29,8 @@ import msgspec
 
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.tokens.entry import Entry, key_of
+from node.apps.alerts.notify.notification_log import Delivered, SentState, Ticket
 from node.client.connection import fingerprint_of
-from node.notify.notification_log import Delivered, SentState, Ticket
 from tests.processes import NodeProcess, cluster, wait_until
 
 DATA = Path(__file__).with_name("data")
@@ -309,7 +309,7 @@ def write_home(code, release, folder):
         wait_until(lambda: "sold" in owner.run("peers"), "the peer has linked")
         owner.run("rekey", "--remove", "sold", "--yes")
         c.close()
-        if (code / "node" / "status").exists():
+        if (code / "node/status").exists() or (code / "node/apps/alerts/status").exists():
             noted["watched"] = write_checks_and_a_rule(owner)
             noted["status_code"] = 1
         token = re.search(r"tk_\w+", owner.run("token", "add", "laptop", "--read", "a/", "--post", "a/"))[0]

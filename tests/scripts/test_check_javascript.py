@@ -23,7 +23,7 @@ pytestmark = pytest.mark.heavy  # only .ci/install installs the tools
 )
 def test_every_module_is_checked(tmp_path, capfd, name, code, fault):
     need(TOOLS / "prettier", TOOLS / "oxlint", TOOLS / "tsc")
-    shutil.copytree(ROOT / "api/dashboard", tmp_path / "api/dashboard")
+    shutil.copytree(ROOT / "api/apps/dashboard", tmp_path / "api/apps/dashboard")
     (tmp_path / STATIC / "sub").mkdir()
     (tmp_path / STATIC / name).write_text(code + "\n")
     passed = check(tmp_path)

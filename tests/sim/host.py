@@ -31,7 +31,7 @@ from cluster.protocol.replica import Admitted
 from cluster.service import LEAVING
 from eventbus import Event, EventBus
 from node.admission import Admission, PostedRecord, PostResult, Submission, is_hidden
-from node.replica import StoreReplica
+from node.replication.replica import StoreReplica
 from storage import MemoryStore
 from tests.sim.wire import Endpoint, dial
 from tests.sim.world import Machine, Violation, World

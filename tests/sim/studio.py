@@ -10,8 +10,8 @@ from cluster.protocol.replica import Admitted
 from eventbus import Event, RecordStored
 from node.admission import OwnRecord, PostedRecord, PostResult, Submission
 from node.admission.file_conflicts import VETO_PREFIX
-from node.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex, Rendition
-from node.media.jobs import JobStatus, Scheduler
+from node.apps.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex, Rendition
+from node.apps.media.jobs import JobStatus, Scheduler
 from tests.sim.faults import Chaos
 from tests.sim.host import Host
 from tests.sim.world import Machine, Violation, World

@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
-from node.media.job_index import POLLED_JOBS, UNTRIED_JOBS_MAX
-from node.media.jobs import COOLDOWN_S
+from node.apps.media.job_index import POLLED_JOBS, UNTRIED_JOBS_MAX
+from node.apps.media.jobs import COOLDOWN_S
 from storage import StoreLimits
 from tests.sim import checks
 from tests.sim.plan import Options, draw

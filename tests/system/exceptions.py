@@ -1,9 +1,9 @@
 """Exceptions to plant in a node's process, as its `prepare`."""
 
 from eventbus import RecordStored
-from node.files.files import Files
-from node.media.jobs import Scheduler
-from node.series.values import Values
+from node.apps.files.files import Files
+from node.apps.media.jobs import Scheduler
+from node.apps.values.values import Values
 
 
 def _fail(*_):

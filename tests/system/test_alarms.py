@@ -35,7 +35,7 @@ def phone(node):
 def test_the_alarm_outlives_the_sender_and_the_node_that_took_the_report(record_property):
     with cluster() as c:
         # On a busy machine, a peer can take longer than the real limit to confirm its copy.
-        c.constants["api.series.planning.PLAN_COPY_S"] = 30.0
+        c.constants["api.apps.series.planning.PLAN_COPY_S"] = 30.0
         taker, *others = c.start(3)
         with phone(others[0]) as first, phone(others[1]) as second:
             command = [sys.executable, "-c", SENDER, taker.url + REPORT]

@@ -29,7 +29,7 @@ def frozen(node):
 def pair():
     with cluster() as c:
         # On a busy machine, the frozen peer can take longer than the real limit to fetch the text.
-        c.constants["node.waiting.HANDOFF_S"] = 30.0
+        c.constants["node.replication.waiting.HANDOFF_S"] = 30.0
         redis_port = free_port()
         origin, peer = c.add("--redis", f"127.0.0.1:{redis_port}"), c.add()
         origin.redis_port = redis_port

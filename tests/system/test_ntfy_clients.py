@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.api.ntfy.cases import AS_IN_NTFY, shown
-from tests.api.ntfy.original import ntfy_server
+from tests.api.apps.ntfy.cases import AS_IN_NTFY, shown
+from tests.api.apps.ntfy.original import ntfy_server
 from tests.foreign import javascript, need, python
 from tests.processes import NodeProcess, cluster
 

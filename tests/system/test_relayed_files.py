@@ -158,7 +158,7 @@ def test_a_long_video_is_encoded_once_by_a_home_that_can(tmp_path: Path) -> None
     gate, unable = Gate(tmp_path), ("--encoders", "0")
     gate.hold.touch()
     with cluster() as c:
-        c.constants["node.media.jobs.CLAIM_GRACE_S"] = CLAIM_GRACE_S
+        c.constants["node.apps.media.jobs.CLAIM_GRACE_S"] = CLAIM_GRACE_S
         server, a, b, laptop = hub(c, unable, a=unable, b=gate.options, laptop=gate.options)
         put(a, "film.mp4", clip("plain.mp4"))
         wait_video(a, "film.mp4", "encoding")

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.files.targets.queues import TARGET_QUEUE_MAX
+from node.apps.files.targets.queues import TARGET_QUEUE_MAX
 from tests.api.nodes import forget_peak, lone_node, peak_mb, rss_mb
 from tests.dayfly.commands import answering
 from tests.files import MIB, noise, put

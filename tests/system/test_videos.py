@@ -30,7 +30,7 @@ def test_another_node_finishes_and_no_encoder_is_left(tmp_path: Path, fault: int
     gate, data = Gate(tmp_path), tmp_path / "data"
     gate.hold.touch()
     with cluster() as made:
-        made.constants["node.media.jobs.CLAIM_GRACE_S"] = 8.0
+        made.constants["node.apps.media.jobs.CLAIM_GRACE_S"] = 8.0
         first = made.add(*gate.options, "--data-dir", str(data)).wait_ready()
         put(first, "film.mp4", clip("plain.mp4"))
         gate.wait_running(1)

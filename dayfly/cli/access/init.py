@@ -11,8 +11,8 @@ import click
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
 from node.http_client.connection import fingerprint_of
 from node.inputs.names import plain
+from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end
 from node.settings.sources import SettingText, read_setting, standing_file
-from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
 
 if TYPE_CHECKING:
     from node.settings.setup import Setup

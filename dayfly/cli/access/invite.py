@@ -14,8 +14,8 @@ from node.client.request import BadOption
 from node.http_client.errors import NodeUnreachable
 from node.inputs.duration import duration_s
 from node.inputs.names import plain
+from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end
 from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
-from node.terminal import EXIT_REFUSED, EXIT_USAGE, end
 
 if TYPE_CHECKING:
     from dayfly.cli.connect.local import LocalNode

@@ -16,9 +16,9 @@ from dayfly.cli.access.init import checked_flags, down_after_option, report
 from dayfly.cli.access.invite import ask, hint, node_option, own_node, report_key
 from node.client.request import BadOption
 from node.inputs.text import decode
+from node.process.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_UNREACHABLE, end
 from node.schema.admin import RekeyRequest, RekeyView
 from node.settings.folders import data_folder
-from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, EXIT_UNREACHABLE, end
 
 if TYPE_CHECKING:
     from cluster.links.invitations import Welcome
@@ -120,7 +120,7 @@ def _fetch(invitation: Invitation, name: str) -> "tuple[Welcome, str]":
     import trio
 
     from cluster.links import invitations
-    from node.clock import system_clock
+    from node.process.clock import system_clock
 
     guest = invitations.Guest(invitations.VERSION, name)
 

@@ -17,7 +17,7 @@ from node.client.request import BadOption, NodeAddress, NodeResponse, node_url, 
 from node.http_client.connection import fingerprint_of
 from node.http_client.errors import NodeRefused
 from node.inputs.text import NotText, decode
-from node.terminal import EXIT_REFUSED, end, tell
+from node.process.terminal import EXIT_REFUSED, end, tell
 
 TIMEOUT_S = 10.0
 

@@ -19,9 +19,9 @@ from dayfly.cli.peer_words import FORGET_HINT, old_disk_warning
 from dayfly.cli.reload import choose, own_node_option
 from dayfly.cli.table import print_table, wrapped
 from node.client.request import BadOption, secret_option
+from node.process.terminal import EXIT_PARTIAL
 from node.schema.admin import AddedTokenView, RevokedView, TokensView, TokenView
 from node.settings.tokens_file import RIGHTS, comma_warning, expiry_ms, format_line, make_entry
-from node.terminal import EXIT_PARTIAL
 
 _PATH = "/v1/admin/tokens"
 

@@ -14,8 +14,8 @@ from dayfly.cli.connect.logins import read_logins
 from node.client.request import NODE_DEFAULT, NodeAddress
 from node.client.transport import Repeat, Request, Transport
 from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.process.terminal import tell
 from node.settings.sources import ConfigError, gather, private_file, read_setting
-from node.terminal import tell
 
 PROBE_S = 1.0
 

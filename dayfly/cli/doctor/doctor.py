@@ -27,7 +27,7 @@ from dayfly.cli.peer_words import Peers
 from dayfly.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.request import NODE_DEFAULT
-from node.logs import logging_to_stderr
+from node.process.logs import logging_to_stderr
 from node.settings.config import Config
 from node.settings.key_files import KeyFileError
 from node.settings.signing_keys import read_signature

@@ -13,13 +13,13 @@ from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peer, undialable
 from dayfly.cli.reach_words import ISOLATED, listed
 from dayfly.cli.table import byte_size
-from node.capacity import is_store_full
-from node.members.monitor import STOPPED_FACTOR
+from node.apps.alerts.members.monitor import STOPPED_FACTOR
+from node.process.terminal import EXIT_UNREACHABLE
+from node.replication.capacity import is_store_full
 from node.schema.files import FilesView, TargetView
 from node.schema.media import MediaView
 from node.schema.node import UpstreamStatistics
 from node.system import shell_line
-from node.terminal import EXIT_UNREACHABLE
 
 # Doctor warns if a peer's clock differs from the node's by more than this. At 60 s, nodes refuse to link.
 CLOCK_WARN_MS = 5_000

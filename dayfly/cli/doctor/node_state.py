@@ -6,7 +6,7 @@ release and would load the server. Here a field has a default if an older releas
 
 import msgspec
 
-from node.loop_lag import LagView
+from node.process.loop_lag import LagView
 from node.schema.files import FilesView, TargetView
 from node.schema.media import MediaView
 from node.schema.node import AccessView, JournalView, UpstreamStatistics

@@ -17,7 +17,7 @@ from node.client import Client, FileView, NodeRefused, NodeUnreachable
 from node.client.download import read_small, set_time, small_batches
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import STALL_S, FileTransfer, OnFileProgress, Outages
-from node.terminal import tell
+from node.process.terminal import tell
 from validator.folder_index import IndexedFile, IndexedFolder
 
 

@@ -13,7 +13,7 @@ from dayfly.cli.prefixes import prefix_to_read
 from dayfly.cli.table import byte_size
 from node.client import Client
 from node.inputs.names import plain
-from node.terminal import tell
+from node.process.terminal import tell
 
 
 @click.command()

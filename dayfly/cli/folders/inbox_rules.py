@@ -9,7 +9,7 @@ from dayfly.cli.folders.paths import ending_of, path_of
 from node.client import FileView, ReceivedRecord
 from node.client.download import local_name
 from node.inputs.names import NAME_BYTES_MAX, safe_name
-from node.new_id import make_id, new_id
+from node.names.new_id import make_id, new_id
 from validator.series import name_in
 
 _HIDDEN = ".later/"

@@ -30,7 +30,7 @@ from node.client.download import read_small
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import FileTransfer
 from node.client.watch import Watch
-from node.terminal import EXIT_REFUSED, end
+from node.process.terminal import EXIT_REFUSED, end
 from storage import system
 
 # Files that are large, or not yet on the node, have threads of their own, so that they hold up no others.

@@ -19,7 +19,7 @@ from dayfly.cli.reach_words import tell_lost
 from dayfly.cli.table import byte_size
 from node.client.transfer import file_path
 from node.inputs.names import plain
-from node.terminal import tell
+from node.process.terminal import tell
 
 _NAMED_MAX = 3
 

@@ -43,9 +43,9 @@ from node.client.transfer import FileTransfer, OnFileProgress
 from node.client.upload import FileMetadata, FileSender, UploadLocations, is_same_file, is_stale, needs_upload
 from node.inputs.duration import DAY_S, duration_s
 from node.inputs.names import plain
-from node.reach import Reach
+from node.process.terminal import tell
 from node.schema.files import FilesView
-from node.terminal import tell
+from node.schema.reach import Reach
 from validator.folder_index import PATH_CHARS_MAX, FolderIndex, IndexedFile
 from validator.label import TTL_S_MIN
 from validator.manifest import CHUNK_BYTES, Manifest

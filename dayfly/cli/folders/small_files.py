@@ -14,8 +14,8 @@ from node.client.local_file import BadFile, checked_type, mode_and_time
 from node.client.transfer import FileTransfer
 from node.client.upload import as_uploaded
 from node.inputs.media_types import HEAD_BYTES, type_by_content
-from node.reach import Reach
 from node.schema.files import BatchFile, BatchRow
+from node.schema.reach import Reach
 from validator.manifest import CHUNK_BYTES, Manifest
 
 CHANGED = "it changed while it was read; send the folder again"

@@ -12,7 +12,7 @@ from node.client import Client, FileProgress, FileView, NodeRefused
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import STALL_S, FileTransfer, OnFileProgress
 from node.client.upload import is_spreading, reach_of, wait_for_nodes
-from node.reach import Reach
+from node.schema.reach import Reach
 
 # A request for one file costs the node about as much as this many lines of a listing.
 _LINES_A_REQUEST = 20

@@ -29,9 +29,9 @@ from node.client.request import NodeResponse
 from node.client.series import SeriesRequests
 from node.inputs.names import plain
 from node.inputs.text import NotText, decode, sniff
-from node.new_id import new_id, new_ids
+from node.names.new_id import new_id, new_ids
+from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell, warn
 from node.system import END_OF_INPUT, shell_line
-from node.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell, warn
 from validator import RAW_BYTES_MAX
 
 

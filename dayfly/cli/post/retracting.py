@@ -23,8 +23,8 @@ from node.client.request import NodeResponse
 from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
 from node.inputs.names import plain
 from node.inputs.prefix import prefix_warning
+from node.process.terminal import EXIT_PARTIAL, EXIT_REFUSED, end, tell, warn
 from node.schema.folders import RetractedIndexes
-from node.terminal import EXIT_PARTIAL, EXIT_REFUSED, end, tell, warn
 from validator.series import name_in
 
 

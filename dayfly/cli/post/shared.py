@@ -12,8 +12,8 @@ from dayfly.cli.reach_words import ISOLATED, listed
 from node.client import Client, Reach
 from node.client.ids import default_prefix
 from node.inputs.names import plain
-from node.new_id import new_id
-from node.terminal import EXIT_PARTIAL, EXIT_USAGE, end
+from node.names.new_id import new_id
+from node.process.terminal import EXIT_PARTIAL, EXIT_USAGE, end
 
 wait_option = click.option(
     "--wait",

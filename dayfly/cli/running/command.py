@@ -9,11 +9,11 @@ import click
 
 from cluster.address import format_address
 from dayfly.cli.setting_options import setting_options
+from node.process.terminal import EXIT_REFUSED, end, escaped, tell
 from node.settings.config import Config, load
 from node.settings.folders import for_writing
 from node.settings.sources import SettingText, gather, read_setting, skipped_folder
 from node.settings.table import SETTINGS, Setting
-from node.terminal import EXIT_REFUSED, end, escaped, tell
 
 # Stands for a secret in `--print-config`.
 HIDDEN = '"***"'
@@ -92,7 +92,7 @@ def up(
     if config.data_dir is not None:
         for_writing(config.data_dir)
     gc.set_threshold(IMPORT_GC_THRESHOLD)
-    from node.logs import logging_to_stderr
+    from node.process.logs import logging_to_stderr
 
     with logging_to_stderr(config.log_format, config.log_level):
         from dayfly.cli.running.process import run_process

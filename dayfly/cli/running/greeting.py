@@ -14,10 +14,10 @@ from cluster.tokens.access import NodeAccess, anonymous_prefixes
 from dayfly.cli.peer_words import Peer, anonymous_rights, open_peers, unknown_peers
 from eventbus import Event, PeerUp
 from eventbus.log import Logger
+from node.apps.media.programs import NO_ENCODING
 from node.inputs.names import plain
-from node.logs import log_output
-from node.media.programs import NO_ENCODING
 from node.node import Node
+from node.process.logs import log_output
 from node.settings.config import Config
 from node.settings.exposure import client_urls, exposed_endpoints, is_local_only, phone_urls
 from node.system import confines_programs

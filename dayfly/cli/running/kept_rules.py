@@ -9,7 +9,7 @@ from hashlib import sha256
 
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import RegistryTable, read_value
-from node.notify.rule import RULE, Rule
+from node.apps.alerts.notify.rule import RULE, Rule
 
 # Greater than any JSON, and unreadable. No tombstone can replace a value that has the greatest version.
 _VOID = b"\xff"

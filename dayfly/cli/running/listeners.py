@@ -127,7 +127,7 @@ def _start_upstream(
 ) -> UpstreamStatistics | None:
     if not node.config.ntfy_upstream:
         return None
-    from api.ntfy.upstream import Upstream  # most nodes do not need it
+    from api.apps.ntfy.upstream import Upstream  # most nodes do not need it
 
     upstream = Upstream(node, lambda path: path in access.ntfy_paths)
     control.on_secrets.append(lambda config: upstream.use_token(config.ntfy_upstream_token))
@@ -143,7 +143,7 @@ async def _run_redis(
     task_status: trio.TaskStatus[None],
 ) -> None:
     """Serve until `stopping`. Raises StartError if the port cannot be bound."""
-    from api.redis.server import serve_redis  # most nodes do not need it
+    from api.apps.redis.server import serve_redis  # most nodes do not need it
 
     bind = format_address(*address)
     async with trio.open_nursery() as nursery:

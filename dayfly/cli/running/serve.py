@@ -12,11 +12,11 @@ import trio
 
 from dayfly.cli.running.control import Control
 from dayfly.cli.running.listeners import StartError, start_listeners
+from node.apps.alerts.notify.driver import finish
 from node.data.open_journal import close_journal, open_journal
 from node.node import Node, system_clock
-from node.notify.driver import finish
+from node.process.terminal import first_error
 from node.settings.config import Config
-from node.terminal import first_error
 from storage import JournalStore, StoreUnusable
 from validator import Validator
 

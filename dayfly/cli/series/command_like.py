@@ -9,7 +9,7 @@ import re
 import shlex
 import shutil
 
-from node.terminal import warn
+from node.process.terminal import warn
 
 _SCRIPT = re.compile(r"(\.{1,2}|~)/.+|.+\.(sh|bash|py|pl|rb|php|ps1|bat|cmd|exe)")
 _ASSIGNMENT = re.compile(r"[A-Z_][A-Z0-9_]*=.*")

@@ -20,8 +20,8 @@ from dayfly.cli.options import (
 from dayfly.cli.series.command_like import begins_with_program_path, warn_if_command
 from dayfly.cli.series.plans import moment, print_plan
 from dayfly.cli.table import wrapped
+from node.process.terminal import EXIT_USAGE, end, shown_json, tell, warn
 from node.schema.results import Definition
-from node.terminal import EXIT_USAGE, end, shown_json, tell, warn
 
 # Keys of `Context.meta`: the words after `--`, and the first mistake in the words before it.
 _COMMAND = "dayfly.expect.command"

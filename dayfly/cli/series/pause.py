@@ -8,7 +8,7 @@ from dayfly.cli.options import json_option, node_options, text_to_send, wants_js
 from dayfly.cli.series.plans import delay_option, moment
 from dayfly.cli.table import wrapped
 from node.client import Client, PauseReceipt
-from node.terminal import shown_json, tell
+from node.process.terminal import shown_json, tell
 
 
 @click.command()

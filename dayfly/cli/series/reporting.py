@@ -19,9 +19,9 @@ from dayfly.cli.series.wrapped import run
 from node.client import BadOption, Client, NodeRefused, NodeUnreachable
 from node.client.checks import CheckRequests, RunFacts
 from node.inputs.names import plain
+from node.process.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE
 from node.settings.folders import ForeignHome
 from node.settings.sources import ConfigError
-from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE
 
 # A shorter job sends no start, and so costs only one request.
 START_AFTER_S = 10.0

@@ -15,8 +15,8 @@ from typing import IO, NamedTuple
 
 from dayfly.bridges.scripts import as_script
 from node.inputs.output import CUT, last_bytes, readable
+from node.process.terminal import EXIT_REFUSED
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS, in_foreground, startable_name
-from node.terminal import EXIT_REFUSED
 
 # With its first line, the failure fits into one notification of 4 KiB.
 TAIL_BYTES_MAX = 2_048

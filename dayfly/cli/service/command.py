@@ -11,10 +11,10 @@ import click
 from dayfly.cli.prefixes import prefix_to_read
 from dayfly.cli.service.environment import left_out_warning
 from node.inputs.names import plain
+from node.process.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end, tell, warn
 from node.settings.folders import config_folder, data_folder, for_writing
 from node.settings.sources import FILE_NAME, usual_file
 from node.settings.table import SETTINGS
-from node.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end, tell, warn
 
 if TYPE_CHECKING:
     from dayfly.cli.service.managers import Manager
@@ -295,7 +295,7 @@ def run(ctx: click.Context, log: bool, name: str, arguments: tuple[str, ...]) ->
     """Run a command as the service NAME. Installed services call this, so it must stay compatible."""
     from dayfly.cli.service.managers import log_file
     from dayfly.cli.service.presence import present
-    from node.logs import redirect_to_file
+    from node.process.logs import redirect_to_file
 
     with _reported():
         if log:

@@ -9,17 +9,17 @@ from cluster.registry.machines import Machines
 from cluster.registry.table import RegistryTable
 from eventbus import EventBus
 from node.admission import Admission
-from node.checks.checks import Checks
-from node.members.alarm_parts import AlarmParts
-from node.members.health import Health
-from node.members.health_checks import StoreCheck, clock_finding, disk_finding
-from node.members.monitor import Monitor
-from node.notify.context import NodeContext
-from node.notify.forwarder import Forwarder
-from node.plans.index import PlanIndex
-from node.scheduling.planner import Planner
-from node.scheduling.scheduler import Scheduler
-from node.series.values import Values
+from node.apps.alerts.checks.checks import Checks
+from node.apps.alerts.members.alarm_parts import AlarmParts
+from node.apps.alerts.members.health import Health
+from node.apps.alerts.members.health_checks import StoreCheck, clock_finding, disk_finding
+from node.apps.alerts.members.monitor import Monitor
+from node.apps.alerts.notify.context import NodeContext
+from node.apps.alerts.notify.forwarder import Forwarder
+from node.apps.alerts.plans.index import PlanIndex
+from node.apps.alerts.scheduling.planner import Planner
+from node.apps.alerts.scheduling.scheduler import Scheduler
+from node.apps.values.values import Values
 from storage import Store
 from validator import Record
 

@@ -6,12 +6,12 @@ import trio
 
 from node.application import Application
 from node.apps.alerts.alerts import Alerts, Environment
+from node.apps.alerts.members.driver import run_monitor
+from node.apps.alerts.notify.driver import run_forwarder, url_error
+from node.apps.alerts.scheduling.driver import run_scheduler
+from node.apps.alerts.spare_file import SpareFile
+from node.apps.values.values import Values
 from node.core import Core
-from node.members.driver import run_monitor
-from node.notify.driver import run_forwarder, url_error
-from node.scheduling.driver import run_scheduler
-from node.series.values import Values
-from node.spare_file import SpareFile
 from storage import durability_of
 from validator import Record
 

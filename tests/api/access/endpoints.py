@@ -13,9 +13,9 @@ import trio
 from api import Feeds, HttpLimits, ServerStatistics, create_app, fast_topics
 from api.access.rules import Access, Credentials
 from api.app import fast_routes
+from api.apps.redis.resp import array
+from api.apps.redis.server import serve_redis
 from api.http.state import ServerState
-from api.redis.resp import array
-from api.redis.server import serve_redis
 from cluster.keys.cluster_key import ClusterKey
 from cluster.tokens.entry import Entry, key_of, new_token
 from tests.api.live import Live, make_node

@@ -11,9 +11,9 @@ from api.access.rules import Access, Credentials
 from api.login import passwords
 from cluster.keys.cluster_key import ClusterKey
 from cluster.tokens.entry import Entry, key_of
-from node import clock as clock_module
+from node.process import clock as clock_module
+from tests.api.apps.ntfy.test_routes import ask
 from tests.api.live import live, post
-from tests.api.ntfy.test_routes import ask
 from tests.api.rawhttp import eventually
 
 KEY = ClusterKey(b"k" * 32).line

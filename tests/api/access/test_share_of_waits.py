@@ -7,10 +7,10 @@ from tests.api.rawhttp import eventually
 
 
 async def test_the_owner_sets_an_alarm_while_a_client_waits_for_missing_nodes(monkeypatch):
-    monkeypatch.setattr("node.waiting.AWAITED_RECORDS_MAX", 4)
+    monkeypatch.setattr("node.replication.waiting.AWAITED_RECORDS_MAX", 4)
     monkeypatch.setattr("api.http.state.AWAITED_PER_ADDRESS_MAX", 3)
     answered = trio.Event()  # it stands for a slow peer
-    monkeypatch.setattr("node.waiting.Waiter.wait", lambda _: answered.wait())
+    monkeypatch.setattr("node.replication.waiting.Waiter.wait", lambda _: answered.wait())
     async with private_node() as endpoints:
         waits = request("POST /v1/records?wait=9&timeout=60s", await endpoints.token(post=("in/",)), b"x")
         for _ in range(3):

@@ -8,9 +8,9 @@ import pytest
 import trio
 
 from api import HttpLimits
+from api.apps.redis.resp import array
 from api.feeds import hub
 from api.login import passwords
-from api.redis.resp import array
 from tests.api.access import endpoints as endpoints_module
 from tests.api.access.endpoints import ADMIN, ALL, PATCH, TUS, command, private_node, request
 from tests.api.live import live
@@ -44,8 +44,8 @@ async def owner_is_served(endpoints):
 
 @pytest.fixture
 def few_uploads(monkeypatch):
-    monkeypatch.setattr("node.files.uploads.RESUMABLE_MAX", 4)
-    monkeypatch.setattr("api.files.tus.RESUMABLE_MAX", 4, raising=False)
+    monkeypatch.setattr("node.apps.files.uploads.RESUMABLE_MAX", 4)
+    monkeypatch.setattr("api.apps.files.tus.RESUMABLE_MAX", 4, raising=False)
 
 
 async def test_unfinished_uploads(few_uploads):

@@ -11,7 +11,7 @@ import redis
 import trio
 import trio.testing
 
-from api.redis.resp import array
+from api.apps.redis.resp import array
 from eventbus import RecordStored
 from tests.api.access.endpoints import (
     ADMIN,

@@ -9,10 +9,10 @@ import pytest
 import redis
 from websockets.sync.client import connect
 
+from api.apps.ntfy.message_id import id_of
+from api.apps.ntfy.resume import ResumeIndex
 from api.feeds.encodings import NdjsonEncoding
 from api.feeds.hub import Feeds
-from api.ntfy.message_id import id_of
-from api.ntfy.resume import ResumeIndex
 from node.client import Client
 from tests.api.feeds.test_failover import wire
 from tests.node.data.test_clock_watch import nodes, until

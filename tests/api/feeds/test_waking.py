@@ -8,13 +8,13 @@ import pytest
 import trio
 
 from api import Access, FeedLimits, Feeds, HttpLimits
+from api.apps.redis.channels import SubscriberCounts
+from api.apps.redis.session import RedisSession
 from api.errors import Problem
 from api.feeds import hub, outgoing
 from api.feeds.encodings import NdjsonEncoding
 from api.feeds.feed import NOTICES_MAX
 from api.http.state import ClientSlot, ServerState
-from api.redis.channels import SubscriberCounts
-from api.redis.session import RedisSession
 from eventbus import RecordExpired
 from tests.api.live import AUTO_LIMITS, live, make_node, post
 from tests.api.rawhttp import eventually

@@ -10,8 +10,8 @@ import trio
 from hypercorn.typing import ASGIFramework
 
 from api.http.limits import HttpLimits
-from tests.api.apps import PlainApp, QuartApp
 from tests.api.rawhttp import eventually, post, running
+from tests.api.small_apps import PlainApp, QuartApp
 from tests.descriptors import open_files
 
 LIMIT = 100_000

@@ -13,8 +13,8 @@ import trio
 
 from api.http.limits import HttpLimits
 from api.http.server import FILES_RESERVED, serve
-from tests.api.apps import PlainApp, QuartApp
 from tests.api.rawhttp import GET, HANDSHAKE, RawClient, Running, eventually, post, running
+from tests.api.small_apps import PlainApp, QuartApp
 from tests.descriptors import open_files
 
 LARGE = GET.replace(b" / ", b" /large ")

@@ -18,9 +18,9 @@ from api.http.limits import HttpLimits
 from api.http.reply import Reply, media_type
 from api.http.server import accept_clients, listen_for_clients
 from api.http.state import ServerState
-from tests.api.apps import PlainApp, QuartApp
 from tests.api.nodes import lone_node
 from tests.api.rawhttp import GET, PATIENCE_S, RawClient, eventually, post, running
+from tests.api.small_apps import PlainApp, QuartApp
 from validator import sign
 
 LARGE = b"x" * (8 << 20)

@@ -9,8 +9,8 @@ from hypercorn.typing import ASGIFramework
 
 from api.http.limits import HttpLimits
 from api.http.reply import Handler, Reply
-from tests.api.apps import PlainApp, QuartApp
 from tests.api.rawhttp import GET, HANDSHAKE, RawClient, Running, eventually, frame, post, running
+from tests.api.small_apps import PlainApp, QuartApp
 from tests.descriptors import open_files
 from tests.mutations import mutate
 

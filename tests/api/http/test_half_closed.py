@@ -5,10 +5,10 @@ import json
 from api.feeds.hub import FeedLimits
 from api.http.limits import HttpLimits
 from api.http.params import WAIT_TIMEOUT_S_MAX
-from tests.api.apps import PlainApp
 from tests.api.live import Live, live, post
 from tests.api.rawhttp import GET, Answer, RawClient, eventually, running
 from tests.api.rawhttp import post as say_post
+from tests.api.small_apps import PlainApp
 
 WAIT = GET.replace(b" / ", b" /wait ")
 IMPATIENT = HttpLimits(linger_timeout_s=0.1)

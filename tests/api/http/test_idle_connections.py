@@ -3,8 +3,8 @@
 import pytest
 
 from api.http.limits import HttpLimits
-from tests.api.apps import PlainApp
 from tests.api.rawhttp import GET, running
+from tests.api.small_apps import PlainApp
 
 
 @pytest.mark.parametrize("limit", ["connections_max", "connections_per_address_max", "requests_max"])

@@ -16,8 +16,8 @@ from api.http.exchange import ConnectionTasks
 from api.http.http1 import JOIN_BYTES_MAX, GuardedH11
 from api.http.limits import HttpLimits
 from api.http.state import ServerState
-from tests.api.apps import PlainApp
 from tests.api.rawhttp import GET, HANDSHAKE, PATIENCE_S, eventually, frame, post, running
+from tests.api.small_apps import PlainApp
 from tests.descriptors import open_files
 
 H2C = (

@@ -5,8 +5,8 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from api.http.limits import HttpLimits
-from tests.api.apps import PlainApp
 from tests.api.rawhttp import GET, eventually, post, running
+from tests.api.small_apps import PlainApp
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,6 @@ from websockets.sync.client import connect
 
 from api.http.limits import HttpLimits
 from api.http.tls import server_context
-from tests.api.apps import PlainApp
 from tests.api.nodes import lone_node
 from tests.api.rawhttp import (
     GET,
@@ -25,6 +24,7 @@ from tests.api.rawhttp import (
     post,
     running,
 )
+from tests.api.small_apps import PlainApp
 from tests.certificates import make_certificate
 from tests.descriptors import open_files
 

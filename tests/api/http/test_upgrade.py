@@ -5,8 +5,8 @@ import trio
 
 from api.http.exchange import INBOX_EVENTS_MAX
 from api.http.limits import HttpLimits
-from tests.api.apps import PlainApp
 from tests.api.rawhttp import HANDSHAKE, RawClient, Running, eventually, frame, running
+from tests.api.small_apps import PlainApp
 
 LATE = HANDSHAKE.replace(b"/ws", b"/late")
 SHORT = HttpLimits(linger_timeout_s=0.3)

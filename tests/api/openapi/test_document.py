@@ -14,7 +14,7 @@ from quart import Blueprint
 from quart_trio import QuartTrio
 
 from api import Access, Credentials, Feeds, HttpLimits, ServerStatistics, create_app
-from api.dashboard.reference import add_reference, routes_of
+from api.apps.dashboard.reference import add_reference, routes_of
 from api.errors import STATUS_BY_CODE, TITLE_BY_CODE
 from api.openapi.declare import operation
 from api.openapi.document import openapi_path

@@ -6,7 +6,7 @@ import re
 import pytest
 import trio
 
-from api.ntfy.message_id import make_id
+from api.apps.ntfy.message_id import make_id
 from api.routes.selection import PIECE_RECORDS
 from tests.api.live import live, post
 from validator import Record

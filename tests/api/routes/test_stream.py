@@ -10,7 +10,7 @@ from api.errors import Problem
 from api.feeds.cursor import make_cursor
 from api.feeds.feed import NOTICES_MAX
 from eventbus import PeerDown, PeerUp, RecordExpired, RecordSuperseded
-from node.clock import system_wall_ms
+from node.process.clock import system_wall_ms
 from tests.api.live import WebSocket, live, post
 from tests.api.rawhttp import eventually
 
@@ -117,7 +117,7 @@ async def test_too_many_notices_never_cost_a_record() -> None:
 async def test_shared_data_shows_no_expired_records(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients share prepared data. It must not be used after a record in it has expired."""
     now_ms = system_wall_ms()
-    monkeypatch.setattr("node.clock._wall_ms", lambda: now_ms)
+    monkeypatch.setattr("node.process.clock._wall_ms", lambda: now_ms)
     async with live(ttl="1s") as it:
         start = make_cursor(it.node.boot, 0, 0)
         record = post(it.node, "short", "s")

@@ -12,8 +12,8 @@ import pytest
 import trio
 
 from api.http.limits import HttpLimits
-from tests.api.apps import PlainApp
 from tests.api.rawhttp import HANDSHAKE, frame, running
+from tests.api.small_apps import PlainApp
 from tests.foreign import need
 
 LIMITS = HttpLimits(websocket_message_bytes_max=70_000, linger_timeout_s=0.2)

@@ -10,8 +10,8 @@ from cluster.registry import shares, table, tombstones
 from cluster.registry.machines import MEMBERS_MAX
 from cluster.registry.shares import SHARES
 from cluster.registry.table import RegistryTable
-from node.notify.rule import RULES_MAX
-from node.status.registry import room_warnings
+from node.apps.alerts.notify.rule import RULES_MAX
+from node.apps.alerts.status.registry import room_warnings
 from tests.releases.wheels import unpack
 
 

@@ -18,9 +18,9 @@ from dayfly.cli.access.invite import report_key
 from dayfly.cli.running import members
 from dayfly.cli.running.kept_rules import rule_names
 from dayfly.cli.running.members import Members
+from node.apps.alerts.notify.rule import Rule
 from node.data import saved_tokens
 from node.node import Node
-from node.notify.rule import Rule
 from node.schema.admin import RekeyRequest
 from storage import open_store
 from storage.data_dir import replace_file

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from dayfly.cli.folders import sending, small_files, waiting
 from dayfly.cli.folders.walk import walk
+from node.apps.files.files import FILES_MAX
 from node.client import Client, NodeRefused
 from node.client.transfer import FileTransfer
-from node.files.files import FILES_MAX
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.dayfly.terminals import in_terminal

@@ -57,7 +57,13 @@ def test_post_loads_neither_the_server_nor_another_command() -> None:
     homes = {command.callback.__module__ for command in COMMANDS.values()}
     assert modules & homes == {"dayfly.cli.post.posting"}  # `set` is a form of `post`
     assert not modules & {"api", "eventbus", "node.node", "node.settings.config", "quart", "storage", "trio"}
-    assert not modules & {"node.client.checks", "node.client.progress", "node.files", "validator.manifest"}
+    assert not modules & {
+        "node.client.checks",
+        "node.client.progress",
+        "node.apps",
+        "node.schema.files",
+        "validator.manifest",
+    }
 
 
 def test_the_garbage_collector_is_on_while_a_command_runs() -> None:
@@ -87,6 +93,6 @@ def test_a_node_loads_no_client_command_and_no_optional_package() -> None:
     packages = loaded("up", *ANYWHERE, "--parent-pipe", "0")
     assert {"quart", "structlog", "trio"} <= packages
     assert not packages & {"obstore", "paho", "apprise"}
-    assert not packages & {"api.redis", "dayfly.bridges"}
+    assert not packages & {"api.apps.redis", "dayfly.bridges"}
     commands = {"access", "doctor", "files", "folders", "post", "records", "series", "watch"}
     assert not packages & {"dayfly.demo", *(f"dayfly.cli.{name}" for name in commands)}

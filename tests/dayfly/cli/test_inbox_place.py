@@ -11,7 +11,7 @@ from dayfly.cli.clock import now_ms
 from dayfly.cli.folders.inbox_rules import version_in
 from dayfly.cli.folders.inbox_state import state_path
 from node.client import Client
-from node.new_id import new_id
+from node.names.new_id import new_id
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.test_inbox import inbox, put, tree  # noqa: F401
 from tests.mounts import mounted

@@ -10,7 +10,7 @@ from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.cli.test_tokens import key, run  # noqa: F401 - fixtures
 from tests.dayfly.commands import PATIENT, dayfly
-from tests.node.notify.mock_services import HOSTS, TOKEN, URLS, mock_services
+from tests.node.apps.alerts.notify.mock_services import HOSTS, TOKEN, URLS, mock_services
 from tests.processes import cluster, wait_until
 
 # ruff: noqa: F811

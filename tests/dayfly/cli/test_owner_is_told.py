@@ -14,8 +14,8 @@ import pytest
 
 from dayfly.cli.connect.local import nodes_folder, running_nodes
 from dayfly.cli.connect.logins import logins_path
-from node.clock import system_wall_ms
 from node.http_client.connection import fingerprint_of
+from node.process.clock import system_wall_ms
 from node.settings.self_signed import new_private_key, self_signed
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.test_login import home, run  # noqa: F401 - `home` is an autouse fixture

@@ -18,7 +18,7 @@ from dayfly.cli.service import command, node_service, texts
 from dayfly.cli.service.node_service import node_manager, service_settings
 from dayfly.cli.service.texts import Service, ServiceError
 from node.client import Client
-from node.logs import LOG_FILE_BYTES_MAX
+from node.process.logs import LOG_FILE_BYTES_MAX
 from tests.dayfly.commands import ENVIRONMENT, Result
 from tests.processes import ROOT, cluster, wait_until
 
@@ -237,10 +237,10 @@ def test_a_unit_that_the_user_wrote_is_left_alone(tmp_path):
 def test_the_log_file_is_bounded(tmp_path):
     program = """
 import pathlib, sys
-from node.logs import LOG_FILE_BYTES_MAX, log_output, logging_to_stderr, redirect_to_file
+from node.process.logs import LOG_FILE_BYTES_MAX, log_output, logging_to_stderr, redirect_to_file
 sys.stdout = sys.stderr = None
 redirect_to_file(pathlib.Path(sys.argv[1]))
-import node.logs; node.logs.LAST_LINES_S = 30
+import node.process.logs; node.process.logs.LAST_LINES_S = 30
 with logging_to_stderr("json", "info"):
     for digit in "01234":
         log_output.write(digit * (LOG_FILE_BYTES_MAX // 2))

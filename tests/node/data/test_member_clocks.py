@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from api.status.board import Board
+from api.apps.status.board import Board
 from node.data.open_journal import open_journal
 from node.node import Node
 from tests.cluster.peer import config

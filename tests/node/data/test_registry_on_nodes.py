@@ -10,8 +10,8 @@ import pytest
 
 from cluster.keys.cluster_key import ClusterKey
 from dayfly import Client
+from node.apps.alerts.spare_file import decode
 from node.data.registry_format import decode_log, decode_snapshot
-from node.spare_file import decode
 from storage.data_dir import replace_file
 from tests.dayfly.cli.test_notify import receiver  # noqa: F401 - a fixture
 from tests.dayfly.commands import dayfly
@@ -219,7 +219,7 @@ def test_a_registry_that_cannot_be_saved_is_not_fine(nodes, tmp_path):
 
 
 def test_a_node_with_a_full_disk_repeats_no_alarm_after_a_restart(nodes, receiver, tmp_path):  # noqa: F811
-    nodes.constants["node.notify.open_alerts.GRACE_S"] = 0.0
+    nodes.constants["node.apps.alerts.notify.open_alerts.GRACE_S"] = 0.0
     (tmp_path / "disk").mkdir()
     spare = tmp_path / "disk/pi/spare.txt"
 

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 from node.data.saved_name import name_of_host, saved_name
-from node.new_name import new_name
+from node.names.new_name import new_name
 
 
 def test_a_name_is_two_words() -> None:

@@ -7,8 +7,8 @@ from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.loss import Loss, Mark
 from cluster.registry.machines import MemberValue
 from cluster.registry.table import read_value
+from node.apps.alerts.members.notices import Absence
 from node.data.saved_registry import SavedRegistry, read_member_id
-from node.members.notices import Absence
 from tests.releases.write_data import DATA, REGISTRY
 
 

@@ -3,7 +3,7 @@
 from random import Random
 
 from node.admission import PostedRecord, PostResult
-from node.scheduling.planner import Scheduled
+from node.apps.alerts.scheduling.planner import Scheduled
 from tests.sim.clocks.cluster import BEAT_S, DAY_S, HOUR_S, MINUTE_S, MONTH_S, YEAR_S, ClockCluster
 from tests.sim.lasting.cluster import every
 from tests.sim.notify.cluster import NTFY, WEBHOOK

@@ -3,9 +3,9 @@
 from functools import partial
 
 from node.admission import PostedRecord
-from node.checks.entries import UNKNOWN_RUN, Options
-from node.checks.schedule import Schedule
-from node.scheduling.results import Scheduled
+from node.apps.alerts.checks.entries import UNKNOWN_RUN, Options
+from node.apps.alerts.checks.schedule import Schedule
+from node.apps.alerts.scheduling.results import Scheduled
 from tests.sim.lasting.host import CheckHost
 from tests.sim.lasting.promises import CheckPromises, Report
 from tests.sim.later.cluster import Cluster

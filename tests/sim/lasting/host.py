@@ -5,7 +5,7 @@ from functools import partial
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import REGISTRY_FEATURE
 from cluster.registry.service import FLUSH_S
-from tests.node.scheduling import add_scheduling
+from tests.node.apps.alerts.scheduling import add_scheduling
 from tests.sim.driven import RegistryHost
 from tests.sim.later.host import PlanHost
 

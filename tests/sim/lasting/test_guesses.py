@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.checks.schedule import Schedule
+from node.apps.alerts.checks.schedule import Schedule
 from tests.sim.lasting.cluster import CheckCluster
 
 NAME = "jobs/nightly"

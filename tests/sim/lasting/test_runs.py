@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.checks.entries import GivenRun
+from node.apps.alerts.checks.entries import GivenRun
 from tests.sim.lasting.cluster import DAY_S, CheckCluster, every
 
 NAME = "jobs/nightly"

@@ -4,7 +4,7 @@ from datetime import UTC, date, datetime, timedelta
 
 import pytest
 
-from node.checks.schedule import Schedule
+from node.apps.alerts.checks.schedule import Schedule
 from tests.sim.lasting.cluster import DAY_S, CheckCluster, every
 from tests.sim.later.cluster import HOUR_S
 from tests.sim.later.test_days import IDLE_INTERVALS

@@ -1,7 +1,7 @@
 """Machines, clients and faults for stories and seeds. Every step runs under `Promises`."""
 
 from node.admission import PostedRecord, PostResult
-from node.scheduling.results import Scheduled
+from node.apps.alerts.scheduling.results import Scheduled
 from tests.sim import checks
 from tests.sim.later.host import PlanHost
 from tests.sim.later.promises import Promises

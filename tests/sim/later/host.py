@@ -1,13 +1,13 @@
 """A simulated node with the real index of values, scheduler and planner. It stands in for
-node/scheduling/driver.py and for the journal."""
+node/apps/alerts/scheduling/driver.py and for the journal."""
 
 from functools import partial
 
 from cluster.protocol import engine_io as io
 from eventbus import RecordExpired, RecordRetracted, RecordStored
 from node.admission import is_hidden
-from node.plans.plan import read_plan
-from tests.node.scheduling import add_scheduling
+from node.apps.alerts.plans.plan import read_plan
+from tests.node.apps.alerts.scheduling import add_scheduling
 from tests.sim import host
 from tests.sim.driven import DrivenHost
 from validator.series import name_of, rank_of

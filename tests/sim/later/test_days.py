@@ -16,7 +16,7 @@ IDLE_INTERVALS = (
     "cluster.membership.candidates.BACKOFF_S_MAX",
     "cluster.membership.peers.PING_AFTER_S",
     "cluster.membership.peers.PING_BUSY_S",
-    "node.scheduling.scheduler.WAIT_S_MAX",
+    "node.apps.alerts.scheduling.scheduler.WAIT_S_MAX",
     "tests.sim.host.SWEEP_S",
     "tests.sim.host.SYNC_INTERVAL_S",
 )

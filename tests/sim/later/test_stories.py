@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.plans.plan import read_plan
+from node.apps.alerts.plans.plan import read_plan
 from tests.sim.later.cluster import Cluster
 from tests.sim.later.promises import LATEST_S
 

@@ -1,5 +1,5 @@
-"""A simulated node with the real registry and monitor. It stands in for node/members/driver.py and for the
-data directory."""
+"""A simulated node with the real registry and monitor. It stands in for node/apps/alerts/members/driver.py
+and for the data directory."""
 
 from dataclasses import dataclass, replace
 
@@ -9,7 +9,7 @@ from cluster.protocol import engine_io as io
 from cluster.registry.machines import Enrolment
 from cluster.service import LEAVING
 from eventbus import RecordStored
-from node.members.monitor import Monitor
+from node.apps.alerts.members.monitor import Monitor
 from tests.sim.driven import RegistryHost
 from validator.series import name_of, rank_of
 

@@ -4,7 +4,7 @@ import pytest
 
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import REGISTRY_FEATURE
-from node.checks.pauses import Pauses
+from node.apps.alerts.checks.pauses import Pauses
 from tests.sim.later.test_days import IDLE_INTERVALS
 from tests.sim.members.host import Disk
 from tests.sim.members.house import DAY_S, House

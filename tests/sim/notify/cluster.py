@@ -4,8 +4,8 @@ from dataclasses import replace
 from functools import partial
 
 from node.admission import PostedRecord, PostResult
-from node.notify.driver import FINISH_S
-from node.notify.rule import RULE, Rule
+from node.apps.alerts.notify.driver import FINISH_S
+from node.apps.alerts.notify.rule import RULE, Rule
 from tests.sim.lasting.cluster import CheckCluster
 from tests.sim.notify.host import NotifyHost
 from tests.sim.notify.receiver import Receiver

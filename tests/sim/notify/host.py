@@ -1,4 +1,4 @@
-"""A simulated node with the real forwarder. It stands in for node/notify/driver.py."""
+"""A simulated node with the real forwarder. It stands in for node/apps/alerts/notify/driver.py."""
 
 from dataclasses import replace
 from functools import partial
@@ -6,7 +6,7 @@ from math import inf
 
 from cluster.registry.machines import Enrolment
 from eventbus import RecordStored
-from node.notify.context import ClusterState
+from node.apps.alerts.notify.context import ClusterState
 from tests.sim.lasting.host import CheckHost
 
 

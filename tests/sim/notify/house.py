@@ -6,9 +6,9 @@ from math import inf
 
 from cluster.protocol import engine_io as io
 from node.admission import PostedRecord
-from node.checks.entries import Check
-from node.checks.messages import alarm_text, back_text
-from node.notify.reasons import Reason
+from node.apps.alerts.checks.entries import Check
+from node.apps.alerts.checks.messages import alarm_text, back_text
+from node.apps.alerts.notify.reasons import Reason
 from storage import MemoryStore
 from tests.sim.lasting.promises import CheckPromises
 from tests.sim.notify.cluster import NotifyCluster
@@ -25,7 +25,7 @@ class StoreWithDisk(MemoryStore):
 
 
 class HouseHost(NotifyHost):
-    """It also stands in for node/members/driver.py."""
+    """It also stands in for node/apps/alerts/members/driver.py."""
 
     store_type = StoreWithDisk
 

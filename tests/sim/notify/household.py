@@ -11,10 +11,10 @@ from collections import Counter, defaultdict
 from functools import partial
 from math import inf
 
-from node.checks.schedule import Schedule
-from node.notify.backlog import REFUSALS_MAX
-from node.notify.rate_limit import BURST, LEAK_MS
-from node.notify.reasons import Reason
+from node.apps.alerts.checks.schedule import Schedule
+from node.apps.alerts.notify.backlog import REFUSALS_MAX
+from node.apps.alerts.notify.rate_limit import BURST, LEAK_MS
+from node.apps.alerts.notify.reasons import Reason
 from storage import StoreLimits
 from tests.sim.lasting.cluster import DAY_S
 from tests.sim.notify.house import House

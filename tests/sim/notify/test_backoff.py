@@ -2,8 +2,8 @@
 
 import pytest
 
+from node.apps.alerts.notify.relinking import RELINK_S_MAX
 from node.delivery.failure import Failure
-from node.notify.relinking import RELINK_S_MAX
 from tests.sim.notify.cluster import NTFY, WEBHOOK, NotifyCluster
 from tests.sim.notify.house import House
 
@@ -78,7 +78,7 @@ def test_a_success_gives_each_node_its_try_back():
 
 @pytest.mark.parametrize("url", [NTFY, WEBHOOK])
 def test_a_message_whose_answers_come_too_late_lets_others_go_first_and_is_repeated_rarely(monkeypatch, url):
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 2.0)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 2.0)
     cluster = NotifyCluster((0, 0), url, ttl_s=3_600)
     host, receiver = cluster.first[0], cluster.receiver
     receiver.loses_answers = True
@@ -96,7 +96,7 @@ def test_a_message_whose_answers_come_too_late_lets_others_go_first_and_is_repea
 
 
 def test_one_lost_answer_after_many_refusals_causes_no_long_pause(monkeypatch):
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 1.0)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 1.0)
     cluster = NotifyCluster((0,))
     receiver = cluster.receiver
     receiver.refusals["phone"] = FORBIDDEN
@@ -111,8 +111,8 @@ def test_one_lost_answer_after_many_refusals_causes_no_long_pause(monkeypatch):
 @pytest.fixture
 def house_after_a_hang(monkeypatch):
     """The service answers again, but the next repeat of the message "old" is half an hour away."""
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 1.0)
-    monkeypatch.setattr("node.notify.retry.UNANSWERED_BACKOFF", (1_800.0, 1_800.0, 2.0))
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 1.0)
+    monkeypatch.setattr("node.apps.alerts.notify.retry.UNANSWERED_BACKOFF", (1_800.0, 1_800.0, 2.0))
     house = House((0, 0), ttl_s=3_600)
     house.receiver.loses_answers = True
     house.post(house.first[0], "old")

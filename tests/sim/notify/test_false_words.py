@@ -3,8 +3,8 @@
 import pytest
 
 from node.admission import PostedRecord
-from node.checks.entries import NO_OPTIONS
-from node.checks.schedule import Schedule
+from node.apps.alerts.checks.entries import NO_OPTIONS
+from node.apps.alerts.checks.schedule import Schedule
 from node.delivery.failure import Failure
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.cluster import WEBHOOK
@@ -15,7 +15,7 @@ ALARM = "job has not reported for 20 s"
 
 @pytest.fixture(autouse=True)
 def _poll_rarely(monkeypatch):
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 0.5)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 0.5)
 
 
 @pytest.fixture(params=["the nas sends", "the laptop sends"])

@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
-from node.notify.rate_limit import BURST
-from node.notify.reasons import Reason
+from node.apps.alerts.notify.rate_limit import BURST
+from node.apps.alerts.notify.reasons import Reason
 from tests.sim.lasting.cluster import DAY_S
 from tests.sim.notify.cluster import NTFY, NotifyCluster
 from tests.sim.notify.test_stories import each_came_once, idle_rarely, post_for
@@ -42,8 +42,8 @@ def test_an_urgent_failure_does_not_wait_behind_other_failures():
 
 
 def test_the_daily_count_covers_all_destinations_at_ntfy_sh_and_survives_the_sender(monkeypatch):
-    monkeypatch.setattr("node.notify.daily_limit.REQUESTS_MAX", 20)
-    monkeypatch.setattr("node.notify.daily_limit.BUDGET_MIN", 0)
+    monkeypatch.setattr("node.apps.alerts.notify.daily_limit.REQUESTS_MAX", 20)
+    monkeypatch.setattr("node.apps.alerts.notify.daily_limit.BUDGET_MIN", 0)
     cluster = NotifyCluster(url=NTFY_SH, ttl_s=DAY_S)
     cluster.add_rule("tablet", NTFY_SH + "2")
     cluster.add_rule("own", NTFY)
@@ -60,8 +60,8 @@ def test_the_daily_count_covers_all_destinations_at_ntfy_sh_and_survives_the_sen
 
 def spend(monkeypatch, requests):
     """Return a cluster and its node, which has sent so many first alarms since midnight. 20 may go."""
-    monkeypatch.setattr("node.notify.daily_limit.REQUESTS_MAX", 20)
-    monkeypatch.setattr("node.notify.daily_limit.BUDGET_MIN", 0)
+    monkeypatch.setattr("node.apps.alerts.notify.daily_limit.REQUESTS_MAX", 20)
+    monkeypatch.setattr("node.apps.alerts.notify.daily_limit.BUDGET_MIN", 0)
     cluster = NotifyCluster((0,), NTFY_SH, ttl_s=DAY_S)
     (host,) = cluster.first
     cluster.skip(DAY_S - host.wall_ms() / 1000 % DAY_S)
@@ -93,7 +93,7 @@ def test_the_last_requests_of_a_day_go_to_first_alarms_and_are_spread_until_midn
 @pytest.mark.heavy
 def test_days_of_flood_and_heartbeats_stay_under_the_250_of_ntfy_sh(monkeypatch):
     idle_rarely(monkeypatch, 600.0)
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 30.0)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 30.0)
     cluster = NotifyCluster((0, 700), NTFY_SH, ttl_s=DAY_S)
     cluster.add_rule("house", f"{NTFY_SH}/house?in=45m", every_ms=900_000)
     host, got = cluster.first[0], cluster.receiver.got
@@ -116,7 +116,7 @@ def test_days_of_flood_and_heartbeats_stay_under_the_250_of_ntfy_sh(monkeypatch)
 @pytest.mark.heavy
 def test_a_day_of_chatter_at_ntfy_sh_holds_up_no_first_alarm_and_nothing_urgent(monkeypatch):
     idle_rarely(monkeypatch, 600.0)
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 30.0)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 30.0)
     cluster = NotifyCluster((0,), NTFY_SH, ttl_s=DAY_S)
     cluster.add_rule("house", f"{NTFY_SH}/house?in=45m", every_ms=900_000)
     (host,) = cluster.first

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from node.admission import PostedRecord, PostResult
-from node.members import health_checks
+from node.apps.alerts.members import health_checks
 from storage import StoreLimits
 from tests.sim.lasting.cluster import every
 from tests.sim.notify.house import House
@@ -188,7 +188,7 @@ def test_an_alarm_and_a_held_failure_without_any_room_still_reach_the_phone(monk
 
 @pytest.mark.parametrize(("small", "can_sender_send"), [((1,), True), ((0, 1), True), ((1,), False)])
 def test_a_node_without_room_for_receipts_sends_only_what_is_unsent(monkeypatch, small, can_sender_send):
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 0.5)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 0.5)
     monkeypatch.setattr("storage.memory.alarm_room.PART_RECORDS_MIN", 5)
     house = House((0, 0), ttl_s=86_400, limits=dict.fromkeys(small, SMALL))
     nas = house.first[0]

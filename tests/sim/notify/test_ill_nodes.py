@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.protocol.table_messages import RegistryEntry
-from node.notify.election import Election
-from node.notify.reasons import Reason
+from node.apps.alerts.notify.election import Election
+from node.apps.alerts.notify.reasons import Reason
 from storage import StoreLimits
 from tests.sim.clocks.cluster import HOUR_S, ClockCluster
 from tests.sim.notify.cluster import WEBHOOK
@@ -17,7 +17,7 @@ ILL, WELL = f"pi refuses posts: {READ_ONLY}", "pi can write to its disk again"
 
 @pytest.fixture(autouse=True)
 def _poll_rarely(monkeypatch):
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 0.5)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 0.5)
 
 
 def test_whoever_would_hear_of_a_death_hears_once_of_a_disk_that_comes_and_goes():

@@ -9,11 +9,11 @@ import pytest
 
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.shares import SHARES
+from node.apps.alerts.notify.notification_log import Entry
+from node.apps.alerts.notify.reasons import Reason
+from node.apps.alerts.notify.relinking import RELINK_S_MAX
+from node.apps.alerts.notify.rule import RULE
 from node.delivery.failure import Failure
-from node.notify.notification_log import Entry
-from node.notify.reasons import Reason
-from node.notify.relinking import RELINK_S_MAX
-from node.notify.rule import RULE
 from tests.releases.write_data import DATA, FORWARDING_LOG, OPEN_ALERTS
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.cluster import NTFY, WEBHOOK
@@ -29,7 +29,7 @@ WEEKLY = every(8 * DAY_S)
 
 @pytest.fixture(autouse=True)
 def _poll_rarely(monkeypatch):
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 0.5)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 0.5)
 
 
 @pytest.mark.parametrize(

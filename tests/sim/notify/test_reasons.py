@@ -1,8 +1,8 @@
 """Each reason not to send, from the situation that causes it."""
 
+from node.apps.alerts.notify.rate_limit import BURST
+from node.apps.alerts.notify.reasons import Reason
 from node.delivery.failure import Failure
-from node.notify.rate_limit import BURST
-from node.notify.reasons import Reason
 from tests.sim.lasting.cluster import every
 from tests.sim.notify.cluster import WEBHOOK, NotifyCluster
 
@@ -97,7 +97,7 @@ def test_a_laptop_that_is_away_holds_back_alarms_and_heartbeats():
 
 
 def test_heartbeats_name_the_failure_of_another_destination(monkeypatch):
-    monkeypatch.setattr("node.notify.forwarder.FAILING_MS", 1_000)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.FAILING_MS", 1_000)
     cluster = NotifyCluster((0,))
     cluster.add_rule("outside", every_ms=10_000)
     (host,) = cluster.first

@@ -6,9 +6,9 @@ from structlog.testing import capture_logs
 from cluster.registry.loss import Repair
 from cluster.registry.shares import SHARES
 from node.admission import PostedRecord, Submission
-from node.checks.schedule import Schedule
+from node.apps.alerts.checks.schedule import Schedule
+from node.apps.alerts.status.registry import room_warnings
 from node.data.saved_registry import SavedRegistry
-from node.status.registry import room_warnings
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.lasting.promises import Report
 from tests.sim.notify.cluster import NotifyCluster

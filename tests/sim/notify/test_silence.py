@@ -8,7 +8,7 @@ from tests.sim.notify.house import House
 
 @pytest.fixture(autouse=True)
 def _poll_rarely(monkeypatch):
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 0.5)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 0.5)
 
 
 def step(house, host):

@@ -25,7 +25,11 @@ def each_came_once(cluster):
 
 
 def idle_rarely(monkeypatch, seconds):
-    for name in (*IDLE_INTERVALS, "node.notify.forwarder.WAIT_S_MAX", "tests.sim.lasting.host.FLUSH_S"):
+    for name in (
+        *IDLE_INTERVALS,
+        "node.apps.alerts.notify.forwarder.WAIT_S_MAX",
+        "tests.sim.lasting.host.FLUSH_S",
+    ):
         monkeypatch.setattr(name, seconds)
 
 
@@ -287,7 +291,7 @@ def test_a_webhook_gets_every_record_of_a_flood_and_a_phone_gets_summaries():
 @pytest.mark.parametrize(("topic", "tag"), [("jobs", FAILED_TAG), ("nodes", DOWN_TAG)])
 def test_a_first_alarm_goes_at_once_while_others_repeat_theirs(monkeypatch, topic, tag):
     idle_rarely(monkeypatch, 600.0)
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 30.0)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 30.0)
     cluster = NotifyCluster((0, 700), ttl_s=DAY_S)
     host = cluster.first[0]
     for hour in range(8):
@@ -318,7 +322,7 @@ def test_heartbeats_go_on_while_any_node_lives():
 @pytest.mark.heavy
 def test_heartbeats_stop_while_another_rule_has_failed_for_15_minutes(monkeypatch):
     idle_rarely(monkeypatch, 10.0)
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 1.0)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 1.0)
     cluster = NotifyCluster((0, 700), ttl_s=DAY_S)
     cluster.add_rule("outside", every_ms=60_000)
     receiver, start_s = cluster.receiver, cluster.world.now_s

@@ -150,7 +150,7 @@ class Year:
 
 @pytest.mark.heavy
 def test_a_year_reads_as_it_happened(monkeypatch):
-    monkeypatch.setattr("node.notify.forwarder.POLL_S", 0.5)
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 0.5)
     year = Year()
     year.run()
     for at, text in year.shown:

@@ -1,0 +1,1 @@
+"""The routes of the applications, the dashboard, and the adapters for other protocols."""

@@ -1,0 +1,248 @@
+"""ntfy subscriptions and polls, over HTTP and WebSocket."""
+
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing
+from typing import Final, NamedTuple
+
+import trio
+from hypercorn.typing import HTTPScope, WebsocketScope
+from quart import Response
+
+from api.access.client_location import ClientLocation
+from api.access.grant import Need, current_grant, needs
+from api.access.topics import TopicPaths, is_name, reserved_name
+from api.apps.ntfy.later import waiting
+from api.apps.ntfy.message_id import is_id
+from api.apps.ntfy.messages import Filter, Form, MessageEncoding
+from api.apps.ntfy.posting import NtfyParams, is_true, merged, priority_of
+from api.apps.ntfy.resume import ResumeIndex
+from api.apps.ntfy.series import Series
+from api.errors import Problem
+from api.feeds.cursor import Position
+from api.feeds.feed import Feed
+from api.feeds.hub import Feeds, Reader
+from api.feeds.reader import KeepAlive
+from api.http.body import Live, LiveResponse
+from api.http.exchange import SendNow
+from api.http.params import Query
+from api.http.reply import Reply
+from api.websockets.listen import send_feed
+from api.websockets.socket import Closed, Socket
+from cluster.pacing import LogLimit
+from eventbus.log import Logger
+from node.node import Node
+
+_log = Logger("dayfly.ntfy")
+
+# Also the interval of WebSocket pings. The ntfy app gives up after 77 s; more events would drain a phone's
+# battery.
+KEEP_ALIVE_S: Final = 45.0
+
+# Per connection. With more, finding one client's records would take several milliseconds.
+TOPICS_MAX: Final = 200
+
+# The WebSocket close code after a poll.
+NORMAL_END: Final = 1000
+
+_TYPES: Final = {
+    "json": "application/x-ndjson; charset=utf-8",  # the ntfy app needs the charset
+    "sse": "text/event-stream; charset=utf-8",
+    "raw": "text/plain; charset=utf-8",
+}
+
+
+class WantedMessages(NamedTuple):
+    """A subscription. With `polls`, it ends after the stored messages.
+
+    `scheduled` yields the encoded messages that wait, if the client asked for them. It looks for them at its
+    first step, so a poll that reads it after `feed` cannot miss one that falls due meanwhile.
+    """
+
+    feed: Feed
+    encoding: MessageEncoding
+    polls: bool
+    scheduled: Iterator[bytes] | None = None
+
+
+class TopicFeeds:
+    def __init__(self, node: Node, feeds: Feeds, paths: TopicPaths) -> None:
+        self.paths = paths
+        self._node = node
+        self._feeds = feeds
+        self._resume = ResumeIndex(node)
+        self._series = Series(node)
+        self._logged = LogLimit()
+
+    def check_topic(self, topic: str) -> str:
+        """Return `topic`, or raise Problem if the name is invalid or reserved."""
+        if not is_name(topic):
+            raise Problem(
+                "bad-request",
+                f"the topic {topic[:80]!r} is not valid; use 1 to 64 letters, digits, - and _",
+                ntfy=40009,
+            )
+        if topic in self.paths.reserved:
+            raise reserved_name(topic)
+        return topic
+
+    def check_topics(self, names: str) -> tuple[str, ...]:
+        """Split and check comma-separated topics. Raises Problem, also if the client may not read one."""
+        topics = tuple(dict.fromkeys(self.check_topic(name) for name in names.split(",") if name))
+        if not 1 <= len(topics) <= TOPICS_MAX:
+            raise Problem("bad-request", f"name 1 to {TOPICS_MAX} topics, not {len(topics)}", ntfy=40061)
+        for topic in topics:
+            self._require_read(topic)
+        return topics
+
+    def _require_read(self, topic: str) -> None:
+        """Raise Problem, and log it, if the client may not read the topic.
+
+        The app has one connection for all topics of a server, and does not show why it was refused.
+        """
+        grant = current_grant()
+        try:
+            grant.require_read(f"{topic}/")
+        except Problem as problem:
+            if self._logged.allows(trio.current_time(), grant.name):
+                _log.warning(
+                    "refused a subscription; the client gets none of its topics",
+                    token=grant.name or None,
+                    topic=topic,
+                    reason=problem.detail,
+                )
+            raise
+
+    def base_url(self, scope: HTTPScope | WebsocketScope) -> str:
+        """Return the start of the links for this reader. Apps send their login only to their own server."""
+        return ClientLocation.of(scope, self._node.config.public_url).own_url
+
+    async def answer(
+        self, topics: str, form: Form, params: NtfyParams, address: str, last_id: str, base_url: str = ""
+    ) -> Reply | Response:
+        """Answer for comma-separated `topics`. `last_id` is SSE's Last-Event-ID.
+
+        A Response is a stream, which holds nothing until it is sent.
+        """
+        wanted = await self._subscribe(topics, form, params, last_id, base_url)
+        headers = {"content-type": _TYPES[form], "cache-control": "no-store", "x-accel-buffering": "no"}
+        headers["x-content-type-options"] = "nosniff"  # or a page of another site could run it as a script
+        if wanted.polls:
+            return _poll_response(wanted, headers)
+
+        def begin(send_now: SendNow) -> Live:
+            reader = self._feeds.open("ntfy", address)
+
+            def end(cut: bool) -> None:
+                reader.close(cut_at=wanted.feed.cursor if cut else None)
+
+            return Live(self._pieces(reader, wanted, send_now), end)
+
+        return LiveResponse(headers, begin)
+
+    def is_socket_path(self, path: str) -> bool:
+        return path in self.paths and path.count("/") == 2 and path.endswith("/ws")
+
+    @needs(Need.READ)
+    async def serve_socket(self, socket: Socket) -> None:
+        """Raises Problem to refuse the handshake, and Closed to close with a reason."""
+        headers = merged((name.decode(), value.decode("latin-1")) for name, value in socket.headers)
+        params = NtfyParams(headers, Query(socket.query, merged))
+        wanted = await self._subscribe(
+            socket.path.split("/")[1], "ws", params, "", self.base_url(socket.scope)
+        )
+        if wanted.polls:
+            await socket.accept()
+            async with aclosing(_stored(wanted)) as pieces:
+                async for frames in pieces:
+                    await socket.send(frames)
+            raise Closed(NORMAL_END, "")
+        greeting = wanted.encoding.control_event("open", self._node.wall_ms())
+        greeting += b"".join(wanted.scheduled or ())
+        socket.ping_interval_s = KEEP_ALIVE_S
+        reader = self._feeds.open("ntfy", socket.address)
+        try:
+            await send_feed(reader, wanted.feed, socket, _wait_for_end, greeting)
+        except* Closed:
+            # The node is stopping. The Android app reconnects only after a failure, and after a close frame
+            # its library reports none for minutes.
+            await socket.drop()
+
+    async def _subscribe(
+        self, names: str, form: Form, params: NtfyParams, last_id: str, base_url: str
+    ) -> WantedMessages:
+        topics = self.check_topics(names)
+        priorities = filter(None, params.value("priority").split(","))
+        wanted = Filter(
+            params.text("x-id", "id"),
+            params.value("message"),
+            params.value("title"),
+            frozenset(priority_of(text.strip()) for text in priorities),
+            frozenset(filter(None, [tag.strip() for tag in params.value("tags").split(",")])),
+        )
+        polls = is_true(params.text("x-poll", "poll", "po"))
+        if not polls:
+            self._feeds.check_prefixes(len(topics))
+        since = last_id or params.text("x-since", "since", "si") or ("all" if polls else "none")
+        start = await self._start(since, topics, polls=polls)
+        encoding = MessageEncoding(form, topics, wanted, self._series, polls, base_url)
+        scheduled = None
+        if is_true(params.text("x-scheduled", "scheduled", "sched")) and since not in ("none", "latest"):
+            views = waiting(self._node, encoding.prefixes)
+            scheduled = filter(None, (encoding.encode((view,)) for view in views))
+        feed = self._feeds.follow(start, encoding.prefixes, encoding)
+        return WantedMessages(feed, encoding, polls, scheduled)
+
+    async def _start(self, since: str, topics: tuple[str, ...], *, polls: bool) -> Position:
+        if since == "latest":
+            return await self._resume.latest(topics)
+        if is_id(since):
+            return await self._resume.after(since, exact=polls, topics=topics)
+        try:
+            return self._feeds.position("now" if since == "none" else since)
+        except Problem as problem:
+            detail = f"since={since[:40]!r} is not valid; use all, none, latest, 10m, a Unix time or an id"
+            raise Problem(problem.code, detail, ntfy=40008) from None
+
+    async def _pieces(
+        self, reader: Reader, wanted: WantedMessages, send_now: SendNow
+    ) -> AsyncGenerator[bytes]:
+        node, control_event = self._node, wanted.encoding.control_event
+        yield control_event("open", node.wall_ms())
+        for data in wanted.scheduled or ():
+            yield data
+        keep_alive = KeepAlive(lambda: control_event("keepalive", node.wall_ms()), KEEP_ALIVE_S)
+        async with aclosing(reader.chunks(wanted.feed, send_now, keep_alive)) as chunks:
+            async for data in chunks:
+                yield data
+                del data  # a retracted text must not stay in memory
+
+
+def _poll_response(wanted: WantedMessages, headers: dict[str, str]) -> Reply | Response:
+    """Most polls have one chunk. Sent whole, it takes one write instead of two, and no task switch."""
+    first = wanted.feed.next_chunk()
+    second = None if first is None else wanted.feed.next_chunk()
+    taken = b"".join([chunk.data for chunk in (first, second) if chunk is not None])
+    if second is None and wanted.scheduled is None:
+        return Reply(200, headers, taken)
+    response = Response(_stored(wanted, taken), 200, headers)
+    response.timeout = None
+    return response
+
+
+async def _stored(wanted: WantedMessages, taken: bytes = b"") -> AsyncGenerator[bytes]:
+    """Yield `taken`, which was read from the feed already, and then the rest."""
+    if taken:
+        yield taken
+    del taken  # a retracted text must not stay in memory
+    while (chunk := wanted.feed.next_chunk()) is not None:
+        yield chunk.data
+        del chunk
+        await trio.lowlevel.checkpoint()
+    for data in wanted.scheduled or ():
+        yield data
+        await trio.lowlevel.checkpoint()
+
+
+async def _wait_for_end(socket: Socket) -> None:
+    while await socket.receive() is not None:
+        pass

@@ -1,0 +1,194 @@
+"""Set, read and retract the values of one name. `name` is always from the path of the current request."""
+
+import re
+from collections.abc import Iterable, Mapping
+from hashlib import sha256
+from typing import Final, TypeVar
+
+import msgspec
+import trio
+from msgspec.structs import replace
+from quart import Response, request
+
+from api.access.grant import CURRENT_GRANT, current_grant
+from api.apps.series.views import HistoryView, RetractedSeriesView
+from api.apps.series.visible import visible_value
+from api.errors import Problem
+from api.feeds.encodings import record_view
+from api.http.params import Query, check_utf8, parse_limit
+from api.http.reply import json_response, not_modified
+from api.openapi.declare import JSON, TEXT
+from api.publish import SLICE_LINES, Wait, accepted, begin_wait, partly_done, wait_for_registry
+from api.routes.catching_up import require_ready, require_ready_if_preferred
+from api.routes.listing import PAGE_BYTES_MAX, PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
+from api.routes.records import record_response
+from node.admission import PostedRecord
+from node.names.new_id import new_member
+from node.node import Node
+from node.replication.waiting import Waiter
+from validator import ID_BYTES_MAX, Record
+from validator.label import CONTROL
+from validator.series import Rank, name_in, rank_of
+
+RANK: Final = re.compile(r"([0-9]{1,18})-((?:[0-9a-f]{2}){1,32})")
+SWITCHES: Final = {"1": True, "true": True, "yes": True, "": True, "0": False, "false": False, "no": False}
+SWITCH: Final = {**TEXT, "enum": list(SWITCHES)}
+FRESH: Final = {"content-type": JSON, "cache-control": "no-cache"}
+
+_View = TypeVar("_View")
+
+
+def check_name(name: str) -> None:
+    """Raise Problem for a bad name. The rules for ids do not suffice: an id may hold only its beginning."""
+    check_utf8(request.scope["raw_path"], "bad-id", "name in the path")
+    size = len(name.encode())
+    if size > ID_BYTES_MAX:
+        raise Problem("too-large", f"the name has {size} bytes; at most {ID_BYTES_MAX} are allowed")
+    if CONTROL.search(name):
+        raise Problem("bad-id", "the name has a control character, such as a tab or a line break; remove it")
+
+
+def is_on(query: Mapping[str, str], name: str) -> bool:
+    text = query.get(name, "0")
+    if text not in SWITCHES:
+        raise Problem("bad-request", f"{name}={text[:40]!r} is not valid; write 1 or 0")
+    return SWITCHES[text]
+
+
+def as_value(name: str, posted: PostedRecord, wall_ms: int) -> PostedRecord:
+    """Make `posted` a member of the series. A client that signs, or may repeat itself, chooses the id."""
+    attributes = posted.attributes or {}
+    id, series = new_member(name, wall_ms)
+    if posted.id is None and posted.signature is not None:
+        fix = f"sign an id such as {id!r} with the attribute series, and send it as Dayfly-Id"
+        raise Problem("bad-request", f"a signature covers the id: {fix}, or use `dayfly set --sign`")
+    if posted.id is not None:
+        id = posted.id
+    series = attributes.get("series", series)
+    other = name_in(id, series)
+    if other != name:
+        fix = "leave out `id` and `series`"
+        raise Problem("bad-request", f"this would be a value of {other[:80]!r}, not of {name[:80]!r}; {fix}")
+    grant = CURRENT_GRANT.get(None)
+    if posted.signature is None and grant is not None and not grant.may_post(id):
+        id = f"{name}~{id.rpartition('/')[2]}"  # ntfy's form, `home/ID`, is not under `home/temp*`
+    return replace(posted, id=id, attributes={**attributes, "series": series})
+
+
+async def answer_value(node: Node, name: str) -> Response:
+    """Return the newest value, or the history. Use it inside `misses_need_ready`."""
+    check_name(name)
+    current_grant().require_read(name)
+    await require_ready_if_preferred(node)  # what the node holds may not be the newest
+    query = Query(request.query_string)
+    limit = page_limit(query)
+    before = _parse_rank(query.get("before"))
+    if not is_on(query, "history"):
+        return record_response(node, visible_value(node, name))
+    values = node.series.history(name, before, limit + 1)
+    if not values and before is None:
+        visible_value(node, name)  # says why
+    views, more = page_of((record_view(node, value) for value in values), limit)
+    time_ms, digest = rank_of(values[len(views) - 1]) if more else (0, b"")
+    tag = sha256(f"{more}{[view.digest for view in views]}".encode()).hexdigest()
+    page = HistoryView(views, more, f"{time_ms}-{digest.hex()}" if more else "")
+    headers = {**FRESH, "etag": f'"{tag}"'}
+    return not_modified(headers) or json_response(page, headers)
+
+
+def page_limit(query: Query) -> int:
+    return parse_limit(query.get("limit"), PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX)
+
+
+def page_of(views: Iterable[_View], limit: int) -> tuple[list[_View], bool]:
+    """Return the views that fit into a page, at least one, and whether there are more."""
+    page: list[_View] = []
+    size = 0
+    for view in views:
+        if len(page) == limit or size >= PAGE_BYTES_MAX:
+            return page, True
+        page.append(view)
+        size += len(msgspec.json.encode(view))
+    return page, False
+
+
+async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int, RetractedSeriesView]:
+    """End the check of a name, cancel its plan and retract its values. Return the HTTP status and the result.
+
+    Raises Problem. If something has changed by then, its text says what.
+    """
+    check_name(name)
+    current_grant().require_retract(name)
+    await require_ready(node)  # or values that have not arrived yet would stay
+    # The oldest goes first, so that no old value becomes the newest.
+    value_ids = [value.id for value in reversed(node.series.history(name))]
+    plan_ids = node.plans.scheduler.tracker.records.ids(name)
+    has_plan = node.plans.get(name) is not None
+    status = 200
+    reach = None
+    with begin_wait(node, len(value_ids) + len(plan_ids) + 1, wait) as waiter:
+        refusal = node.plans.cancel_refusal(name)
+        if refusal is not None:
+            accepted(node, refusal)
+        keys = node.plans.end_check(name)
+        try:
+            stored = await _retract_records(node, name, value_ids, plan_ids, waiter)
+        except Problem as problem:
+            if not keys:
+                raise
+            raise partly_done(problem, "the check has ended all the same; repeat the request") from None
+        if waiter is not None and stored:
+            await waiter.wait()
+            reach = waiter.least_reach()
+            if waiter.falls_short(reach):
+                status = 202
+    unconfirmed: list[str] = []
+    if keys:
+        await wait_for_registry(node)
+        unconfirmed += (await node.cluster.registry.confirm(keys)).unconfirmed
+    return status, RetractedSeriesView(name, len(value_ids), has_plan or bool(keys), reach, unconfirmed)
+
+
+async def _retract_records(
+    node: Node, name: str, value_ids: list[str], plan_ids: list[str], waiter: Waiter | None
+) -> list[Record]:
+    """Store the cancel and the tombstones, and return them when they are safe. Raises Problem."""
+    stored: list[Record] = []
+    cancelled = node.plans.cancel(name)
+    if cancelled is not None:
+        try:
+            stored.append(accepted(node, cancelled)[0])
+        except Problem as problem:
+            if problem.code != "store-full" or not value_ids:
+                raise
+            await _retract_all(node, value_ids)  # Their tombstones need no room.
+            raise partly_done(problem, "the values are retracted, but no plan is cancelled") from None
+        # The scheduler would erase them too, but the answer must wait for the disk and the peers.
+        stored += await _retract_all(node, plan_ids, own=True)
+    stored += await _retract_all(node, value_ids)
+    if waiter is not None:
+        waiter.ask([record.digest for record in stored])
+    error = await node.wait_until_safe(stored)
+    if error:
+        raise Problem("not-durable", f"{error}; the values are gone from memory, but not from the disk")
+    return stored
+
+
+async def _retract_all(node: Node, ids: list[str], *, own: bool = False) -> list[Record]:
+    """Retract these ids, and return the tombstones. Raises Problem."""
+    tombstones = list[Record]()
+    for count, id in enumerate(ids):
+        if count > 0 and count % SLICE_LINES == 0:
+            await node.wait_for_peers()
+            await trio.lowlevel.checkpoint()
+        tombstones.append(accepted(node, node.admission.retract(id, None, node.wall_ms(), own=own))[0])
+    return tombstones
+
+
+def _parse_rank(text: str | None) -> Rank | None:
+    if text is None:
+        return None
+    found = RANK.fullmatch(text)
+    if found is None:
+        raise Problem("bad-request", f"before={text[:40]!r} is not valid; send the `next` of a page")
+    return int(found[1]), bytes.fromhex(found[2])

@@ -1,1 +1,0 @@
-"""The HTTP routes for files. Storage and space accounting are in `node/files`."""

@@ -1,0 +1,109 @@
+"""All that checks do for the sake of releases without a registry (0.2.0 and earlier).
+
+A *legacy plan* is a report without a definition. Those releases make only such plans, and this one does when
+the registry is full. It is shown as a check with a guessed definition. Its alarm fires once, as a message for
+later does. It becomes a real check with its next report, or when the scheduler cannot send that alarm.
+
+Those releases also fire the plans of defined checks, and know nothing of the entries. So an alert must be the
+record that they make, or one that they do not take for false.
+"""
+
+from collections.abc import Callable, Iterator
+
+from msgspec.structs import replace
+
+from cluster.registry.table import RegistryTable, read_value
+from node.apps.alerts.checks import messages
+from node.apps.alerts.checks.entries import CHECK, Check, LastAlert, Report, report_of
+from node.apps.alerts.checks.pauses import Pauses
+from node.apps.alerts.checks.schedule import Schedule
+from node.apps.alerts.checks.state import Status, status_of
+from node.apps.alerts.plans.index import PlanIndex
+from node.apps.alerts.plans.plan import Plan
+from validator.series import MISSING_TAG, tags_in
+
+
+class LegacyPlans:
+    """The legacy plans in `index`. `define` is `Checks.define` for a guess."""
+
+    def __init__(
+        self,
+        table: RegistryTable,
+        index: PlanIndex,
+        pauses: Pauses,
+        define: Callable[[Plan, Check, int], object],
+    ) -> None:
+        self._table = table
+        self._index = index
+        self._pauses = pauses
+        self._define = define
+
+    def includes(self, plan: Plan) -> bool:
+        """Return whether this is a legacy plan: a report about which no entry decides."""
+        if not plan.expects:
+            return False
+        entry = self._table.get(f"{CHECK}/{plan.name}")
+        if entry is None:
+            return True
+        if entry.value:
+            return read_value(entry, Check) is None
+        # The check has ended. Only a later report counts, from a node that cannot know of that: a report
+        # under a definition has the tag.
+        is_later = bool(plan.raw) and plan.planned > entry.version
+        return is_later and MISSING_TAG not in tags_in(plan.attributes)
+
+    def names(self, prefix: str, after: str) -> Iterator[str]:
+        """Yield the names that have a report but no definition, sorted. `status` may be None for some."""
+        defined = self._table.of_kind(CHECK)
+        for plan in self._index.under(prefix, after):
+            if plan.expects and plan.name not in defined:
+                yield plan.name
+
+    def status(self, name: str, wall_ms: int) -> Status | None:
+        """Return the legacy plan of this name as a check, or None if it has none."""
+        plan = self._index.get(name)
+        if plan is None or not self.includes(plan):
+            return None
+        last_alert = None
+        if not plan.raw:  # A plan loses its text when its alarm is sent.
+            last_alert = LastAlert(plan.due_at, plan.planned, plan.due_at, is_reminder=False)
+        paused_until = self._pauses.until(name, wall_ms)
+        return status_of(name, _guess_check(plan), report_of(plan, None), last_alert, paused_until, wall_ms)
+
+    def take_over(self, plan: Plan, wall_ms: int) -> None:
+        """Define a check from a legacy plan whose alarm is paused or too old. Other plans are left alone.
+
+        A plan can only fire at its due time. A check waits for the end of a pause, and is never too old.
+        """
+        if self.includes(plan):
+            self._define(plan, _guess_check(plan), wall_ms)
+
+    def awaits_take_over(self, plan: Plan, wall_ms: int) -> bool:
+        """Return whether this is a legacy plan with an overdue alarm, which is kept however old it is."""
+        return bool(plan.raw) and plan.due_at <= wall_ms and self.includes(plan)
+
+    def stored_plan(self, status: Status) -> Plan | None:
+        """Return the plan that earlier releases fire for this report. It may have a text of its own."""
+        plan = self._index.get(status.name)
+        if plan is not None and plan.raw and plan.expects and plan.planned == status.report.planned:
+            # A definition without a report may have moved the due time.
+            return plan if not status.report.stated else None
+        return None
+
+    def rank_alert(self, status: Status, time_stamp: int) -> Report:
+        """Return the report by which an alert with this time stamp must rank.
+
+        If an earlier release has taken a value or a cancel since the report, it has left an empty plan. It
+        would retract an alert that ranks before that plan.
+        """
+        plan = self._index.get(status.name)
+        if plan is not None and not plan.id and status.report.planned < plan.planned < time_stamp - 1:
+            return replace(status.report, planned=plan.planned + 1)
+        return status.report
+
+
+def _guess_check(plan: Plan) -> Check:
+    within_ms = round(plan.due_at - plan.planned, -3)
+    raw = plan.raw or messages.alarm_text(plan.name, within_ms)
+    attributes = messages.own_attributes(plan.attributes)
+    return Check(Schedule(within_ms), raw, messages.back_text(plan.name), attributes)

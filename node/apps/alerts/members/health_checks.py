@@ -1,0 +1,100 @@
+"""The checks for `Health`: a full store, a failing disk and a wrong clock. No I/O and no clock."""
+
+from collections import Counter
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from cluster.protocol.engine_io import Now
+from node.apps.alerts.members.alarm_parts import LATE, MACHINES
+from node.apps.alerts.members.health import CANNOT_WRITE, CLOCK, DISK, STORE, Finding
+from node.apps.alerts.plans.plan import TEXT_BYTES_MAX
+from node.replication.capacity import is_store_full
+from storage import MemoryStore, Store
+from validator import Record
+from validator.series import NOTIFY_PREFIX
+
+# A store that hovers at its limit is one trouble. That ends when the store is below this share of both
+# limits, or has not been full for `CALM_S`.
+RELIEF_SHARE: Final = 0.9
+CALM_S: Final = 1_800.0
+
+# What fills a store is estimated from at most so many records, and named if it has at least this share.
+_SAMPLE_RECORDS: Final = 1_000
+_NAMED_SHARE: Final = 0.25
+_TOPIC_CHARS_MAX: Final = 64
+
+
+def disk_finding(journal_error: str, registry_error: str) -> Finding | None:
+    if journal_error:
+        return Finding(DISK, f"refuses posts: {journal_error}", True, CANNOT_WRITE)
+    if registry_error:
+        return Finding(DISK, f"cannot save checks and destinations: {registry_error}", False, CANNOT_WRITE)
+    return None
+
+
+def clock_finding(error: str) -> Finding | None:
+    return Finding(CLOCK, f"refuses posts: {error}", True, "has a wrong clock") if error else None
+
+
+class StoreCheck:
+    """Finds a full store, with hysteresis."""
+
+    def __init__(self, store: Store, clock: Callable[[], Now]) -> None:
+        self._store = store
+        self._clock = clock
+        self._full_s = -inf  # when the store was last seen full
+        self._text = ""  # empty while there is no trouble
+
+    def __call__(self) -> Finding | None:
+        held = self._store.statistics()
+        is_full = is_store_full(held.records, held.records_max, held.bytes, held.bytes_max)
+        if is_full:
+            now = self._clock()
+            self._full_s = now.s
+            self._text = self._text or _describe(self._store, now.wall_ms)
+        elif self._text:
+            used = max(held.records / held.records_max, held.bytes / held.bytes_max)
+            if used < RELIEF_SHARE or self._clock().s >= self._full_s + CALM_S:
+                self._text = ""
+        if not self._text:
+            return None
+        return Finding(STORE, self._text, is_full and not self._has_room_for_alarms(), "full")
+
+    def _has_room_for_alarms(self) -> bool:
+        """Return whether a dead machine and a late check can ring although the store is full."""
+        if not isinstance(self._store, MemoryStore):
+            return False
+        return all(self._store.alarm_room.fits(part, TEXT_BYTES_MAX) for part in (MACHINES, LATE))
+
+
+def _describe(store: Store, wall_ms: int) -> str:
+    """Say which limit a full store has met, and what takes most of it."""
+    held = store.statistics()
+    by_count = held.records >= held.records_max
+    limit = f"--records-max {held.records_max}" if by_count else f"--bytes-max {held.bytes_max}"
+    text = f"refuses posts: its store is full ({limit})"
+    window = store.window(b"", b"\xff")
+    count = min(len(window), _SAMPLE_RECORDS)
+    used = Counter[str]()
+    for n in range(count):
+        rank = n * len(window) // count
+        record = store.by_digest(window.keys(rank, rank + 1)[0][8:], wall_ms)
+        if record is not None:
+            used[_group_of(record)] += 1 if by_count else record.size_bytes
+    for group, amount in used.most_common(1):
+        share = amount * len(window) / count / (held.records if by_count else held.bytes)
+        if share >= _NAMED_SHARE:
+            return f"{text}, {'mostly' if share > 0.5 else 'largely'} of {group}"
+    return f"{text}, of many topics"
+
+
+def _group_of(record: Record) -> str:
+    if record.is_tombstone:
+        return "retractions"
+    if record.id.startswith(NOTIFY_PREFIX):
+        return "receipts of forwarded alerts"
+    if record.id.startswith(".later/"):
+        return "reports and messages for later"
+    topic, slash, _ = record.id.partition("/")
+    return f"{topic[:_TOPIC_CHARS_MAX]}/" if slash else "records without a topic"

@@ -1,0 +1,320 @@
+"""The program that `through_apprise` starts. It reads a job as JSON, and prints the outcome as its last line.
+
+Its first output tells the node that Apprise is loaded, and begins the time limit.
+
+A job without `text` only checks the URL. Apprise reports every failure alike, so `_Watcher` replaces some
+functions of `requests`, `smtplib` and `socket` to see the cause. The imports wait until this program has the
+node's import path, which the Debian package extends.
+
+After an upgrade, a node that still runs starts the new program. So a new field of the job needs a default.
+"""
+
+import json
+import logging
+import os
+import re
+import smtplib
+import socket
+import ssl
+import sys
+import threading
+import time
+from typing import Any, NoReturn
+
+Json = dict[str, Any]
+
+# The part of the node's time limit after which this program reports what it has seen so far.
+_TIME_SHARE = 0.9
+
+# Once a recipient has the message, the node will not send it again. So the others are retried here, after
+# these pauses. No retry starts later than `_RETRY_WITHIN_S`, so that it ends within the node's time limit.
+_RETRY_PAUSES_S = (1.0, 4.0)
+_RETRY_WITHIN_S = 10.0
+
+
+def main() -> None:
+    job = json.loads(sys.stdin.buffer.read())
+    sys.path[:] = job["path"]
+    watcher = _Watcher(job["url"])
+    try:
+        outcome = _work(job, watcher)
+    except Exception as error:
+        watcher.failure = {"error": f"Apprise raised {type(error).__name__}"}
+        outcome = watcher.outcome()
+    _finish(outcome)
+
+
+def _finish(outcome: Json) -> NoReturn:
+    try:
+        print("\n" + json.dumps(outcome), end="", flush=True)
+    finally:
+        os._exit(0)  # threads must not keep the process
+
+
+def _work(job: Json, watcher: "_Watcher") -> Json:
+    import apprise
+    from apprise.plugins import N_MGR
+
+    from node.apps.alerts.notify import services
+    from node.apps.alerts.notify.refusals import masked
+
+    url = job["url"]
+    scheme = url.partition(":")[0].lower()
+    quirks = services.service_of(url)
+    # Without an asset of our own, messages would carry Apprise's name and pictures from its web site.
+    asset = apprise.AppriseAsset(app_id="Dayfly", app_desc="Dayfly", image_url_mask="", image_url_logo="")
+    if scheme not in N_MGR:
+        known = "ntfy+https://, https:// or a scheme of Apprise, such as tgram:// or mailtos://"
+        return {"error": f"the scheme {scheme}:// is unknown; use {known}"}
+    print("loaded", flush=True)  # The search for the scheme has imported all plugins.
+    # This also ends the process if the node was killed.
+    threading.Timer(job["total_s"] * _TIME_SHARE, watcher.time_out).start()
+    try:
+        full_url = services.with_options(
+            url, job.get("priority", 3), is_recovery=job.get("kind") == "success"
+        )
+        service: Any = apprise.Apprise.instantiate(full_url, asset=asset, suppress_exceptions=False)
+    except Exception as error:
+        reason = re.sub(r" ?\(.*\)", "", str(error))  # Apprise quotes the wrong part in parentheses
+        return {"error": f"Apprise rejects the {scheme}:// URL: {masked(reason, url)}"}
+    if service is None:
+        return {"error": f"Apprise rejects the {scheme}:// URL: it is malformed, or needs another package"}
+    if "text" not in job:
+        return {"error": ""}
+
+    content = services.Content(job["title"], job["text"], job.get("link", ""), job.get("keeps_end", False))
+    limits = services.Limits(*_limits_of(service))
+    title, text = services.fitted(content, quirks, limits, is_mail="bcc" in service.template_args)
+    watcher.watch(service, job["connect_s"], job["read_s"], is_probe=job.get("is_probe", False))
+    # Without a format, Apprise leaves the text as it is.
+    body_format = None if quirks.reads_markdown else "text"
+    notifier = apprise.Apprise(service, asset=asset)
+    # The pieces of a split message have the same recipients, so the watcher cannot tell who lacks which.
+    pauses_s = [] if service.overflow_mode == "split" else list(_RETRY_PAUSES_S)
+    last_retry_s = time.monotonic() + _RETRY_WITHIN_S
+    while not notifier.notify(text, title, job.get("kind", "info"), body_format):
+        if not pauses_s or not watcher.is_worth_a_retry():
+            return watcher.outcome()
+        pause_s = max(pauses_s.pop(0), *watcher.passing_faults)
+        if time.monotonic() + pause_s > last_retry_s:
+            return watcher.outcome()
+        time.sleep(pause_s)
+        watcher.begin_retry()
+    if _uses_http(service) and not watcher.is_connected:
+        reason = "Apprise made no request for this message; check the URL's options and recipients"
+        return {"error": reason, "unconnected": True}
+    return {"error": ""}
+
+
+def _uses_http(service: object) -> bool:
+    """Return whether the plugin imports `requests`. Others, such as syslog, need no connection."""
+    return any(hasattr(sys.modules[base.__module__], "requests") for base in type(service).__mro__)
+
+
+def _limits_of(service: Any) -> tuple[int, int, bool]:
+    """Return the fields of `Limits`."""
+    text_chars = service.body_maxlen
+    if service.overflow_mode == "split" or text_chars <= 0:  # the URL asks for several messages
+        text_chars = sys.maxsize
+    if service.title_maxlen <= 0:  # Apprise puts the title before the text
+        return text_chars // 2, text_chars, True
+    if service.overflow_amalgamate_title:
+        return min(service.title_maxlen, text_chars // 2), text_chars, True
+    return service.title_maxlen, text_chars, False
+
+
+class _Watcher(logging.Handler):
+    """Learns why Apprise fails, and whether some recipient has the message all the same.
+
+    Attributes:
+        failure: the fields of the outcome, from the last request that failed.
+        is_connected: whether any connection was made.
+        passing_faults: for each HTTP request of this try that may succeed later, its `Retry-After` or 0.
+    """
+
+    def __init__(self, url: str) -> None:
+        super().__init__()
+        self.failure: Json = {}
+        self.passing_faults: list[float] = []
+        self._url = url
+        self._served: set[str] = set()  # Apprise's keys for the recipients that have the message
+        self._skipped: set[str] = set()  # those of them that had it before this try
+        self.is_connected = False
+        self._is_delivered = False  # to at least one recipient
+        self._refusal_in_success: Json = {}  # Slack answers a bot with 200 and an error
+        self._logged = ""
+
+    def watch(self, service: Any, connect_s: float, read_s: float, *, is_probe: bool) -> None:
+        logger = logging.getLogger("apprise")
+        logger.setLevel(logging.DEBUG)
+        logger.addHandler(self)
+        self._watch_recipients(service)
+        self._watch_sockets(is_probe=is_probe)
+        self._watch_http(connect_s, read_s)
+        self._watch_mail(connect_s, read_s)
+
+    def outcome(self) -> Json:
+        """Return the outcome of a failure."""
+        unknown: Json = {"error": self._logged or "Apprise could not send the message"}
+        failure = self.failure or self._refusal_in_success or unknown
+        unconnected = failure.get("is_silent", False) and not self.is_connected
+        return {**failure, "partial": self._is_delivered, "unconnected": unconnected}
+
+    def is_worth_a_retry(self) -> bool:
+        """Return whether some recipients have the message, and another may take it soon."""
+        return bool(self._is_delivered and self._served and self.passing_faults)
+
+    def begin_retry(self) -> None:
+        self._skipped = set(self._served)
+        self.failure = {}
+        self.passing_faults = []
+
+    def time_out(self) -> None:
+        self._note_silence("timed out")
+        _finish(self.outcome())
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Keep the last cause that Apprise logs. It has that of a connection only in a line for debugging."""
+        text = record.getMessage()
+        cause = text.removeprefix("Socket Exception: ")
+        if cause != text or record.levelno >= logging.WARNING:
+            self._logged = self._masked(cause)
+
+    def _masked(self, text: str) -> str:
+        from node.apps.alerts.notify.refusals import masked
+
+        return masked(text, self._url)
+
+    def _note_silence(self, cause: str) -> None:
+        self.failure = {"error": cause, "is_silent": True}
+
+    def _watch_recipients(self, service: Any) -> None:
+        """Note who takes the message, and leave those out of a retry.
+
+        Apprise's plugins ask `is_delivered` before each recipient, and call `mark_delivered` after a success.
+        """
+        mark_delivered = service.mark_delivered
+        is_delivered = service.is_delivered
+
+        def watched(key: Any, per_message: bool = False) -> None:
+            if not per_message:  # that is an extra, such as a picture
+                self._is_delivered = True
+            self._served.add(repr(key))
+            mark_delivered(key, per_message)
+
+        def is_skipped(key: Any, per_message: bool = False) -> bool:
+            return repr(key) in self._skipped or is_delivered(key, per_message)
+
+        service.mark_delivered = watched
+        service.is_delivered = is_skipped
+
+    def _watch_sockets(self, *, is_probe: bool) -> None:
+        """Note the first connection. A probe ends there, before anything is sent."""
+        socket_type: Any = socket.socket
+        connect = socket_type.connect
+
+        def watched(sock: socket.socket, address: Any) -> None:
+            connect(sock, address)
+            self.is_connected = True
+            if is_probe:
+                _finish({"error": ""})
+
+        socket_type.connect = watched
+
+    def _watch_http(self, connect_s: float, read_s: float) -> None:
+        import requests
+
+        from node.apps.alerts.notify.refusals import reason_in
+        from node.http_client.retry_after import asked_pause_s
+
+        session_type: Any = requests.Session
+        send = session_type.send
+
+        def watched(session: Any, request: Any, **options: Any) -> Any:
+            options["timeout"] = (connect_s, read_s)  # after Apprise's 4 s, a slow service would get repeats
+            if request.method != "GET":
+                options["allow_redirects"] = False  # a redirect can drop the body, and still end in 200
+            if options.get("verify", True) and request.url.startswith("https:"):
+                session.mount("https://", _adapter_with_system_authorities())
+            try:
+                response = send(session, request, **options)
+            except requests.RequestException as error:
+                self._note_silence(self._masked(_cause_of(error)))
+                self.passing_faults.append(0.0)
+                raise
+            reason = reason_in(response.content, self._url)
+            if response.status_code < 300:
+                if reason:
+                    self._refusal_in_success = {"error": reason, "status": response.status_code}
+                return response
+            self.failure = {
+                "error": reason,
+                "status": response.status_code,
+                "pause_s": asked_pause_s(response),
+            }
+            if response.status_code in (408, 429) or response.status_code >= 500:
+                self.passing_faults.append(self.failure["pause_s"])
+            if response.status_code == 429 and not self._is_delivered:
+                _finish(self.outcome())  # some plugins would sleep here, but the pause binds all nodes
+            return response
+
+        session_type.send = watched
+
+    def _watch_mail(self, connect_s: float, read_s: float) -> None:
+        smtp_type: Any = smtplib.SMTP
+        create_connection = socket.create_connection
+        getreply = smtp_type.getreply
+        sendmail = smtp_type.sendmail
+
+        def connect(address: Any, timeout: Any = None, *more: Any, **options: Any) -> socket.socket:
+            try:
+                connection = create_connection(address, connect_s, *more, **options)
+            except OSError as error:
+                self._note_silence(error.strerror or "timed out")
+                raise
+            connection.settimeout(read_s)
+            return connection
+
+        def reply(smtp: smtplib.SMTP) -> tuple[int, bytes]:
+            code, text = getreply(smtp)
+            if code >= 400:
+                self.failure = {"error": self._masked(text.decode(errors="replace")), "mail_status": code}
+            return code, text
+
+        def send(smtp: smtplib.SMTP, *arguments: Any, **options: Any) -> Any:
+            refused = sendmail(smtp, *arguments, **options)
+            self._is_delivered = True  # it raises unless some address, also of a copy, has taken the mail
+            return refused
+
+        socket.create_connection = connect
+        smtp_type.getreply = reply
+        smtp_type.sendmail = send
+
+
+def _adapter_with_system_authorities() -> Any:
+    """Return an adapter that trusts what the node trusts. `requests` adds its own authorities to these."""
+    from requests.adapters import HTTPAdapter
+
+    class Adapter(HTTPAdapter):
+        def build_connection_pool_key_attributes(self, *arguments: Any, **options: Any) -> Any:
+            host, pool = super().build_connection_pool_key_attributes(*arguments, **options)
+            return host, {**pool, "ssl_context": ssl.create_default_context()}
+
+    return Adapter()
+
+
+def _cause_of(error: BaseException) -> str:
+    """Return the words of the error that `requests` has wrapped."""
+    from node.http_client.untrusted import why_untrusted
+
+    while cause := error.__cause__ or error.__context__:
+        error = cause
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"certificate verify failed: {why_untrusted(error)}"
+    if isinstance(error, OSError):
+        return error.strerror or str(error)
+    return type(error).__name__
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,151 @@
+"""The trio driver of `Forwarder`."""
+
+from collections.abc import Callable, Mapping, Sequence
+
+import trio
+
+from cluster.pacing import LogLimit
+from cluster.protocol.engine_io import Now
+from cluster.service import ClusterService
+from eventbus import Event, EventBus, RecordStored, Wakeup
+from eventbus.log import Logger
+from node.apps.alerts.notify.context import ClusterState, NodeContext
+from node.apps.alerts.notify.forwarder import Forwarder
+from node.apps.alerts.notify.jobs import Job
+from node.apps.alerts.notify.message import Message, stand_ins
+from node.apps.alerts.notify.reasons import Reason
+from node.apps.alerts.notify.rule import Rule
+from node.apps.alerts.notify.sender import RuleSender
+from node.delivery.failure import Failure
+
+_log = Logger("dayfly.node")
+
+# A stopping node waits so long for its open requests, or the next sender would repeat them.
+FINISH_S = 1.0
+
+
+def url_error(url: str) -> str:
+    """Return why this node cannot send to `url`, or "".
+
+    This runs when a rule arrives. So `destinations` is loaded long before an alert, and only with a rule.
+    """
+    try:
+        from node.apps.alerts.notify import destinations
+    except (ImportError, OSError):  # no file descriptors, or an upgrade under the running node
+        return ""  # each request imports again, and reports its failure
+    return destinations.url_error(url)
+
+
+async def finish(forwarder: Forwarder) -> None:
+    """Start no more requests, and wait briefly for the open ones. Call this before the node says goodbye."""
+    forwarder.is_stopping = True
+    with trio.move_on_after(FINISH_S):
+        while forwarder.is_busy:  # noqa: ASYNC110 - once, at the stop
+            await trio.sleep(0.02)
+
+
+async def run_forwarder(
+    forwarder: Forwarder, cluster: ClusterService, bus: EventBus, clock: Callable[[], Now]
+) -> None:
+    """Run until cancelled. Without rules it sleeps."""
+    wakeup = Wakeup()
+    log = _ForwardingLog()
+
+    def on_events(events: Sequence[Event]) -> None:
+        if forwarder.senders and any(
+            type(event) is not RecordStored or forwarder.is_news(event.record) for event in events
+        ):
+            wakeup.notify()
+
+    def follow(_: object = None) -> None:
+        forwarder.follow(has_key=bool(cluster.security.accepted))
+        wakeup.notify()
+
+    async def carry_out(sender: RuleSender, job: Job) -> None:
+        rule = sender.rule
+        failure = await _send(forwarder.context, rule, job.message, job.connect_s, clock().wall_ms)
+        # A program would take the name alone for the record, so a webhook's record goes on waiting.
+        if failure is not None and failure.final and not rule.is_webhook:
+            log.text_refused(rule, job.message, failure, clock())
+            for message in stand_ins(job.message):
+                failure = await _send(forwarder.context, rule, message, job.connect_s, clock().wall_ms)
+                if failure is None or not failure.final:
+                    break
+        if failure is not None:
+            log.failed(rule, failure, clock())
+        sender.done(job, failure, clock())
+        wakeup.notify()
+
+    bus.listen(on_events, "alerts")
+    cluster.registry.listeners.append(follow)
+    follow()
+    async with trio.open_nursery() as nursery:
+        while True:
+            with trio.move_on_after(forwarder.wait_s(clock())):
+                await wakeup.take()
+            if cluster.is_leaving:  # the links end because this node stops
+                return
+            if not forwarder.senders:
+                continue
+            now = clock()
+            away = cluster.registry.machines.is_away
+            state = ClusterState(cluster.contacts(now), cluster.reached(), cluster.ready, away)
+            jobs, probe = forwarder.tick(state, now)
+            for sender, job in jobs:
+                nursery.start_soon(carry_out, sender, job)
+            if probe:
+                cluster.feed(probe)
+            log.after_tick(forwarder.senders, now)
+
+
+async def _send(
+    context: NodeContext, rule: Rule, message: Message, connect_s: float, wall_ms: int
+) -> Failure | None:
+    """Make one request, and return its failure, if any.
+
+    The time is fixed, because the node's clock needs the event loop, and a request runs in a thread.
+    """
+    try:
+        from node.apps.alerts.notify import destinations
+
+        return await destinations.send(
+            rule,
+            message,
+            cluster=context.cluster,
+            ttl_ms=context.ttl_ms,
+            wall_ms=lambda: wall_ms,
+            connect_s=connect_s,
+        )
+    except Exception as error:  # its text may have the URL
+        return Failure(f"internal error ({type(error).__name__})", away=True)
+
+
+class _ForwardingLog:
+    """Writes forwarding's lines to the node's log, and limits those that would repeat."""
+
+    def __init__(self) -> None:
+        self._limit = LogLimit()
+        # What was last logged, by the key of the rule.
+        self._reasons: dict[str, Reason] = {}
+        self._expired: dict[str, int] = {}
+
+    def text_refused(self, rule: Rule, message: Message, failure: Failure, now: Now) -> None:
+        if self._limit.allows(now.s, (rule, "text")):
+            _log.warning("a text was refused", rule=rule.name, id=message.id, why=failure.reason)
+
+    def failed(self, rule: Rule, failure: Failure, now: Now) -> None:
+        what = "a recipient gets no alerts" if failure.partial else "cannot forward alerts"
+        if self._limit.allows(now.s, (rule, what)):
+            _log.warning(what, rule=rule.name, reason=failure.reason)
+
+    def after_tick(self, senders: Mapping[str, RuleSender], now: Now) -> None:
+        """Log each reason that has changed, and the records that have expired unsent."""
+        for key, sender in senders.items():
+            name = sender.rule.name
+            if self._reasons.get(key) is not sender.reason:
+                self._reasons[key] = sender.reason
+                _log.debug("forwarding", rule=name, reason=sender.reason.code, waiting=len(sender.backlog))
+            count = sender.backlog.expired - self._expired.get(key, 0)
+            if count and self._limit.allows(now.s, (sender.rule, "expired")):
+                self._expired[key] = sender.backlog.expired
+                _log.error("records expired before they were forwarded", rule=name, count=count)

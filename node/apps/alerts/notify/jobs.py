@@ -1,0 +1,132 @@
+"""What goes into one request: a record, a summary of many, a heartbeat or a test."""
+
+from collections.abc import Callable, Iterator, Sequence
+from heapq import nsmallest
+from typing import Final, NamedTuple
+
+from cluster.protocol.engine_io import Now
+from node.apps.alerts.notify.backlog import Backlog, Item
+from node.apps.alerts.notify.context import NodeContext
+from node.apps.alerts.notify.message import Message, own_message, summary
+from node.apps.alerts.notify.notification_log import (
+    RECEIPT_ALARMS_MAX,
+    RECEIPT_KEYS_MAX,
+    Delivered,
+    SentState,
+)
+from node.apps.alerts.notify.rate_limit import BURST, OTHERS, LeakyBucket
+from node.apps.alerts.notify.rule import MACHINE_DOWN_PRIORITY, Rule
+from node.apps.alerts.notify.troubles import is_about_health
+
+# The time to resolve and connect. It is short while another node could take over, so that one without a
+# route soon gives way. But it is longer than the client's wait for one address of a name.
+CONNECT_S: Final = 2.5
+PATIENT_CONNECT_S: Final = 15.0
+
+_SUMMARY_LINES_MAX: Final = 100
+
+MessageOf = Callable[[Item, Now], Message]
+
+
+class Job(NamedTuple):
+    """One request. The driver must answer it with `RuleSender.done`.
+
+    Attributes:
+        items: what the message stands for.
+        category: the rate limit that counts it; empty if none does.
+        test: the id of the `TestRequest` that it answers.
+    """
+
+    message: Message
+    connect_s: float
+    items: Sequence[Item] = ()
+    category: str = ""
+    test: str = ""
+
+
+def for_person(
+    backlog: Backlog,
+    head: Item,
+    items: Sequence[Item],
+    message_of: MessageOf,
+    allowed: int,
+    connect_s: float,
+    now: Now,
+) -> Job:
+    """Return the job for `head`, or a summary of `items` if they are more than the `allowed` requests.
+
+    `items` are all of its category that may go.
+    """
+    if not backlog.is_deprioritized(head):
+        items = [item for item in items if not backlog.is_deprioritized(item)]
+    if len(items) <= allowed:
+        return Job(message_of(head, now), connect_s, (head,), head.category)
+    named = nsmallest(_SUMMARY_LINES_MAX, items, key=lambda item: (-item.priority, item.time_stamp))
+    message = summary(f"summary-{head.key.hex()}", [message_of(item, now) for item in named], len(items))
+    return Job(message, connect_s, items, head.category)
+
+
+def for_webhook(
+    backlog: Backlog, heads: Sequence[Item], message_of: MessageOf, connect_s: float, now: Now
+) -> Job:
+    """Return the job for the next record. A webhook gets each one, but notices overtake a flood of others."""
+    item = heads[0]
+    if backlog.queue_length(OTHERS) > BURST:
+        item = min(heads, key=lambda head: (backlog.is_deprioritized(head), head.category == OTHERS))
+    return Job(message_of(item, now), connect_s, (item,))
+
+
+def for_heartbeat(context: NodeContext, last_success_ms: int, connect_s: float) -> Job:
+    """Return the job for the next heartbeat. Every node gives it the same id."""
+    return Job(_heartbeat(context, str(last_success_ms)), connect_s)
+
+
+def for_probe() -> Job:
+    """Return the job that only connects, to learn whether there is a way out."""
+    return Job(Message("probe", "", "probe", is_probe=True), PATIENT_CONNECT_S)
+
+
+def for_test(context: NodeContext, rule: Rule, id: str) -> Job:
+    """Return the job that answers the `TestRequest` with this id."""
+    if rule.every_ms:
+        return Job(_heartbeat(context, id), PATIENT_CONNECT_S, test=id)
+    text = f"This is a test of the destination {rule.name}, sent by {context.name}."
+    return Job(own_message(f"test-{id}-{context.node_id[:8]}", text, "Dayfly"), PATIENT_CONNECT_S, test=id)
+
+
+def _heartbeat(context: NodeContext, id: str) -> Message:
+    """Return a heartbeat. Its text is the alarm, for a service that posts it when no further one comes."""
+    return Message(f"heartbeat-{id}", "", f"no word from {context.cluster}", priority=MACHINE_DOWN_PRIORITY)
+
+
+def receipts_for(
+    job: Job, node_id: str, bucket: LeakyBucket, states: tuple[SentState, ...]
+) -> Iterator[tuple[Delivered, int]]:
+    """Yield the receipts for a job that was accepted, each with the latest time stamp among its items."""
+    for start in range(0, max(len(job.items), 1), RECEIPT_KEYS_MAX):
+        items = job.items[start : start + RECEIPT_KEYS_MAX]
+        keys = b"".join(item.key for item in items)
+        alarms = tuple((item.record.id, item.name, item.rank.planned) for item in items if item.is_alarm)
+        receipt = Delivered(
+            node_id,
+            bucket.at,
+            keys,
+            alarms[:RECEIPT_ALARMS_MAX],
+            bucket.category,
+            bucket.level,
+            job.test,
+            is_remembered=True,
+            requests=1 if job.message.outdated_alarm is None else 2,
+            states=tuple(sent for sent in states if not is_about_health(sent.name)),
+            health_states=tuple(sent for sent in states if is_about_health(sent.name)),
+        )
+        states = ()  # Only the first receipt has them.
+        yield receipt, max((item.time_stamp for item in items), default=0)
+
+
+def receipts_without_request(items: Sequence[Item], node_id: str) -> Iterator[tuple[Delivered, int]]:
+    """Like `receipts_for`, for items that no node is to send. With the time 0, they are no success."""
+    for start in range(0, len(items), RECEIPT_KEYS_MAX):
+        some = items[start : start + RECEIPT_KEYS_MAX]
+        receipt = Delivered(node_id, 0, b"".join(item.key for item in some), is_remembered=True)
+        yield receipt, max(item.time_stamp for item in some)

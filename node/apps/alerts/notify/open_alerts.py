@@ -1,0 +1,330 @@
+"""Make a destination's last message about each check and machine agree with its state (docs/decisions/0026).
+
+Notices are records, and go out as they come. But a record can expire unsent, be withdrawn after it was sent,
+cross another in a split, or never be posted. So every node compares the current state (`troubles`) with
+what the destination last heard (`told`). Where they differ, it adds a *correction* to the backlog: a message
+that is no record, and goes to this destination alone.
+
+Invariants:
+
+1. No correction waits while a notice of its name does, or before the difference has lasted `GRACE_S`. So a
+   run without faults sends only records, and the end of trouble that is no longer watched.
+2. A correction is checked again just before its request.
+3. Only filters, a pause, a rule's age and a lack of room hold back trouble. Nothing holds back its end.
+4. People get a recovery only if they may have heard of the trouble.
+"""
+
+from collections.abc import Iterable, Sequence
+from hashlib import sha256
+from typing import Final
+
+from cachetools import LRUCache
+from msgspec.structs import replace
+
+from cluster.protocol.engine_io import Now
+from node.apps.alerts.checks.messages import token_of
+from node.apps.alerts.members.notices import NEW_DISK
+from node.apps.alerts.notify import delay_notes
+from node.apps.alerts.notify.backlog import LATE_MS, Backlog, Item
+from node.apps.alerts.notify.context import NodeContext
+from node.apps.alerts.notify.crossings import Crossings
+from node.apps.alerts.notify.message import Message, message_of, with_note
+from node.apps.alerts.notify.notification_log import KEY_BYTES, Delivered, SentState
+from node.apps.alerts.notify.rule import Rule
+from node.apps.alerts.notify.told import ToldEntries
+from node.apps.alerts.notify.troubles import (
+    CurrentState,
+    State,
+    StateChange,
+    Troubles,
+    is_about_health,
+    takes,
+)
+from node.delivery.failure import Failure
+from validator import Record, write_label
+from validator.series import RECOVERED_TAG, member, tags_in
+from validator.stored_time import is_from_the_future
+
+# Entries overtake records, so a notice may be on its way for a while after the state has changed.
+GRACE_S: Final = 10.0
+# A node must be healthy for this long before its trouble counts as over, because a bad disk comes and goes.
+HEALTHY_S: Final = 45.0
+
+# Besides the statuses below 500, this one says that the service took nothing. A gateway's error does not.
+_UNAVAILABLE: Final = 503
+
+_UNTRACKED_MAX: Final = 1_000
+
+
+class OpenAlerts:
+    """Keeps the corrections in the backlog of one rule, and the entries of what was sent."""
+
+    def __init__(
+        self, key: str, rule: Rule, context: NodeContext, troubles: Troubles, backlog: Backlog
+    ) -> None:
+        self._rule = rule
+        self._context = context
+        self._troubles = troubles
+        self._backlog = backlog
+        self._told = ToldEntries(key, context)
+        self._untracked_alarms = LRUCache[str, str](_UNTRACKED_MAX)  # for names without an entry in `told`
+        self.crossings = Crossings(context.node_id, context.ttl_ms)
+        self._scans = 0  # `Troubles.scans` at the last comparison
+        self._differs_since_s: dict[str, float] = {}
+        self._has_earlier_sender = False
+        # What nodes of release 0.3.0 have sent, with its time, and the keys of their possible corrections.
+        self._inferred: list[tuple[StateChange, int]] = []
+        self._earlier_corrections: dict[str, bytes] = {}
+
+    # --- comparing --------------------------------------------------------------------------------------
+
+    def compare(self, now: Now, *, is_away: bool) -> None:
+        """Add and remove corrections, once after each scan. Call this only when the node has caught up."""
+        if self._scans == self._troubles.scans:
+            return
+        self._scans = self._troubles.scans
+        self._note_earlier_releases(now)
+        self._told.mistrust(self.crossings.take(now))
+        differing = {} if is_away else self._differences(now)
+        if self._context.admission.clock_error(now.wall_ms):  # Such a node can judge only its own health.
+            differing = {name: current for name, current in differing.items() if is_about_health(name)}
+        self._differs_since_s = {name: self._differs_since_s.get(name, now.s) for name in differing}
+        for name, item in list(self._backlog.corrections.items()):
+            if name not in differing or item.change != (name, differing[name].state):
+                self._backlog.discard(item)
+        for name, current in differing.items():
+            grace_s = HEALTHY_S if current.state == "up" and is_about_health(name) else GRACE_S
+            if name not in self._backlog.corrections and now.s >= self._differs_since_s[name] + grace_s:
+                change = StateChange(name, current.state)
+                self._backlog.add_correction(self._correction(name, current, now), change, now)
+
+    def prune(self, now: Now) -> None:
+        self.crossings.prune(now)
+
+    def _differences(self, now: Now) -> dict[str, CurrentState]:
+        """Return the current state for each name that needs a message, and for which none waits."""
+        states = dict(self._troubles.found)
+        for name in self._told.names():
+            if name not in states:
+                states[name] = self._troubles.current_state(name, now.wall_ms)
+        waiting = self._names_that_wait()
+        return {
+            name: current
+            for name, current in states.items()
+            if name not in waiting and self._needs_message(name, current, now)
+        }
+
+    def _needs_message(self, name: str, current: CurrentState, now: Now) -> bool:
+        heard = self._told.heard(name)
+        if current.is_pending or heard == current.state:
+            return False
+        if current.state == "up":
+            return True
+        if current.is_paused or not takes(self._rule, name, current):
+            return False
+        if heard != "up":
+            return True
+        # Without an entry, the same correction would be sent again and again.
+        return self._told.has_room(name) and not self._is_older_than_rule(name, current, now)
+
+    def _is_older_than_rule(self, name: str, current: CurrentState, now: Now) -> bool:
+        created = self._rule.created
+        if current.state == "ill" or current.posted_ms >= created or is_from_the_future(created, now.wall_ms):
+            return False
+        status = self._context.checks.status(name, now.wall_ms)
+        if status is not None and status.fault:
+            return False  # A wrong clock may have dated the trouble.
+        # If runs are later than the newest report, its clock may have been behind, and the trouble be new.
+        return not self._context.checks.reports.history(name).later
+
+    def _names_that_wait(self) -> set[str]:
+        return {item.change.name for item in self._backlog if item.change and not item.is_correction}
+
+    def _correction(self, name: str, current: CurrentState, now: Now) -> Record:
+        """Return the correction in the form of a record, which is never stored. All nodes give it one id."""
+        id, series = member(name, token_of(name, current.state, current.since_ms, self._told.version(name)))
+        attributes = {key: text for key, text in current.attributes.items() if key != "ttl"}
+        return Record.of(id, current.text, "", now.wall_ms, write_label(attributes | {"series": series}))
+
+    # --- sending ----------------------------------------------------------------------------------------
+
+    def drop_needless_corrections(self, due: Sequence[Item], now: Now) -> None:
+        """Remove the corrections that are no longer right.
+
+        A summary can have all of them. A webhook gets one of `due`, and is spared a pass for each request.
+        """
+        if self._rule.is_webhook and not any(self._is_needless(item, now) for item in due):
+            return
+        needless = [item for item in self._backlog.corrections.values() if self._is_needless(item, now)]
+        for item in needless:
+            self._backlog.discard(item)
+
+    def _is_needless(self, item: Item, now: Now) -> bool:
+        if not item.is_correction:
+            return False
+        current = self._troubles.current_state(item.name, now.wall_ms)
+        return item.change != (item.name, current.state) or not self._needs_message(item.name, current, now)
+
+    def drop_told_notices(self, last_receipt_ms: int, now: Now) -> None:
+        """Remove the notices that another node has sent or overtaken, although no receipt says so here.
+
+        A full store may have no room for receipts. An entry of `told` that is clearly newer than the last
+        receipt then shows that another node has sent a message about its name.
+        """
+        for item in self._backlog.notices(now):
+            told_ms = self._told.version(item.name)
+            is_newer = max(item.time_stamp, last_receipt_ms + LATE_MS) <= told_ms <= now.wall_ms
+            if is_newer and self._told.heard(item.name) != "maybe":
+                self._backlog.discard(item)
+
+    def review(self, now: Now, *, is_away: bool) -> tuple[list[Item], list[Item]]:
+        """Return the notices that people are never to get, and the recoveries that cannot go yet.
+
+        They never get that a machine is down which has run all along, nor a recovery from trouble of which
+        they cannot have heard. If that trouble waits, its recovery must not overtake it.
+        """
+        if self._rule.is_webhook:
+            return [], []
+        untrue: list[Item] = []
+        early: list[Item] = []
+        troubles: dict[str, Item] = {}  # the last one so far of each name
+        late = self._backlog.late_keys()
+        place_of = self._backlog.place_of
+        for item in self._backlog.notices(now):
+            trouble = troubles.get(item.name)
+            if self._is_disproved(item, now):
+                untrue.append(item)
+            elif item.change != (item.name, "up"):
+                troubles[item.name] = item
+            elif trouble is not None and trouble.key in late:
+                early.append(item)
+            elif item.key in late or not self._is_unheard_recovery(item, now):
+                continue
+            elif is_away:  # The nodes at home may have told of the trouble.
+                early.append(item)
+            elif trouble is None:
+                untrue.append(item)
+            elif trouble.category != item.category or place_of(item) < place_of(trouble):
+                early.append(item)
+        return untrue, early
+
+    def _is_disproved(self, item: Item, now: Now) -> bool:
+        """Return whether this "down" has waited on one side of a cut until the links have returned."""
+        if item.change != (item.name, "down") or now.wall_ms - item.time_stamp <= LATE_MS:
+            return False
+        return self._troubles.has_run_since(item.name, item.time_stamp)
+
+    def _is_unheard_recovery(self, item: Item, now: Now) -> bool:
+        if RECOVERED_TAG not in tags_in(item.record.attributes) or item.record.raw.endswith(NEW_DISK):
+            return False
+        if self._has_earlier_sender or self._told.may_have_heard_trouble(item.name):
+            return False
+        # The receipts may know more than a registry that was damaged.
+        return not self.crossings.ends_on_trouble(item.name) and self._is_tracked(item.name, now)
+
+    def message_of(self, item: Item, now: Now) -> Message:
+        """Return the message for an item. If it is late, it says so, and how long the trouble has lasted."""
+        message = self._with_alarm(message_of(item.record), item)
+        if self._rule.is_webhook and not item.is_correction:
+            return message
+        current = self._troubles.current_state(item.change.name, now.wall_ms) if item.change else None
+        if current is None or not item.is_correction:
+            return with_note(message, delay_notes.for_record(item, current, now.wall_ms))
+        # A webhook finds the name in the id.
+        message = replace(message, id=f"{item.name}~{token_of(message.id)}", record=None)
+        cut_off = self._context.name if self._context.machines.reaches_no_watched else ""
+        return with_note(message, delay_notes.for_correction(current, cut_off, now.wall_ms))
+
+    def _with_alarm(self, message: Message, item: Item) -> Message:
+        """Return the message with the keys by which trouble sounds on ntfy, and its end replaces it."""
+        if item.change is None:
+            return message
+        shown = self._told.alarm(item.name)
+        if shown is None:
+            shown = self._untracked_alarms.get(item.name)
+        if alarm := self._new_alarm([item]):
+            return replace(message, alarm=alarm, outdated_alarm=None if shown == alarm else shown)
+        return replace(message, alarm=shown or "")
+
+    def _new_alarm(self, items: Sequence[Item]) -> str:
+        """Return the key for a request to ntfy that tells of one trouble, and else ""."""
+        if len(items) != 1 or not self._rule.url.lower().startswith("ntfy+"):
+            return ""
+        (item,) = items
+        return token_of(item.record.id) if item.change and item.change.state != "up" else ""
+
+    def begin(self, items: Sequence[Item], now: Now) -> None:
+        """Note that a request for these items is about to be made."""
+        states = self._states_in(items, now)
+        self._told.begin(states, self._new_alarm(items))
+
+    def succeed(self, items: Sequence[Item], now: Now) -> tuple[SentState, ...]:
+        """Note that the service has accepted the request. Return the states for its receipt."""
+        states = self._states_in(items, now)
+        alarm = self._new_alarm(items)
+        self._told.confirm(states, now.wall_ms, alarm)
+        for item in items:
+            self._untracked_alarms.pop(item.name, None)
+            if alarm and self._told.alarm(item.name) is None:
+                self._untracked_alarms[item.name] = alarm
+        return self.crossings.sent_states(states, now.wall_ms)
+
+    def fail(self, failure: Failure, now: Now) -> None:
+        """Note that the request has failed, and whether it may have arrived all the same."""
+        if failure.unconnected or 0 < failure.status < 500 or failure.status == _UNAVAILABLE:
+            self._told.undo()
+        else:
+            self._told.doubt(now.wall_ms)
+
+    def _states_in(self, items: Iterable[Item], now: Now) -> dict[str, State]:
+        """Return the last state that these items give each check and machine."""
+        states = dict(item.change for item in sorted(items, key=lambda item: item.rank) if item.change)
+        return {name: state for name, state in states.items() if self._is_tracked(name, now)}
+
+    def _is_tracked(self, name: str, now: Now) -> bool:
+        return self._told.heard(name) != "up" or self._troubles.was_watched(name, now.wall_ms)
+
+    def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
+        """Note what some node has sent. The backlog must get the receipt after this."""
+        self.crossings.apply_receipt(receipt, time_stamp, now)
+        if not receipt.is_remembered:
+            self._has_earlier_sender = True
+            self._infer_from(receipt, time_stamp)
+
+    # --- earlier releases -------------------------------------------------------------------------------
+
+    def _infer_from(self, receipt: Delivered, time_stamp: int) -> None:
+        """Note what a sender that writes no entries has sent."""
+        sent = [
+            StateChange(name, "up") for name, key in self._earlier_corrections.items() if key in receipt.keys
+        ]
+        for _, name, planned in receipt.alarms:  # This node may have refused the record as a false alarm.
+            sent.append(StateChange(name, "late"))
+            self._earlier_corrections[name] = _correction_key(name, planned)
+        items = sorted(self._backlog.items_in(receipt), key=lambda item: item.rank)
+        sent += [item.change for item in items if item.change]
+        self._inferred += [(StateChange(name, state), time_stamp) for name, state in dict(sent).items()]
+
+    def _note_earlier_releases(self, now: Now) -> None:
+        inferred, self._inferred = self._inferred, []
+        for (name, state), time_ms in inferred:
+            if state == "up":
+                self._earlier_corrections.pop(name, None)
+            if self._is_tracked(name, now):
+                self._told.infer(name, state, time_ms)
+        if not self._told.has_begun:
+            waiting = self._names_that_wait()
+            self._told.assume(
+                {
+                    name: current.state
+                    for name, current in self._troubles.found.items()
+                    if name not in waiting
+                    and current.state != "ill"
+                    and self._needs_message(name, current, now)
+                }
+            )
+
+
+def _correction_key(name: str, planned: int) -> bytes:
+    """Return the key by which a receipt of release 0.3.0 says that it has taken back this alarm."""
+    return sha256(f"correction {planned} {name}".encode()).digest()[:KEY_BYTES]

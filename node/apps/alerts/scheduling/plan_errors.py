@@ -1,0 +1,101 @@
+"""The reasons to refuse a plan. Each function returns the verdict, or None if it has no objection."""
+
+from typing import Final
+
+from cluster.registry.shares import SHARES
+from node.admission import PostedRecord
+from node.apps.alerts.checks.entries import CHECK
+from node.apps.alerts.checks.schedule import Schedule
+from node.apps.alerts.plans.plan import DELAY_MS_MIN, DELAY_TTLS_MAX, LIFE_MS_MIN, TEXT_BYTES_MAX
+from node.inputs.duration import duration_text
+from validator import ID_BYTES_MAX, Outcome, Record, Verdict
+from validator.label import CONTROL, label_error
+from validator.manifest import FILE_TYPE
+from validator.series import name_of
+
+# A delay may be this much too short: the caller computes the due time a moment before it is checked, and
+# ntfy's times are whole seconds.
+_SLACK_MS: Final = 1_000
+
+ID_TAKEN: Final = Verdict(Outcome.IGNORE, "id-conflict", "a record already has this id; use another id")
+
+UNSIGNED: Final = Verdict(
+    Outcome.REJECT,
+    "unsigned",
+    "a message for later is signed by the nodes, which cannot sign with --validator ed25519; "
+    "post it when it is due, or use --validator hmac-sha256",
+)
+
+
+def of_name(name: str) -> Verdict | None:
+    encoded = name.encode(errors="replace")
+    if 0 < len(encoded) <= ID_BYTES_MAX and not CONTROL.search(name) and encoded.decode() == name:
+        return None
+    return _reject("bad-id", f"a name has 1 to {ID_BYTES_MAX} bytes of UTF-8, and no control characters")
+
+
+def of_message(posted: PostedRecord, back: str) -> Verdict | None:
+    for what, text in (("the text", posted.raw), ("back", back)):
+        size = len(text.encode(errors="replace"))
+        if size > TEXT_BYTES_MAX:
+            most = f"a message for later may have at most {TEXT_BYTES_MAX}"
+            return _reject("too-large", f"{what} is too long: it has {size} bytes, and {most}")
+    if (posted.attributes or {}).get("type") == FILE_TYPE:
+        return _reject("bad-attribute", "a file cannot be sent later; send it now, or plan a link to it")
+    if posted.signature is not None:
+        return _reject("unsigned", "nodes sign a message for later when it is due; send no signature")
+    return None
+
+
+def of_delay(delay_ms: int, delay_ms_max: int) -> Verdict | None:
+    allowed = f"choose a time from {DELAY_MS_MIN // 1000}s to {duration_text(delay_ms_max)} ahead"
+    if delay_ms < -_SLACK_MS:
+        return _reject("bad-delay", f"the time is {duration_text(-delay_ms)} in the past; {allowed}")
+    if delay_ms < DELAY_MS_MIN - _SLACK_MS:
+        return _reject("bad-delay", f"the time is too near, only {duration_text(delay_ms)} ahead; {allowed}")
+    if delay_ms > delay_ms_max:
+        allowed += f" ({DELAY_TTLS_MAX} times --ttl)"
+        return _reject("bad-delay", f"the time is too far, {duration_text(delay_ms)} ahead; {allowed}")
+    return None
+
+
+def of_room(limit: str) -> Verdict | None:
+    """Refuse a new check if it meets this limit of the registry."""
+    return _reject("bad-request", f"{limit}; {SHARES[CHECK].fix}") if limit else None
+
+
+def of_delay_without_room(delay_ms: int, delay_ms_max: int, limit: str) -> Verdict | None:
+    """Like `of_delay`, for a check that meets this limit, and so is only a message for later."""
+    if delay_ms <= delay_ms_max:
+        return of_delay(delay_ms, delay_ms_max)
+    longest = f"a further one can wait at most {duration_text(delay_ms_max)}"
+    return _reject("bad-delay", f"{limit}, so {longest}; {SHARES[CHECK].fix}")
+
+
+def of_schedule(schedule: Schedule, wall_ms: int) -> Verdict | None:
+    error = schedule.error(wall_ms)
+    return _reject("bad-delay", error) if error else None
+
+
+def of_id(name: str, message: Record, *, is_taken: bool) -> Verdict | None:
+    if name_of(message) != name:
+        return _reject("bad-attribute", f"the id and the attribute series do not make the name {name}")
+    return ID_TAKEN if is_taken else None
+
+
+def of_label(label: str) -> Verdict | None:
+    error = label_error(label)
+    return _reject("bad-attribute", f"{error}, with `planned`, which the node adds") if error else None
+
+
+def of_ttl(life_ms: int) -> Verdict | None:
+    if life_ms >= LIFE_MS_MIN:
+        return None
+    need = f"a message for later needs a TTL of at least {duration_text(LIFE_MS_MIN)}, because clocks differ"
+    return _reject(
+        "bad-ttl", f"{need}, and this one has {duration_text(life_ms)}; raise its ttl, or the nodes' --ttl"
+    )
+
+
+def _reject(code: str, reason: str) -> Verdict:
+    return Verdict(Outcome.REJECT, code, reason)

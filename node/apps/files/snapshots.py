@@ -1,0 +1,70 @@
+"""Look up what some indexes name, a little at a time, so that the rules of `folders` need no store."""
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, count
+from typing import NamedTuple
+
+import trio
+
+from node.apps.files.folders import Snapshot, StoredIndex, Versions
+from node.apps.values.values import Values
+from validator import Record
+from validator.series import rank_of
+
+# After this many ids, names or versions, other tasks get a turn.
+_TURN_LOOKUPS = 500
+
+
+class Lookups(NamedTuple):
+    """The lookups of a node."""
+
+    get: Callable[[str], Record | None]
+    tombstone: Callable[[str], Record | None]
+    ends_at: Callable[[Record], int]
+    values: Values
+
+
+async def take_snapshot(lookups: Lookups, indexes: Iterable[StoredIndex]) -> Snapshot:
+    """Return what the node holds of these indexes. Records that come or go meanwhile may be missed."""
+    snapshot = Snapshot()
+    steps = count(1)
+    for stored in indexes:
+        for _ in _fill(snapshot, lookups, stored):
+            if next(steps) % _TURN_LOOKUPS == 0:
+                await trio.lowlevel.checkpoint()
+    return snapshot
+
+
+def _fill(snapshot: Snapshot, lookups: Lookups, stored: StoredIndex) -> Iterator[None]:
+    """Add what one index names. Yield after each lookup."""
+    prefix = stored.prefix
+    index = stored.index
+    announced = (prefix + path for path in index.coming)
+    for id in chain((file.id for file in index.files), announced):
+        record = lookups.get(id) or lookups.tombstone(id)
+        if record is not None and record.is_tombstone:
+            snapshot.retracted_ms[id] = record.time_stamp
+        elif record is not None:
+            snapshot.records[id] = record
+        yield
+    listed = (snapshot.name(prefix, file) for file in index.files)
+    unsent = (prefix + path for path in chain(index.coming, index.left_out))
+    for name in chain(listed, unsent, stored.removed):
+        if name not in snapshot.versions:
+            yield from _add_versions(snapshot, lookups, name)
+        yield
+
+
+def _add_versions(snapshot: Snapshot, lookups: Lookups, name: str) -> Iterator[None]:
+    page = lookups.values.history(name, count_max=_TURN_LOOKUPS)
+    if not page:
+        return
+    versions = Versions(lookups.values.newest(name), page[0].time_stamp)
+    snapshot.versions[name] = versions
+    while True:
+        for version in page:
+            versions.add(version, lookups.ends_at(version))
+            yield
+        if len(page) < _TURN_LOOKUPS:
+            return
+        page = lookups.values.history(name, rank_of(page[-1]), _TURN_LOOKUPS)

@@ -1,0 +1,202 @@
+"""Choose the renditions of a video, and build ffmpeg's arguments."""
+
+import math
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from node.apps.media.probe import HEAD_S, INPUT_OPTIONS, ProbedFile, ProbedStream, ratio
+
+# Many phones cannot play more pixels, or more frames a second.
+LONG_SIDE_MAX: Final = 4096
+FRAMES_PER_S_MAX: Final = 60
+
+# A track with longer GOPs is re-encoded, because a player can seek only to a key frame.
+KEY_FRAME_GAP_S_MAX: Final = 10.0
+
+# How long after the start of the file a copied picture may begin. The pause becomes an edit list, which
+# Chromium ignores when it streams. This much is not noticed, and is more than the priming of an AAC track.
+LATE_S_MAX: Final = 0.045
+
+# If video and audio differ more in length, the shorter is padded. With a much larger gap, a player stops at
+# the end of the shorter.
+LEAD_S_MAX: Final = 3.0
+
+SOUND_NAME: Final = "a0.mp4"
+POSTER_NAME: Final = "poster.jpg"
+
+# ffmpeg needs these for each output. The metadata of a phone video says where it was made. `+cmaf` instead of
+# `+dash` would let the picture begin 67 ms after the sound.
+_PACKAGE: Final = (
+    *("-map_metadata", "-1", "-map_chapters", "-1"),
+    *("-movflags", "+dash+global_sidx+delay_moov", "-fflags", "+bitexact", "-f", "mp4"),
+)
+_SOUND: Final = ("-c:a", "aac", "-b:a", "128k", "-ac", "2", "-ar", "48000", "-frag_duration", "4000000")
+_TONE_MAP: Final = (
+    "setparams=color_primaries=bt2020:colorspace=bt2020nc,"  # zscale fails if a file does not name them
+    "zscale=t=linear:npl=100,format=gbrpf32le,zscale=p=bt709,tonemap=hable:desat=0,"
+    "zscale=t=bt709:m=bt709:r=tv"
+)
+_COPIED_PROFILES: Final = ("Constrained Baseline", "Baseline", "Main", "High")
+_MATRICES: Final = ("bt709", "bt470bg", "smpte170m", "smpte240m", "fcc", "bt2020nc")
+_KILOBITS_BY_SHORT_SIDE: Final = {360: 700, 480: 1400, 720: 2800, 1080: 5000}
+
+
+class PlannedFile(NamedTuple):
+    """One file that ffmpeg must write: the video track at one resolution, or the audio (`width` is 0)."""
+
+    name: str
+    width: int
+    height: int
+    arguments: tuple[str, ...]
+
+
+def may_copy(probe: ProbedFile) -> bool:
+    """Return whether browsers can play the video track without re-encoding.
+
+    Before it copies the track, the caller must also check `open_gop_arguments`.
+    """
+    picture = probe.picture
+    # Small videos are always encoded. So each copy has an encoded rendition too, which reveals damage.
+    return (
+        picture is not None
+        and probe.format in ("mov", "matroska")
+        and (picture.codec_name, picture.pix_fmt) == ("h264", "yuv420p")
+        and picture.profile in _COPIED_PROFILES
+        and not (picture.is_interlaced or picture.is_hdr or picture.color_range == "pc" or probe.still)
+        and all(side.rotation is None for side in picture.side_data_list)
+        and ratio(picture.r_frame_rate) <= FRAMES_PER_S_MAX
+        and _sizes(picture)[:-1] == [(picture.width, picture.height)]
+        and _has_close_key_frames(probe)
+    )
+
+
+def open_gop_arguments(source: str, picture: ProbedStream) -> list[str]:
+    """Return the arguments with which ffmpeg lists the non-IDR frames in the first `HEAD_S` of H.264."""
+    reading = ("-nostdin", *INPUT_OPTIONS, "-t", str(HEAD_S), "-i", f"file:{source}")
+    slices = ("-c", "copy", "-copyinkf", "-bsf:v", "filter_units=pass_types=1")
+    return [*reading, "-map", f"0:{picture.index}", *slices, "-f", "framecrc", "pipe:1"]
+
+
+def has_open_gop(output: bytes) -> bool:
+    """Return whether one of those frames counts as a key frame. A segment that begins there needs another."""
+    # `framecrc` prints the flags unless they are just "key frame".
+    return any(line.startswith(b"0,") and b"F=" not in line for line in output.splitlines())
+
+
+def plan_steps(probe: ProbedFile, *, copy: bool, tone_map: bool, lead_s: float = 0) -> list[PlannedFile]:
+    """Return the files that ffmpeg must write: the video tracks, highest resolution first, then the audio.
+
+    Args:
+        copy: whether the first file reuses the original video track without re-encoding.
+        tone_map: whether to convert HDR colours to standard colours.
+        lead_s: the video's duration minus the audio's duration, in seconds. The shorter track is padded.
+    """
+    steps: list[PlannedFile] = []
+    if (picture := probe.picture) is not None:
+        # All renditions need their key frames at the same times, or the picture jumps when a player switches.
+        key_frames = "source" if copy else "expr:gte(t,n_forced*4)"
+        for number, (width, height) in enumerate(_sizes(picture)):
+            filters = [
+                *_fit(picture, width, height, tone_map=tone_map),
+                *_hold(picture, probe.still, max(-lead_s, 0)),
+            ]
+            is_copy = copy and number == 0
+            codec = ("-c:v", "copy") if is_copy else _x264(filters, min(width, height), key_frames)
+            arguments = ("-map", f"0:{picture.index}", *codec, "-min_frag_duration", "3000000")
+            steps.append(PlannedFile(f"v{number}.mp4", width, height, arguments))
+    if probe.sound is not None:
+        # Gaps become silence, because a player stops where one of its files has nothing.
+        fill = "aresample=async=1:first_pts=0" + f",apad=pad_dur={lead_s}" * (lead_s > 0)
+        steps.append(PlannedFile(SOUND_NAME, 0, 0, ("-map", f"0:{probe.sound.index}", "-af", fill, *_SOUND)))
+    return steps
+
+
+def encode_arguments(source: str, steps: Sequence[PlannedFile], duration_s_max: float) -> list[str]:
+    """Return the ffmpeg arguments that write all output files in one run, into the working directory."""
+    progress = ("-nostdin", "-nostats", "-y", "-progress", "pipe:1", "-stats_period", "1")
+    outputs = [word for step in steps for word in (*step.arguments, *_PACKAGE, step.name)]
+    # A file can lie about its duration. Reading a little more than is allowed reveals that.
+    return [
+        *progress,
+        *INPUT_OPTIONS,
+        "-t",
+        str(math.ceil(duration_s_max) + 2),
+        "-i",
+        f"file:{source}",
+        *outputs,
+    ]
+
+
+def poster_arguments(source: str, duration_s: float) -> list[str]:
+    """Return the arguments that save one frame as the preview image."""
+    # Skip the beginning of the video, which is often black.
+    reading = ("-nostdin", *INPUT_OPTIONS, "-ss", f"{duration_s / 10:.3f}", "-i", f"file:{source}")
+    return [*reading, "-frames:v", "1", "-q:v", "4", "-f", "image2", "-update", "1", POSTER_NAME]
+
+
+def _has_close_key_frames(probe: ProbedFile) -> bool:
+    """Return whether the file starts with a key frame, and has one every `KEY_FRAME_GAP_S_MAX` or sooner."""
+    keys = [packet.time_s for packet in probe.head if packet.is_key]
+    if not keys or keys[0] < 0 or abs(keys[0] - probe.start_s) > LATE_S_MAX:
+        return False
+    return all(b - a <= KEY_FRAME_GAP_S_MAX for a, b in pairwise([*keys, probe.head[-1].time_s]))
+
+
+def _fit(picture: ProbedStream, width: int, height: int, *, tone_map: bool) -> list[str]:
+    """Return the filters that turn each frame into limited-range 4:2:0 of this size."""
+    # A frame of another shape than the first gets bars. The 1 % keeps rounding from making any.
+    shape = picture.shown_size[0] / picture.shown_size[1]
+    fitted_width = f"if(lt(dar,{shape * 0.99:.6f}),max(2,2*round({width / 2 / shape:.6f}*dar)),{width})"
+    fitted_height = f"if(gt(dar,{shape * 1.01:.6f}),max(2,2*round({height / 2 * shape:.6f}/dar)),{height})"
+    scale = f"scale=w='{fitted_width}':h='{fitted_height}':eval=frame:out_range=tv"
+    # Players believe the container. Some decoders, such as VP8's, label their frames otherwise.
+    labels = [f"setparams=range={picture.color_range}"] * (picture.color_range in ("tv", "pc"))
+    if picture.color_space in _MATRICES:
+        labels.append(f"setparams=colorspace={picture.color_space}")
+    elif any(letters in picture.pix_fmt for letters in ("rgb", "bgr", "gbr", "pal8")):
+        scale += ":out_color_matrix=bt709,format=yuv420p,setparams=colorspace=bt709"
+    return [
+        *["bwdif"] * picture.is_interlaced,
+        *labels,
+        scale,
+        *[_TONE_MAP] * tone_map,
+        "format=yuv420p",
+        f"pad={width}:{height}:-1:-1:eval=frame",
+        "setsar=1",
+    ]
+
+
+def _hold(picture: ProbedStream, still: tuple[float, float] | None, more_s: float) -> list[str]:
+    """Return the filters that show the last frame for its own time, and for `more_s` longer."""
+    if still is None:
+        return [f"tpad=stop_mode=clone:stop_duration={more_s}"] * (more_s > 0)
+    from_s, until_s = still[0], still[1] + more_s
+    # Depending on codec and release, `tpad` begins one frame after the last or after its whole duration.
+    # `fps` fills the gap, and `trim` cuts the excess.
+    padding = f"tpad=stop_mode=clone:stop_duration={until_s - from_s:.3f}"
+    return [padding, f"fps={min(ratio(picture.r_frame_rate), FRAMES_PER_S_MAX)}", f"trim=end={until_s:.3f}"]
+
+
+def _sizes(picture: ProbedStream) -> list[tuple[int, int]]:
+    """Return (width, height) of each rendition: at most two, because each takes disk space on every node."""
+    width, height = picture.shown_size
+    short = min(width, height)
+    top = min(short, 1080, short * LONG_SIDE_MAX / max(width, height))
+    sides = [top, 480] if top >= 720 else [top, 360] if top >= 480 else [top]
+    return [(_even(width * side / short), _even(height * side / short)) for side in sides]
+
+
+def _x264(filters: Sequence[str], short_side: int, key_frames: str) -> tuple[str, ...]:
+    kilobits = next(rate for side, rate in _KILOBITS_BY_SHORT_SIDE.items() if short_side <= side)
+    return (
+        *("-vf", ",".join(filters), "-fpsmax", str(FRAMES_PER_S_MAX)),
+        *("-c:v", "libx264", "-preset", "veryfast", "-crf", "23"),
+        *("-maxrate", f"{kilobits}k", "-bufsize", f"{2 * kilobits}k"),
+        *("-g", "1000", "-sc_threshold", "0", "-force_key_frames", key_frames),
+    )
+
+
+def _even(pixels: float) -> int:
+    """H.264 with 4:2:0 needs even sizes. Odd integers round down."""
+    return max(math.ceil(pixels / 2 - 0.5) * 2, 2)

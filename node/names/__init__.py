@@ -1,0 +1,1 @@
+"""New ids for records, new names for nodes, and a sorted set of names."""

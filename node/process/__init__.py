@@ -1,0 +1,1 @@
+"""What belongs to the whole process: its clocks, its log, its event loop and its terminal."""

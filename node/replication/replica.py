@@ -1,0 +1,63 @@
+"""The store as the cluster sees it. The real node and the simulated one both derive from this class."""
+
+from collections.abc import Callable, Sequence
+
+from cluster.protocol.items import Items
+from cluster.protocol.messages import WireRecord
+from cluster.protocol.replica import Admitted
+from node.admission import Admission
+from node.replication.capacity import is_bulk, is_store_full
+from storage import Store, candidates_of
+from validator import Record, key_bound
+
+
+class StoreReplica:
+    """Implements `cluster.protocol.replica.Replica`, so tombstones and reserved records are included."""
+
+    def __init__(self, store: Store, admission: Admission, wall_ms: Callable[[], int]) -> None:
+        self._store = store
+        self.admission = admission
+        self.wall_ms = wall_ms
+
+    def admit(self, records: Sequence[WireRecord], peer: str) -> Admitted:
+        return self.admission.admit(records, peer, self.wall_ms())
+
+    def lookup(self, digests: Sequence[bytes]) -> list[Record]:
+        wall_ms = self.wall_ms()
+        by_digest = self._store.by_digest
+        return [record for d in digests if (record := by_digest(d, wall_ms)) is not None]
+
+    def page(self, after: bytes, count_max: int) -> list[Record]:
+        return self._store.page(after, self.wall_ms(), count_max)
+
+    def stamped_since(self, floor_ms: int, seq: int, count_max: int) -> list[tuple[int, Record]]:
+        """Return the arrivals after `seq` that are stamped from `floor_ms` on, and perhaps older ones."""
+        return candidates_of(self._store)(seq, self.wall_ms(), count_max, floor_ms=floor_ms)
+
+    def __len__(self) -> int:
+        return self._store.statistics().records
+
+    def has(self, digest: bytes) -> bool:
+        return self._store.has(digest)
+
+    @property
+    def has_labels(self) -> bool:
+        return self._store.statistics().extended > 0
+
+    def window(self, lower_ms: int, upper_ms: int) -> Items:
+        return self._store.window(key_bound(lower_ms), key_bound(max(lower_ms, upper_ms)))
+
+    # --- `cluster.protocol.items.LimitedHoldings` -------------------------------------------------------
+
+    def is_full(self) -> bool:
+        held = self._store.statistics()
+        return is_store_full(held.records, held.records_max, held.bytes, held.bytes_max)
+
+    def without_bulk(self, digests: Sequence[bytes]) -> list[bytes]:
+        bulk = {record.digest for record in self.lookup(digests) if is_bulk(record)}
+        return [digest for digest in digests if digest not in bulk]
+
+    def urgent_after(self, seq: int, count_max: int) -> tuple[list[bytes], int]:
+        arrived = self._store.arrivals(seq, self.wall_ms(), count_max)
+        last_seq = arrived[-1][0] if arrived else seq
+        return [record.digest for _, record in arrived if not is_bulk(record)], last_seq

@@ -1,0 +1,138 @@
+"""What the dashboard asks the node about a series: a folded list and a plot."""
+
+import json
+
+import pytest
+
+from api.apps.series.plot import POINTS_MAX, PointView, Spans
+from node.apps.values.number import number_in
+from tests.api.nodes import lone_node
+
+
+@pytest.fixture(scope="module", name="node")
+def served():
+    with lone_node() as node:
+        yield node
+
+
+def values(node, topic, series, raws):
+    lines = [
+        json.dumps({"id": f"{topic}/{series}{n}", "raw": raw, "attributes": {"series": series}})
+        for n, raw in enumerate(raws)
+    ]
+    answer = node.ask("POST", "/v1/records", "\n".join(lines), content_type="application/x-ndjson")
+    assert answer.body.count(b'"status":201') == len(raws)
+
+
+def test_a_folded_list_has_the_current_value_and_finds_it_by_name(node):
+    node.post("plain", "fold/note")
+    node.post("first", "fold/temp")
+    for raw in ("20", "21"):
+        node.ask("POST", "/fold/temp", raw)
+
+    def listed(query):
+        return [record["raw"] for record in node.get(f"/v1/records?{query}")["records"]]
+
+    assert listed("prefix=fold/") == ["plain", "first", "20", "21"]
+    assert listed("prefix=fold/&newest=1") == ["plain", "21"]
+    assert listed("prefix=fold/temp&newest=1&before=now") == ["21"]
+    assert node.ask("GET", "/v1/records?newest=perhaps").status == 400
+
+
+def test_a_plot_keeps_the_peaks_and_skips_what_is_no_number(node):
+    junk = ["nan", "inf", "1e999", "0x10", "1_000", "9" * 400, "21 C", "\u0663\u0663"]
+    values(node, "plot", "t", ["-7.5\n", *junk, *["5"] * 1100, "1e1"])
+    points = node.get("/v1/plots/plot/t")["points"]
+    assert len(points) <= POINTS_MAX
+    assert (min(p["low"] for p in points), max(p["high"] for p in points)) == (-7.5, 10)
+    assert node.get("/v1/plots/plot/none") == {"points": []}
+    assert node.get("/v1/plots/" + "x" * 300)["code"] == "too-large"
+
+
+NUMBERS = {
+    " 79%\n": (79, "%"),
+    "Use%\n 79%\n": (79, "%"),
+    "7.9 °C": (7.9, "°C"),
+    "\ufeff+45.0°C\r\n": (45, "°C"),
+    "temp=48.3'C": (48.3, "'C"),
+    "\u22127,9\u00a0°C": (-7.9, "°C"),
+    "0,125 kWh": (0.125, "kWh"),
+    "1,5G": (1.5, "G"),
+    "1,234.5 W": (1234.5, "W"),
+    "1.234,5 €": (1234.5, "€"),
+    "1\u202f234,567": (1234.567, ""),
+    "1'234": (1234, ""),
+    "1,234,567": (1234567, ""),
+    "93.1 Mbit/s": (93.1, "Mbit/s"),
+    "12 µg/m³": (12, "µg/m³"),
+    "1.5e-3 A": (0.0015, "A"),
+    "1.234": (1.234, ""),
+}
+TEXTS = [
+    "1,234",
+    "1,234 W",
+    "12 min left",
+    "12:30",
+    "2026-12-27",
+    "1.2.3",
+    "10.100.100.100",
+    "3/4",
+    "5!",
+    "v2",
+    "ERROR\n5",
+]
+
+
+def test_numbers_are_read_as_tools_print_them():
+    assert {raw: number_in(raw) for raw in [*NUMBERS, *TEXTS]} == NUMBERS | dict.fromkeys(TEXTS)
+
+
+def test_a_plot_has_only_the_unit_of_the_newest_number(node):
+    for raw in ("980M", "1.1G", "1,5G", "no disk"):
+        node.ask("PUT", "/v1/series/unit/used", raw)
+    plot = node.get("/v1/plots/unit/used")
+    assert (plot["unit"], [point["high"] for point in plot["points"]]) == ("G", [1.1, 1.5])
+
+
+def test_the_list_of_numbers_pages_past_other_names(node):
+    for name, raw in zip("aabbcde", ("1", "broken", "text", "79%", "text", "2", "3"), strict=True):
+        node.ask("PUT", f"/v1/series/some/{name}", raw)
+    node.ask("PUT", "/v1/series/some/check?in=1h&back=back", "5")
+
+    def listed(query):
+        page = node.get(f"/v1/series?prefix=some/&numbers=1&{query}")
+        return "".join(entry["name"].removeprefix("some/") for entry in page["series"]), page["more"]
+
+    assert listed("limit=2") == ("bd", True)
+    assert listed("after=some/d") == ("e", False)
+    assert listed("waiting=1") == ("", False)
+    node.ask("DELETE", "/v1/series/some/d")
+    assert listed("limit=2") == ("be", False)
+
+
+def test_marking_as_read_adds_nothing_to_a_topic(node):
+    node.ask("POST", "/seen/nightly", "alarm")
+    assert node.ask("PUT", "/seen/nightly/clear").status == 200
+    assert [t["records"] for t in node.get("/v1/topics")["topics"] if t["prefix"] == "seen/"] == [1]
+
+
+def test_a_day_of_values_becomes_few_points_in_order():
+    spans = Spans()
+    for n in reversed(range(10_000)):
+        value = 99.0 if n == 4321 else 1.0
+        spans.add(PointView(n * 8640, value, value))
+    points = spans.points()
+    assert POINTS_MAX // 2 <= len(points) <= POINTS_MAX
+    assert points[-1].time_stamp == 9999 * 8640
+    (peak,) = (point.time_stamp for point in points if point.high == 99)
+    assert 0 <= peak - 4321 * 8640 < 86_400_000 / 60
+
+
+def test_a_brief_list_cuts_the_texts_that_a_page_polls(node):
+    text = "ü" * 5000
+    for query in ("", "?in=1h"):
+        assert node.ask("PUT", f"/v1/series/long/log{query}", text.encode()).status == 201
+    for query, chars in (("", 5000), ("&brief=1", 200)):
+        (entry,) = node.get(f"/v1/series?prefix=long/{query}")["series"]
+        assert entry["newest"]["raw"] == entry["plan"]["raw"] == text[:chars]
+        assert entry["newest"]["size"] == 10_000

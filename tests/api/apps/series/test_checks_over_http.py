@@ -1,0 +1,233 @@
+"""Defining, pausing and ending checks, and the warnings that keep them from ending in silence."""
+
+import json
+
+from tests.api.access.test_grants import ADMIN, site
+from tests.api.apps.ntfy.test_phone import say
+from tests.api.apps.ntfy.test_routes import ask, events
+from tests.api.live import live
+
+JOB = "/v1/series/jobs/a"
+REPORT = f"{JOB}?in=1m&back=back"
+
+
+async def check_of(it):
+    rows = (await say(it, "GET", "/v1/series?prefix=jobs/a"))["series"]
+    return rows[0]["check"] if rows else None
+
+
+async def heard(it):
+    """Return what a subscriber of ntfy has got: the texts, each with its tags."""
+    messages = events(await ask(it, "GET", "/jobs/json?poll=1"))
+    return [(m["message"], *m.get("tags", ())) for m in messages if m["event"] == "message"]
+
+
+async def refused(it, method, target, *headers):
+    answer = await ask(it, method, target, *headers, body=b"alarm")
+    assert answer.status >= 400, answer
+    return json.loads(answer.body)
+
+
+async def test_a_report_writes_its_definition_only_if_that_differs(pass_time):
+    async with live() as it:
+        for query, shown in {
+            "in=1y&remind=off": {"within_ms": 365 * 86_400_000, "remind_ms": 0, "values": False},
+            "in=5w&values=1": {"within_ms": 35 * 86_400_000, "remind_ms": 86_400_000, "values": True},
+            "cron=@daily&tz=Asia/Tokyo": {"cron": "@daily", "tz": "Asia/Tokyo", "grace_ms": 3_600_000},
+        }.items():
+            await say(it, "PUT", f"{JOB}?{query}", "alarm")
+            entry = it.node.cluster.registry.table.get("check/jobs/a")
+            pass_time(it.node, 1)
+            answer = await say(it, "PUT", f"{JOB}?{query}", "alarm")
+            assert shown.items() <= answer["check"].items()
+            assert answer["check"] == await check_of(it)
+            assert it.node.cluster.registry.table.get("check/jobs/a") == entry
+        assert answer["due_at"] % 86_400_000 == 16 * 3_600_000  # 01:00 in Tokyo
+        assert (await say(it, "DELETE", JOB))["cancelled"]
+        pass_time(it.node, 3 * 86_400)
+        assert (await check_of(it), await heard(it)) == (None, [])
+
+
+async def test_a_wrong_definition_changes_nothing_but_its_failure_is_posted(pass_time):
+    rows = {
+        "in=2y": ("bad-delay", "too long"),
+        "in=soon": ("bad-delay", "not a time"),
+        "in=1h&ttl=1m": ("bad-ttl", "TTL"),
+        "in=1h&remind=0": ("bad-delay", "remind is too short"),
+        "in=1h&grace=1h": ("bad-request", "belongs to `cron`"),
+        "in=1h&cron=@daily": ("bad-request", "two times"),
+        "in=1h&title=a%01b": ("bad-attribute", "title"),
+        "cron=": ("bad-delay", "empty"),
+        "cron=0+0+30+2+*": ("bad-delay", "0 0 30 2 *"),
+        "cron=@daily&tz=Mars": ("bad-delay", "Mars"),
+        f"cron=@daily&tz={'a/' * 600}b": ("bad-delay", "no zone"),
+    }
+    async with live() as it:
+        before = (await say(it, "PUT", REPORT, "alarm"))["check"]
+        for query, (code, reason) in rows.items():
+            problem = await refused(it, "PUT", f"{JOB}?back=b&{query}")
+            assert problem["code"] == code, problem
+            assert reason in problem["detail"], problem
+        assert await check_of(it) == before
+
+        for number, query in enumerate(rows):
+            problem = await refused(it, "PUT", f"{JOB}?back=b&failure={number}&{query}")
+            assert problem["subcode"] == "failure-posted"
+            assert "failure was posted" in problem["detail"]
+        assert await heard(it) == [(str(number), "command-failed") for number in range(len(rows))]
+        assert {"state": "failed", "within_ms": 60_000}.items() <= (await check_of(it)).items()
+        metrics = (await ask(it, "GET", "/metrics")).body.decode().splitlines()
+        assert {'dayfly_checks{state="failed"} 1.0', "dayfly_series_late 1.0"} <= set(metrics)
+
+        for _ in range(2):  # the name is no check, and the client repeats itself
+            await refused(
+                it, "PUT", "/v1/series/jobs/b?in=1h&back=b&failure=x&title=a%01b", "Dayfly-Id: jobs/1"
+            )
+        assert (await heard(it))[len(rows) :] == [("x", "command-failed")]
+
+
+async def test_a_retraction_ends_a_check_whose_report_is_stamped_in_the_future(pass_time):
+    async with live() as it:
+        pass_time(it.node, 3600)
+        await say(it, "PUT", REPORT, "alarm")
+        pass_time(it.node, -3600)
+        assert "future" in (await check_of(it))["fault"]
+        assert (await say(it, "DELETE", JOB))["cancelled"]
+        assert await check_of(it) is None
+        assert (await say(it, "PUT", REPORT, "alarm"))["check"]["state"] == "up"
+
+
+async def test_a_report_is_not_acknowledged_while_its_definition_cannot_be_saved(monkeypatch):
+    async def cannot():
+        return "the disk is full"
+
+    async with live() as it:
+        monkeypatch.setattr(it.node.cluster.registry, "wait_until_saved", cannot)
+        assert (await refused(it, "PUT", REPORT))["code"] == "not-durable"
+        await say(it, "PUT", "/v1/series/jobs/b?in=1h", "a message for later needs no entry")
+
+
+async def test_a_pause_holds_the_alarm_back_until_it_is_resumed(pass_time):
+    async with live() as it:
+        await say(it, "PUT", REPORT, "alarm")
+        for target, status in {
+            "jobs/b?for=1h": 404,
+            "nodes/x?for=1h": 404,
+            "jobs/a?for=2y": 400,
+            "jobs/a": 400,
+        }.items():
+            assert (await refused(it, "PUT", f"/v1/pauses/{target}"))["status"] == status
+        assert (await refused(it, "DELETE", "/v1/pauses/jobs/b"))["status"] == 404
+        assert (await say(it, "PUT", "/v1/pauses/other/?for=1y"))["checks"] == 0
+        paused = await say(it, "PUT", "/v1/pauses/jobs/?for=1h")
+        assert (paused["checks"], (await check_of(it))["paused_until"]) == (1, paused["until"])
+        assert [p["name"] for p in (await say(it, "GET", "/v1/pauses"))["pauses"]] == ["jobs/", "other/"]
+
+        problem = await refused(it, "DELETE", "/v1/pauses/jobs/a")
+        assert problem["code"] == "still-paused"
+        assert "'jobs/'" in problem["detail"]
+        pass_time(it.node, 120)
+        assert await heard(it) == []
+        assert (await say(it, "DELETE", "/v1/pauses/jobs/"))["resumed"] == 1
+        pass_time(it.node, 0)
+        assert await heard(it) == [("alarm", "report-missing")]
+
+
+async def test_a_token_learns_only_of_the_pauses_and_results_that_it_may_read(pass_time):
+    async with site() as it:
+        for name in ("jobs/", "jobs/db/", "jobs/web/"):
+            assert await it.status(ADMIN, f"PUT /v1/pauses/{name}?for=1h") == 200
+        listed = await it.ask(it.token("reader", read=("jobs/db/x",)), "GET /v1/pauses")
+        assert [pause["name"] for pause in json.loads(listed.body)["pauses"]] == ["jobs/", "jobs/db/"]
+        answer = await it.ask(it.token("poster", post=("jobs/",)), f"PUT {REPORT}", "alarm")
+        assert json.loads(answer.body)["check"]["results"] == []
+
+
+async def test_whatever_ends_a_check_warns_and_posts_one_notice(pass_time):
+    """The right to post is enough to end a check, so that must never happen silently."""
+    value = json.dumps({"id": "jobs/%d", "raw": "x", "attributes": {"series": "a"}})
+    ways = [
+        ("PUT", JOB, "x"),
+        ("PUT", f"{JOB}?wait=1", "x"),
+        ("PUT", f"{JOB}?in=1h", "x"),
+        ("POST", "/jobs/a", "x"),
+        ("POST", "/jobs/a?in=1h", "x"),
+        ("GET", "/jobs/publish?sid=a", ""),
+        ("DELETE", "/jobs/a", ""),
+        ("DELETE", "/v1/records/{id}", ""),
+        ("POST", "/v1/records", value % 1, "Content-Type: application/json"),
+        ("POST", "/v1/records", f'{{"raw":"x"}}\n{value % 2}', "Content-Type: application/x-ndjson"),
+    ]
+    async with live(fast=True) as it:
+        for method, target, body, *headers in ways:
+            plan = await say(it, "PUT", REPORT, "alarm")
+            answer = await ask(it, method, target.format(id=plan["id"]), *headers, body=body.encode())
+            for warning in (json.loads(answer.body.splitlines()[-1])["warning"], answer.headers["warning"]):
+                assert "jobs/a is no longer watched" in warning, target
+            pass_time(it.node, 1)
+            assert await check_of(it) is None
+        await say(it, "PUT", REPORT, "alarm")
+        socket = await it.websocket("/v1/ws")
+        await socket.say(op="post", **json.loads(value % 3))
+        while (event := await socket.json())["event"] != "posted":
+            pass
+        assert "no longer watched" in event["warning"]
+        pass_time(it.node, 1)
+        assert sum("check-ended" in message for message in await heard(it)) == len(ways) + 1
+        assert "warning" not in await say(it, "PUT", JOB, "x")
+
+
+async def test_with_values_a_value_reports_and_nothing_but_a_retraction_disarms(pass_time):
+    async with live() as it:
+        await say(it, "PUT", f"{JOB}?in=1m&values=1&remind=1m", "alarm")
+        pass_time(it.node, 50)
+        assert "warning" not in await say(it, "PUT", JOB, "21")
+        pass_time(it.node, 50)
+        assert "watched" not in (await say(it, "PUT", f"{JOB}?in=1h", "later"))["warning"]
+        assert await heard(it) == [("21",)]
+        for _ in range(2):
+            pass_time(it.node, 45)
+            assert (await say(it, "GET", JOB))["raw"] == "21"
+        await say(it, "POST", "/jobs/a", "22")
+        pass_time(it.node, 1)
+        assert ((await say(it, "GET", JOB))["raw"], (await check_of(it))["state"]) == ("22", "up")
+        assert "warning" not in await say(it, "DELETE", "/jobs/a")
+        pass_time(it.node, 60)
+        assert (await heard(it))[1:] == [
+            ("alarm", "report-missing"),
+            ("alarm (late for 60 s)", "report-missing", "reminder"),
+            ("22",),
+            ("jobs/a reports again", "recovered"),
+            ("alarm", "report-missing"),
+        ]
+
+
+async def test_a_name_that_no_phone_can_get_is_warned_of_with_one_that_works():
+    names = {
+        "nightly": "alerts/nightly",
+        "db/web1/x": "db/web1-x",
+        "v1/x": "alerts/v1-x",
+        "%C3%A4/x": "alerts/x",
+    }
+    async with live() as it:
+        for name, better in names.items():
+            answer = await ask(it, "PUT", f"/v1/series/{name}?in=1h&back=b", body=b"alarm")
+            assert f"such as {better}." in json.loads(answer.body)["warning"]
+            assert "no phone" in answer.headers["warning"]
+        for name in (*names.values(), "jobs/my%20job.sh"):
+            assert (
+                "warning" not in (await ask(it, "PUT", f"/v1/series/{name}?in=1h&back=b", body=b"x")).headers
+            )
+
+
+async def test_ntfys_routes_obey_back_and_failure_or_say_that_they_do_not(pass_time):
+    async with live(fast=True) as it:
+        assert "warning" not in await say(it, "POST", "/jobs/a?in=1m&back=back", "alarm")
+        pass_time(it.node, 60)
+        await say(it, "POST", "/jobs/a?in=1m&back=back", "alarm")
+        await say(it, "POST", "/jobs/a?in=1m&failure=broke", "alarm")
+        assert "failure was posted" in (await refused(it, "POST", "/jobs/a?in=soon&failure=again"))["error"]
+        texts = [message[0] for message in await heard(it)]
+        assert (texts, (await check_of(it))["state"]) == (["alarm", "back", "broke", "again"], "failed")
+        for target in ("/jobs/b?back=x", "/jobs?in=1h&back=x"):
+            assert "`back` was ignored" in (await say(it, "POST", target, "x"))["warning"]

@@ -1,0 +1,139 @@
+"""A request that writes both entries and records: its refusal changes nothing, or says what has changed."""
+
+import json
+
+import pytest
+
+from node.admission import PostResult, Submission
+from storage import MemoryStore
+from tests.api.apps.ntfy.test_phone import say
+from tests.api.apps.ntfy.test_routes import ask
+from tests.api.apps.series.test_checks_over_http import JOB, REPORT, check_of, heard, refused
+from tests.api.live import live
+from validator import Outcome, Verdict
+
+
+def fill_disk(node, monkeypatch, pass_time):
+    monkeypatch.setattr(MemoryStore, "trouble", "the disk is full")
+
+
+def link_old_peer(node, monkeypatch, pass_time):
+    monkeypatch.setattr(type(node.cluster), "old_peer", "pi runs 0.1.0")
+
+
+def set_clock_back(node, monkeypatch, pass_time):
+    """The report is then too far ahead for a cancel to follow it, but not so far that it is a fault."""
+    pass_time(node, -90)
+
+
+def refuse_own_records(node, monkeypatch, code, is_refused):
+    store_own = node.admission.store_own
+
+    def store_others(id, *arguments):
+        if is_refused(id):
+            verdict = Verdict(Outcome.IGNORE, code, "there is no room; nothing was stored")
+            return Submission(PostResult.FULL, verdict=verdict)
+        return store_own(id, *arguments)
+
+    monkeypatch.setattr(node.admission, "store_own", store_others)
+
+
+def fail_commits(node, monkeypatch):
+    async def not_saved(records, **options):
+        return "the disk is full"
+
+    monkeypatch.setattr(node, "wait_until_safe", not_saved)
+
+
+@pytest.mark.parametrize(
+    ("trouble", "code"),
+    [(fill_disk, "not-durable"), (link_old_peer, "old-peer"), (set_clock_back, "wrong-clock")],
+)
+async def test_a_refused_retraction_leaves_the_check_which_still_fires(pass_time, monkeypatch, trouble, code):
+    async with live() as it:
+        before = (await say(it, "PUT", REPORT, "alarm"))["check"]
+        with monkeypatch.context() as patch:
+            trouble(it.node, patch, pass_time)
+            problem = await refused(it, "DELETE", JOB)
+        assert problem["code"] == code
+        assert await check_of(it) == before
+        pass_time(it.node, 200)
+        assert await heard(it) == [("alarm", "report-missing")]
+
+
+async def test_a_report_from_the_future_can_still_be_retracted(pass_time):
+    async with live() as it:
+        await say(it, "PUT", REPORT, "alarm")
+        pass_time(it.node, -3_600)
+        assert (await check_of(it))["fault"]
+        assert (await say(it, "DELETE", JOB))["cancelled"]
+        assert await check_of(it) is None
+
+
+@pytest.mark.parametrize("code", ["store-full", "not-durable"])
+async def test_a_retraction_without_room_for_its_cancel_says_that_the_check_has_ended(
+    pass_time, monkeypatch, code
+):
+    async with live() as it:
+        await say(it, "PUT", REPORT, "alarm")
+        with monkeypatch.context() as patch:
+            refuse_own_records(it.node, patch, code, lambda id: True)
+            problem = await refused(it, "DELETE", JOB)
+        assert problem["code"] == code
+        assert "subcode" not in problem
+        assert "check has ended" in problem["detail"]
+        assert await check_of(it) is None
+        await say(it, "DELETE", JOB)  # as the message advises
+        assert it.node.plans.scheduler.index.get("jobs/a").raw == ""
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "said"),
+    [
+        ("DELETE", JOB, "check has ended"),
+        ("PUT", JOB, "no longer watched"),
+        ("PUT", f"{JOB}?wait=all", "no longer watched"),
+        ("PUT", f"{JOB}?in=1h", "no longer watched"),
+        ("POST", "/jobs/a", "no longer watched"),
+        ("DELETE", "/jobs/a", "no longer watched"),
+        ("DELETE", "/v1/records/{alarm}", "no longer watched"),
+    ],
+)
+async def test_a_request_that_ends_a_check_says_so_although_its_commit_fails(
+    pass_time, monkeypatch, method, target, said
+):
+    async with live() as it:
+        alarm = (await say(it, "PUT", REPORT, "alarm"))["id"]
+        pass_time(it.node, 1)
+        fail_commits(it.node, monkeypatch)
+        answer = await ask(it, method, target.format(alarm=alarm), body=b"text")
+        assert answer.status == 507
+        assert await check_of(it) is None
+        assert said in answer.body.decode()
+
+
+@pytest.mark.parametrize("code", ["store-full", "not-durable"])
+@pytest.mark.parametrize("target", [f"{REPORT}&failure=broken", "/v1/ping/jobs/a/fail"])
+async def test_a_failure_without_room_says_that_the_check_has_noted_it(pass_time, monkeypatch, target, code):
+    async with live() as it:
+        await say(it, "PUT", REPORT, "alarm")
+        refuse_own_records(it.node, monkeypatch, code, lambda id: id.startswith("jobs/"))
+        answer = await ask(it, "PUT", target, body=b"alarm")
+        problem = json.loads(answer.body)
+        assert problem["code"] == code
+        assert "subcode" not in problem
+        assert "the check is failed" in problem["detail"]
+        assert (await check_of(it))["state"] == "failed"
+        assert await heard(it) == []
+
+
+@pytest.mark.parametrize(
+    "target", [f"{JOB}?in=2h&back=new", f"{REPORT}&failure=broken", "/v1/ping/jobs/a", f"{JOB}?in=1h", JOB]
+)
+async def test_a_post_that_a_full_disk_refuses_leaves_the_check(pass_time, monkeypatch, target):
+    async with live() as it:
+        before = (await say(it, "PUT", REPORT, "alarm"))["check"]
+        fill_disk(it.node, monkeypatch, pass_time)
+        problem = await refused(it, "PUT", target)
+        assert problem["subcode"] == "unchanged"
+        assert await check_of(it) == before

@@ -1,0 +1,67 @@
+"""The list of troubles, between nodes that share one registry."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.table import RegistryTable
+from node.apps.alerts.members.health import Finding, Health
+from node.apps.alerts.members.health_checks import clock_finding, disk_finding
+
+
+class Nodes:
+    def __init__(self):
+        self.table, self.running, self.others = RegistryTable(), set(), []
+
+    def write(self, entries):
+        for entry in entries:
+            self.table.merge(entry, bounded=False)
+
+    def start(self, node, member, finding=None):
+        self.running.add(node)
+        machines = SimpleNamespace(own_id=member, others=lambda: self.others)
+        health = Health(node, node, self.table, self.write, machines, lambda: self.running - {node})
+        health.checks.append(lambda: finding)
+        health.update(1)
+        return health
+
+
+@pytest.fixture
+def nodes():
+    return Nodes()
+
+
+def test_only_a_failing_disk_is_told_to_the_earlier_release(nodes):
+    nodes.start("a", "A", Finding("new kind", "is odd", False))
+    nodes.start("b", "B", disk_finding("read-only", ""))
+    assert {id: entry.value for id, entry in nodes.table.of_kind("disk").items()} == {"B": b'{"node":"b"}'}
+    texts = [each.troubles[0].text for each in nodes.start("c", "C").troubled()]
+    assert texts == ["is odd", "refuses posts: read-only"]
+
+
+def test_the_failing_disk_of_the_earlier_release_is_listed(nodes):
+    nodes.others.append(SimpleNamespace(id="O", node="o", is_present=True, value=SimpleNamespace(name="old")))
+    nodes.write([RegistryEntry("disk/O", 1, b'{"node":"o"}'), RegistryEntry("health/junk", 1, b"[")])
+    assert [(each.name, each.troubles[0].kind) for each in nodes.start("a", "A").troubled()] == [
+        ("old", "disk")
+    ]
+
+
+def test_one_healthy_node_is_enough_to_raise_an_alarm(nodes):
+    ill = nodes.start("a", "A", clock_finding("wrong"))
+    nodes.start("b", "B", disk_finding("read-only", ""))
+    assert not ill.can_raise_alarm()
+    nodes.start("c", "C")
+    assert ill.can_raise_alarm()
+
+
+def test_the_entry_of_a_node_that_is_gone_does_not_count_and_is_deleted(nodes):
+    nodes.start("a", "", clock_finding("wrong"))
+    other = nodes.start("b", "B")
+    other.update(10**7)
+    assert len(other.troubled()) == 1
+    nodes.running.remove("a")
+    assert (other.troubled(), other.is_known("a")) == ([], False)
+    other.update(10**7)
+    assert not nodes.table.of_kind("health")

@@ -1,0 +1,31 @@
+"""The registry still has a machine's address after another machine has taken it."""
+
+import pytest
+
+from cluster.protocol import engine_io as io
+from cluster.protocol.messages import REGISTRY_FEATURE
+from cluster.registry.machines import MemberValue
+from dayfly.cli.running.members import Members
+from node.schema.admin import RekeyRequest
+from tests.cluster.peer import until
+from tests.node.apps.alerts.members.test_remembered_machines import listed, start  # noqa: F401 - a fixture
+
+
+def enrol(node, id, name, address=""):
+    entry = node.cluster.registry.table.edit(f"member/{id}", MemberValue(name, "f" * 32, 0, address), 0)
+    node.cluster.feed(io.ChangeTable(REGISTRY_FEATURE, [entry]))
+
+
+async def test_a_rekey_does_not_remove_the_machine_that_has_the_address_now(start):  # noqa: F811
+    async with start("a") as a, start("new", a):
+        await until(lambda: a.cluster.registry.machines.has_others, "it enrols")
+        enrol(a, "0" * 16, "old", a.cluster.status().peers[0].address)
+        view = await Members(a).rekey(RekeyRequest(remove=["old"]))
+        assert (view.staying, len(view.lines), listed(a)) == (["new"], 1, ["new"])
+
+
+@pytest.mark.parametrize("id", ["", "0" * 505], ids=["empty", "too long for the key of an absence"])
+async def test_an_entry_with_an_unusable_id_is_no_member(start, id):  # noqa: F811
+    async with start("a") as a:
+        enrol(a, id, "b")
+        assert listed(a) == []
