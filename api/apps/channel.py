@@ -18,9 +18,9 @@ from eventbus.log import Logger
 from node.admission import is_hidden
 from node.delivery.failure import Failure
 from node.delivery.sink import Sink
-from node.delivery.statistics import ChannelStatistics
 from node.http_client.untrusted import why_untrusted
 from node.node import Node
+from node.schema.channel import ChannelStatistics
 from validator import Record
 from validator.series import is_planned
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from node.delivery.statistics import ChannelStatistics
+from node.schema.channel import ChannelStatistics
 
 
 class AccessView(msgspec.Struct, frozen=True):
