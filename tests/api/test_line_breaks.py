@@ -5,7 +5,7 @@ import json
 import pytest
 
 from node.process.terminal import shown_json
-from tests.api.apps.ntfy.test_routes import ask
+from tests.api.apps.ntfy.client import ask
 from tests.api.live import live, post
 
 TEXT = "a\u2028b\u2029c\x85d\\\u2028…"

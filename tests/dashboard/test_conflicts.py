@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.dashboard.test_files import drop, says
+from tests.dashboard.uploads import drop, says
 from tests.processes import cluster, free_port, wait_until
 
 pytestmark = pytest.mark.heavy

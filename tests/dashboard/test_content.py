@@ -6,9 +6,9 @@ from functools import partial
 import pytest
 from playwright.sync_api import expect
 
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import NAMED_HOST, single
 from tests.dashboard.tab import Tab
-from tests.dashboard.test_page import violations
 
 pytestmark = pytest.mark.heavy
 

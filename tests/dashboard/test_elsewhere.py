@@ -6,9 +6,9 @@ import pytest
 from playwright.sync_api import expect
 
 from cluster.keys.cluster_key import ClusterKey
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import NAMED_HOST, single
-from tests.dashboard.test_login import admin, log_in
-from tests.dashboard.test_page import violations
+from tests.dashboard.login import admin, log_in
 
 pytestmark = pytest.mark.heavy
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Route, expect
 
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import OpenTab, Scheme, single
-from tests.dashboard.tab import FOLLOWS_MS, Tab
-from tests.dashboard.test_page import violations
+from tests.dashboard.uploads import drop, says
 from tests.files import MIB, copy_on, put
 from tests.processes import ROOT, Cluster, cluster
 from validator.manifest import FILE_TYPE
@@ -26,24 +26,6 @@ def made_by_ffmpeg(path: Path, source: str, *options: str) -> bytes:
         pytest.skip("ffmpeg is not installed")
     subprocess.run(["ffmpeg", "-v", "error", "-f", "lavfi", "-i", source, *options, path], check=True)
     return path.read_bytes()
-
-
-def drop(tab: Tab, name: str, size: int) -> None:
-    """Drop a file on the page. Its bytes count from 0 to 250 again and again."""
-    script = """([name, length]) => {
-        const data = new DataTransfer();
-        data.items.add(new File([Uint8Array.from({length}, (_, i) => i % 251)], name));
-        return data;
-    }"""
-    event = {"dataTransfer": tab.page.evaluate_handle(script, [name, size])}
-    for kind, looks in (("dragover", "dropping"), ("drop", "")):
-        tab.page.dispatch_event("#feed", kind, event)
-        expect(tab.page.locator("body")).to_have_class(looks)
-
-
-def says(tab: Tab, words: str) -> None:
-    """Wait until the result of the newest upload has these words."""
-    expect(tab.page.locator(".upload .result").first).to_contain_text(words, timeout=4 * FOLLOWS_MS)
 
 
 @pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 375)])

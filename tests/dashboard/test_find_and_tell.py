@@ -5,9 +5,9 @@ import json
 import pytest
 from playwright.sync_api import Browser, expect
 
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import NAMED_HOST, OpenTab, single
 from tests.dashboard.tab import Tab
-from tests.dashboard.test_page import violations
 from tests.processes import NodeProcess
 
 pytestmark = pytest.mark.heavy

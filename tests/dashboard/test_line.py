@@ -5,8 +5,8 @@ import re
 import pytest
 from playwright.sync_api import expect
 
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
-from tests.dashboard.test_page import violations
 from tests.dayfly.commands import dayfly
 
 pytestmark = pytest.mark.heavy

@@ -1,18 +1,17 @@
 """The login, in Chromium."""
 
-import json
 import time
 
 import pytest
 from playwright.sync_api import expect
 
 from cluster.keys.cluster_key import ClusterKey
-from dayfly.cli.connect.local import running_nodes
 from node.settings.self_signed import new_private_key, self_signed
 from tests.clips import clip, needs_ffmpeg
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import NAMED_HOST, single
+from tests.dashboard.login import admin, log_in
 from tests.dashboard.tab import Tab
-from tests.dashboard.test_page import violations
 from tests.processes import cluster
 
 pytestmark = pytest.mark.heavy
@@ -38,20 +37,6 @@ def tab(browser, node):
         tab = Tab(context.new_page(), node.url)
         yield tab
     assert tab.troubles == []
-
-
-def admin(node, method, path, **body):
-    token = next(local.token for local in running_nodes() if local.url.endswith(f":{node.port}"))
-    headers = {"authorization": f"Bearer {token}", "content_type": "application/json"}
-    answer = node.ask(method, path, json.dumps(body) if body else None, **headers)
-    assert answer.status < 300, answer.body
-    return answer.json()
-
-
-def log_in(page, secret, user=""):
-    page.fill("#sign-in-user", user)
-    page.fill("#sign-in-secret", secret)
-    page.press("#sign-in-secret", "Enter")
 
 
 def shows(page, selector, text):

@@ -8,10 +8,10 @@ import pytest
 from playwright.sync_api import expect
 
 from cluster.keys.cluster_key import ClusterKey
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
+from tests.dashboard.login import admin, log_in
 from tests.dashboard.tab import Tab
-from tests.dashboard.test_login import admin, log_in
-from tests.dashboard.test_page import violations
 
 pytestmark = pytest.mark.heavy
 

@@ -3,12 +3,10 @@
 How the node serves the page is tested in tests/api/apps/dashboard/test_page.py.
 """
 
-from typing import Any
-
 import pytest
-from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, expect
 
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import OpenTab, single
 from tests.dashboard.tab import Tab
 from tests.processes import Cluster
@@ -94,13 +92,6 @@ def test_axe_finds_nothing_to_complain_of(demo: Cluster, open_tab: OpenTab) -> N
     assert violations(tab) == []
     tab.page.click("#show-table")
     assert violations(tab) == []
-
-
-def violations(tab: Tab) -> list[str]:
-    """Return what the accessibility checker axe complains of."""
-    results: Any = Axe().run(tab.page)
-    found: list[dict[str, Any]] = results.response["violations"]
-    return [f"{v['id']}: {n['html']}: {n['failureSummary']}" for v in found for n in v["nodes"]]
 
 
 @pytest.mark.parametrize("width", [320, 600, 1920])

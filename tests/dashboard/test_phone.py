@@ -13,10 +13,10 @@ from playwright.sync_api import expect
 from cluster.keys.cluster_key import ClusterKey
 from node.http_client.connection import fingerprint_of
 from node.settings.self_signed import new_private_key, self_signed
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
+from tests.dashboard.login import admin, log_in
 from tests.dashboard.tab import Tab
-from tests.dashboard.test_login import admin, log_in
-from tests.dashboard.test_page import violations
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.dayfly.terminals import in_terminal
 from tests.processes import wait_until

@@ -8,9 +8,9 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from tests.clips import FILMS, NO_FILMS, clip, make, needs_ffmpeg, no_film, numbered
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import OpenTab, single
 from tests.dashboard.tab import Tab
-from tests.dashboard.test_page import violations
 from tests.dashboard.viewer import LONG_FILM, WAIT_MS, Viewer
 from tests.files import put
 from tests.processes import Cluster, NodeProcess, cluster, wait_until

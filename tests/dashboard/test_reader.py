@@ -5,9 +5,9 @@ import re
 import pytest
 from playwright.sync_api import expect
 
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
 from tests.dashboard.tab import FOLLOWS_MS, Tab
-from tests.dashboard.test_page import violations
 from tests.processes import cluster
 
 pytestmark = pytest.mark.heavy

@@ -6,9 +6,9 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import expect
 
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
-from tests.dashboard.test_files import says
-from tests.dashboard.test_page import violations
+from tests.dashboard.uploads import says
 from tests.files import MIB
 
 pytestmark = pytest.mark.heavy

@@ -6,9 +6,9 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import expect
 
-from tests.api.apps.dashboard.test_series import NUMBERS, TEXTS, values
+from tests.api.apps.dashboard.sample_values import NUMBERS, TEXTS, values
+from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
-from tests.dashboard.test_page import violations
 
 pytestmark = pytest.mark.heavy
 

@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from tests.dayfly.cli.test_notify import receiver  # noqa: F401 - a fixture
+from tests.dayfly.cli.receivers import receiver  # noqa: F401 - a fixture
 from tests.docs.pages import Machine, closed_cluster, examples
 from tests.processes import ROOT, wait_until
 

@@ -21,7 +21,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.dayfly.cli.test_notify import receiver  # noqa: F401 - a fixture
+from tests.dayfly.cli.receivers import receiver  # noqa: F401 - a fixture
 from tests.dayfly.terminals import in_terminal
 from tests.doctor import PATIENT_DOCTOR
 from tests.processes import ROOT, free_port, wait_until

@@ -8,7 +8,7 @@ import pytest
 from cluster.keys.cluster_key import ClusterKey
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
-from tests.docs.test_recipes import call, recipe, wait_for_record
+from tests.docs.recipes import call, recipe, wait_for_record
 from tests.foreign import need
 from tests.processes import free_port, wait_until
 from tests.programs import running

@@ -1,7 +1,6 @@
 """Run each recipe of `docs/integrations.md` with the real program. Only addresses are replaced."""
 
 import json
-import re
 import shlex
 import subprocess
 from collections.abc import Iterator
@@ -13,13 +12,13 @@ from tests.api.nodes import lone_node
 from tests.dayfly.bridges.nats_servers import nats_servers
 from tests.dayfly.commands import COMMAND
 from tests.docs.pages import examples
+from tests.docs.recipes import PAGE, call, recipe, wait_for_record
 from tests.foreign import need
-from tests.processes import ROOT, NodeProcess, free_port, wait_until
+from tests.processes import NodeProcess, free_port, wait_until
 from tests.programs import Program, hook, running, wait_for_port
 
 pytestmark = pytest.mark.heavy
 
-PAGE = (ROOT / "docs/integrations.md").read_text()
 TEXT = 'the "door" is öpen'
 
 
@@ -30,11 +29,6 @@ def node() -> Iterator[NodeProcess]:
         yield node
 
 
-def recipe(name: str, addresses: dict[str, object]) -> str:
-    text = re.findall(rf"^###? {name}\n.*?```\w+\n(.*?)```", PAGE, re.DOTALL | re.MULTILINE)[0]
-    return re.sub("|".join(addresses) or "(?!)", lambda found: str(addresses[found[0]]), str(text))
-
-
 def shell(
     node: NodeProcess, lines: str, *before: object, **environment: str
 ) -> AbstractContextManager[Program]:
@@ -42,14 +36,6 @@ def shell(
     jobs = lines.replace("dayfly watch", "dayfly watch --since all").replace("\n", " &\n")
     script = f'dayfly() {{ {shlex.join(COMMAND)} "$@"; }}\n{jobs}wait'
     return running(*before, "sh", "-c", script, port=0, DAYFLY_NODE=node.url, **environment)
-
-
-def wait_for_record(node: NodeProcess, prefix: str) -> None:
-    wait_until(lambda: bool(node.get(f"/v1/records?prefix={prefix}&search=hello")["records"]), "it came in")
-
-
-def call(*command: object) -> None:
-    subprocess.run([*map(str, command)], check=True)
 
 
 def test_mosquitto(node: NodeProcess) -> None:

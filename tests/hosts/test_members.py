@@ -16,7 +16,7 @@ from tests.hosts.machines import Machine, wait_linked
 from tests.hosts.network import network
 from tests.hosts.nodes import LONG, seconds
 from tests.processes import wait_until
-from tests.releases.test_stored_data import SET_BACK
+from tests.releases.clock import SET_BACK
 
 pytestmark = [pytest.mark.heavy, pytest.mark.timeout(600)]
 

@@ -9,13 +9,14 @@ they do not know the host that is cut off. So that host must find them.
 """
 
 import time
-from collections.abc import Generator, Iterable
+from collections.abc import Generator
 from functools import partial
 from pathlib import Path
 
 import pytest
 
 from tests.hosts.ledger import Poster
+from tests.hosts.names import NAME, write_names
 from tests.hosts.network import Host, Network, network
 from tests.hosts.nodes import HostCluster, HostNode, host_cluster, seconds
 from tests.processes import wait_until
@@ -28,7 +29,6 @@ NAMED_S_MAX = 45.0
 """Time limit with a host name. A node looks up the name every 30 s, and tries an address that did not answer
 at least every 30 s."""
 NAMED_PORTS = (8081, 7947)
-NAME = "peers.test"
 
 
 @pytest.fixture
@@ -36,13 +36,6 @@ def four() -> Generator[Network, None, None]:
     """Provide a separate network, because the test changes the addresses of its hosts."""
     with network(4) as made:
         yield made
-
-
-def write_names(file: Path, hosts: Iterable[Host]) -> None:
-    """Write the addresses of these hosts for the name. Change the file in place, because it is mounted on the
-    hosts."""
-    lines = ["127.0.0.1 localhost", *(f"{host.address} {NAME}" for host in hosts)]
-    file.write_text("\n".join(lines) + "\n")
 
 
 @pytest.mark.timeout(300)

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.hosts.names import NAME, write_names
 from tests.hosts.network import Network, network
 from tests.hosts.nodes import PEER_PORT, host_cluster
-from tests.hosts.test_moved_hosts import NAME, write_names
 
 pytestmark = pytest.mark.heavy  # uses real time and needs root
 

@@ -8,17 +8,10 @@ import sys
 import pytest
 
 from tests.processes import ROOT, cluster, wait_until
+from tests.releases.queries import checks, texts
 from tests.releases.wheels import unpack
 
 pytestmark = pytest.mark.heavy
-
-
-def texts(node, prefix):
-    return [record["raw"] for record in node.get(f"/v1/records?prefix={prefix}")["records"]]
-
-
-def checks(node):
-    return {row["name"]: row["check"] for row in node.get("/v1/series?waiting=1")["series"]}
 
 
 def restart(node, code):

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.api.apps.ntfy.test_routes import ask
+from tests.api.apps.ntfy.client import ask
 from tests.api.live import live
 
 REPORT = "/v1/series/jobs/a?in=1h&back=back"

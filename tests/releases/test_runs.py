@@ -14,7 +14,7 @@ from cluster.registry.table import RegistryTable
 from node.client import Client, NodeRefused
 from node.data.saved_registry import SavedRegistry
 from tests.processes import cluster, wait_until
-from tests.releases.test_checks import checks, texts
+from tests.releases.queries import checks, texts
 from tests.releases.wheels import unpack
 
 pytestmark = pytest.mark.heavy

@@ -16,6 +16,7 @@ from node.data.saved_registry import SavedRegistry
 from node.data.saved_tokens import SavedTokens
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
 from tests.releases import write_data
+from tests.releases.clock import SET_BACK
 from tests.releases.write_data import (
     DATA,
     HOME,
@@ -30,19 +31,6 @@ from tests.releases.write_data import (
     downloads,
     records,
 )
-
-# Stands before the command `python -m node ...`, and runs it with a wall clock that is set back.
-# OpenSSL reads the real clock, so the certificates of links must last that much longer.
-SET_BACK = """
-import runpy, sys, time
-back_ns, real_ns = int(sys.argv[1]), time.time_ns
-time.time_ns = lambda: real_ns() - back_ns
-time.time = lambda: time.time_ns() / 1e9
-from cluster.keys import certificate
-certificate.VALIDITY_MS += back_ns // 1_000_000
-del sys.argv[:4]
-runpy.run_module("node", run_name="__main__", alter_sys=True)
-"""
 
 
 def unpack(archive_path, noted, folder):

@@ -5,9 +5,7 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -16,32 +14,10 @@ from scripts.benches.posts import WARM_UP_POSTS, load_posts, measure_bare
 from scripts.benches.report import Case, Figures, Step, percentile, run_cases
 from tests.foreign import need
 from tests.processes import cluster
+from tests.scripts.benchmarks import bench, summary
 from validator import sign
 
-ROOT = Path(__file__).parents[2]
 NAMESPACE = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--user", "--map-root-user", "--net"]
-
-
-def bench(*arguments: str, timeout_s: float = 100, **environment: str) -> "subprocess.CompletedProcess[str]":
-    """Run the script from the root folder, because it must work from every folder."""
-    return subprocess.run(
-        [sys.executable, str(ROOT / "scripts" / "bench.py"), *arguments],
-        capture_output=True,
-        text=True,
-        timeout=timeout_s,
-        check=False,
-        cwd="/",
-        env=os.environ | environment,
-    )
-
-
-def summary(ended: "subprocess.CompletedProcess[str]", lines: int) -> dict[str, Any]:
-    """Return the last line of NDJSON. Check that there are `lines` lines."""
-    assert ended.returncode == 0, ended.stderr
-    assert ended.stderr == ""
-    read: list[dict[str, Any]] = [json.loads(line) for line in ended.stdout.splitlines()]
-    assert len(read) == lines
-    return read[-1]
 
 
 @pytest.mark.heavy

@@ -1,7 +1,7 @@
 import pytest
 
 from tests.processes import ROOT
-from tests.scripts.test_bench import bench, summary
+from tests.scripts.benchmarks import bench, summary
 
 
 @pytest.mark.heavy

@@ -6,7 +6,7 @@ import pytest
 
 from scripts.benches.memory import measure_memory
 from scripts.benches.reconcile import measure_reconcile
-from tests.scripts.test_bench import bench, summary
+from tests.scripts.benchmarks import bench, summary
 
 
 def step(what: str, part: float) -> None:

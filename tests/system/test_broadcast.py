@@ -16,7 +16,7 @@ from tests.api.nodes import forget_peak, lone_node, peak_mb, rss_mb
 from tests.files import MIB, noise
 from tests.processes import wait_until
 from tests.relay import relay_to
-from tests.system.test_targets import broadcast, contents, moto, statuses  # noqa: F401
+from tests.system.targets import broadcast, contents, moto, statuses  # noqa: F401
 
 HEAD = b'--cut\r\nContent-Disposition: form-data; name="file"; filename="a.bin"\r\n\r\n'
 TAIL = b"\r\n--cut--\r\n"

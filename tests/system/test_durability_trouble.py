@@ -10,7 +10,7 @@ import pytest
 
 from tests.mounts import mounted
 from tests.processes import NodeProcess, cluster, wait_until
-from tests.storage.journal.test_full_disk import fill
+from tests.storage.journal.disk import fill
 from tests.system.durable import Load, durable_node, ended, log_lines, running, wait_answers, wait_peers
 from tests.system.durable import small_disk as small_disk
 

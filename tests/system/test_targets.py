@@ -3,8 +3,6 @@
 import re
 import signal
 import socket
-import subprocess
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -16,25 +14,14 @@ from node.apps.files.targets.queues import TARGET_QUEUE_MAX
 from tests.api.nodes import forget_peak, lone_node, peak_mb, rss_mb
 from tests.dayfly.commands import answering
 from tests.files import MIB, noise, put
-from tests.foreign import need
 from tests.processes import ROOT, Answer, NodeProcess, cluster, free_port, wait_until
 from tests.relay import relay_to
+from tests.system.targets import broadcast, contents, moto, statuses  # noqa: F401 - a fixture
+
+# ruff: noqa: F811
 
 DATA = noise(24 * MIB + 1)
 """More than the buffers of a connection hold."""
-
-
-def broadcast(node: NodeProcess, *files: bytes, path: str = "/broadcast") -> Answer:
-    """Post a form with some files."""
-    head = '--cut-here\r\nContent-Disposition: form-data; name="file"; filename="é 1.png"\r\n\r\n'.encode()
-    body = b"".join(head + data + b"\r\n" for data in files) + b"--cut-here--\r\n"
-    return node.ask("POST", path, body, content_type="multipart/form-data; boundary=cut-here")
-
-
-def statuses(answer: Answer) -> list[int]:
-    """Return the status of a broadcast, and then that of each target."""
-    assert answer.status == answer.json()["status"]
-    return [answer.status, *(r["status"] for name, r in answer.json()["data"].items() if name != "duration")]
 
 
 def results(node: NodeProcess, id: str) -> list[int]:
@@ -45,11 +32,6 @@ def results(node: NodeProcess, id: str) -> list[int]:
 
     wait_until(lambda: all(now()), f"{id} is sent", 240)
     return now()
-
-
-def contents(node: NodeProcess) -> list[bytes]:
-    """Return the bytes of all files on a node."""
-    return [node.ask("GET", f"/v1/files/{file['id']}").body for file in node.get("/v1/files")["files"]]
 
 
 def test_each_target_gets_its_own_true_result() -> None:
@@ -143,23 +125,6 @@ def test_the_compose_file_has_a_broadcaster_and_two_readers(tmp_path: Path) -> N
         assert node.ask("PUT", failed.headers["location"], b"early").status == 200
         assert statuses(broadcast(node, b"late")) == [200, 200, 200]
         assert [contents(reader) for reader in readers] == [[b"early", b"late"]] * 2
-
-
-@pytest.fixture
-def moto(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeProcess]:
-    """Run a server that imitates S3, with the bucket `bucket`. Only `ask` and `url` of the result work."""
-    need("clients-python")
-    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "GOOGLE_BEARER_TOKEN"):
-        monkeypatch.setenv(name, "SECRET")
-    server = NodeProcess([], free_port(), log=tmp_path / "log")
-    command = ["clients-python", "-I", "-m", "moto.server", "-H", "127.0.0.1", "-p", str(server.port)]
-    with server.log.open("wb") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
-        try:
-            wait_until(lambda: "Running on" in server.log.read_text(), "moto runs", 240)
-            assert server.ask("PUT", "/bucket").status == 200
-            yield server
-        finally:
-            process.kill()
 
 
 @pytest.mark.heavy

@@ -1,6 +1,7 @@
 """A private node in the test process, with all its listeners, and tokens for it."""
 
 import json
+from base64 import b64encode
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
@@ -12,6 +13,7 @@ import trio
 
 from api import Feeds, HttpLimits, ServerStatistics, create_app, fast_topics
 from api.access.rules import Access, Credentials
+from api.access.sessions import Term
 from api.app import fast_routes
 from api.apps.redis.resp import array
 from api.apps.redis.server import serve_redis
@@ -105,3 +107,22 @@ async def private_node(flags=PRIVATE, **settings) -> AsyncGenerator[Endpoints]:
             feeds.close()
             others.cancel_scope.cancel()
         node.close()
+
+
+REMOTE = "X-Forwarded-For: 192.0.2.1"
+FLAGS = Credentials("ann", key_of("word"), key_of("pen"), key_of("eye"), private=True)
+
+
+def headers_of(endpoints, client):
+    sessions, secret = endpoints.access.session_grant.__self__, client.partition("-")[0]
+    if client.endswith("cookie"):
+        session = sessions.begin(Term.BROWSER, sessions.subject_of(secret.encode()))
+        # The name has the port of the header `Host`, which only a handshake may send.
+        names = ("dayfly", f"dayfly-{endpoints.server.port}")
+        return ("Cookie: " + "; ".join(f"{name}={sessions.sign(session)}" for name in names),)
+    if client == "account":
+        return (f"X-Session-Id: {sessions.sign(sessions.begin(Term.VIDEO_SITE, key_of(secret).hex()))}",)
+    if client == "password":
+        return (f"Authorization: Basic {b64encode(b'ann:word').decode()}",)
+    token = {"none": "", "remote": "", "admin": ADMIN}.get(secret, secret)
+    return (*bearer(token), *[REMOTE] * client.endswith("remote"))

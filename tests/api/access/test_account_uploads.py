@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.api.access.test_sessions import ADMIN, FORM, account, closed, form, status
+from tests.api.access.accounts import ADMIN, FORM, account, closed, form, status
 
 
 @pytest.mark.parametrize("query", ["", "?in=1h"], ids=["value", "waiting message"])

@@ -8,7 +8,7 @@ this file with `DAYFLY_RECORD=1`, and review the difference.
 
 import json
 import os
-from base64 import b64encode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
 from hashlib import md5, sha256
 from pathlib import Path
 from typing import NamedTuple
@@ -20,9 +20,20 @@ from api import Feeds, HttpLimits, ServerStatistics, create_app
 from api.access.grant import needs_of
 from api.access.policy import ADMIN_PATHS_PREFIX
 from api.access.rules import Credentials
-from api.access.sessions import Term
 from cluster.tokens.entry import Entry, key_of
-from tests.api.access.endpoints import ADMIN, ALL, FORM, PATCH, TUS, bearer, command, form, private_node
+from tests.api.access.endpoints import (
+    ADMIN,
+    ALL,
+    FLAGS,
+    FORM,
+    PATCH,
+    TUS,
+    bearer,
+    command,
+    form,
+    headers_of,
+    private_node,
+)
 from tests.api.live import handshake, make_node
 from tests.api.rawhttp import eventually, frame
 
@@ -342,8 +353,6 @@ async def test_each_endpoint_refuses_all_but_the_right_token():
 
 
 ANSWERS = Path(__file__).with_name("answers.txt")
-REMOTE = "X-Forwarded-For: 192.0.2.1"
-FLAGS = Credentials("ann", key_of("word"), key_of("pen"), key_of("eye"), private=True)
 INSIDE = dict.fromkeys(RIGHTS, ("in/",))
 LOCAL = (
     Entry(key_of("filed"), "filed", **INSIDE, encode=True),
@@ -382,21 +391,6 @@ RECORDED = (
     # One row for each method and path. The others vary what the route does, not whom it serves.
     *{row.line.partition("?")[0]: row for row in ROWS if not is_miss(row)}.values(),
 )
-
-
-def headers_of(endpoints, client):
-    sessions, secret = endpoints.access.session_grant.__self__, client.partition("-")[0]
-    if client.endswith("cookie"):
-        session = sessions.begin(Term.BROWSER, sessions.subject_of(secret.encode()))
-        # The name has the port of the header `Host`, which only a handshake may send.
-        names = ("dayfly", f"dayfly-{endpoints.server.port}")
-        return ("Cookie: " + "; ".join(f"{name}={sessions.sign(session)}" for name in names),)
-    if client == "account":
-        return (f"X-Session-Id: {sessions.sign(sessions.begin(Term.VIDEO_SITE, key_of(secret).hex()))}",)
-    if client == "password":
-        return (f"Authorization: Basic {b64encode(b'ann:word').decode()}",)
-    token = {"none": "", "remote": "", "admin": ADMIN}.get(secret, secret)
-    return (*bearer(token), *[REMOTE] * client.endswith("remote"))
 
 
 def cell(answer):

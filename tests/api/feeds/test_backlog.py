@@ -14,8 +14,8 @@ from api.apps.ntfy.resume import ResumeIndex
 from api.feeds.encodings import NdjsonEncoding
 from api.feeds.hub import Feeds
 from node.client import Client
-from tests.api.feeds.test_failover import wire
-from tests.node.data.test_clock_watch import nodes, until
+from tests.api.feeds.records import wire
+from tests.node.data.clocks import nodes, until
 from tests.processes import cluster, free_port, wait_until
 
 

@@ -1,7 +1,6 @@
 """A feed from `now` on replays nothing older on another node, and misses nothing on its own."""
 
 import json
-from hashlib import md5
 
 import pytest
 
@@ -10,16 +9,13 @@ from api.feeds.hub import Feeds
 from cluster.protocol.messages import WireRecord
 from cluster.service import ClusterService
 from node.admission import PostedRecord
+from tests.api.feeds.records import wire
 from tests.api.live import live, make_node, post
 
 
 @pytest.fixture(autouse=True)
 def ready(monkeypatch):
     monkeypatch.setattr(ClusterService, "ready", True)
-
-
-def wire(id: str, time_stamp: int) -> WireRecord:
-    return WireRecord(id, "x", md5(b"x").hexdigest(), time_stamp)
 
 
 async def test_no_cursor_of_a_feed_from_now_replays_older_records() -> None:

@@ -16,7 +16,7 @@ from cluster.membership.topology import Topology
 from cluster.protocol.engine_io import Now, RecordsReceived, Send
 from cluster.protocol.messages import Graft, IHave, Prune, Want
 from cluster.protocol.replica import Admitted
-from tests.cluster.links.test_outbox import FakeReplica
+from tests.cluster.links.fakes import FakeReplica
 
 ME, PARENT, OTHER, THIRD, ORIGIN = (bytes([i]) * 16 for i in (9, 1, 2, 3, 4))
 PEERS = (PARENT, OTHER, THIRD)

@@ -8,7 +8,7 @@ from cluster.broadcast.dissemination import ANNOUNCE_PAUSE_S
 from cluster.protocol.codec import FrameReader, wire_record
 from cluster.protocol.messages import IHave, Push, Reconcile, WireRecord
 from cluster.sync.session import FRUITLESS_S_MAX, PEER_ANSWER_S_MAX, SESSION_TIMEOUT_S
-from tests.cluster.engine.test_mesh import is_push, make
+from tests.cluster.engine.meshes import is_push, make
 from tests.fakes.mesh import Mesh, MeshNode
 from validator import sign
 

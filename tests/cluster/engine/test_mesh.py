@@ -6,24 +6,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.protocol.codec import FrameReader
 from cluster.protocol.engine_io import Now, OutboxFull, Tick
 from cluster.protocol.messages import Push, Want, WireRecord
 from storage import StoreLimits
+from tests.cluster.engine.meshes import is_push, make
 from tests.fakes.mesh import HOUR_MS, Mesh, MeshNode
-
-
-def make(count: int) -> Mesh:
-    """Return a mesh of `count` linked nodes."""
-    mesh = Mesh()
-    for number in range(1, count + 1):
-        mesh.add(number)
-    mesh.run_until(mesh.linked, 10)
-    return mesh
-
-
-def is_push(frame: bytes) -> bool:
-    return any(isinstance(m, Push) for m in FrameReader().feed(frame))
 
 
 @pytest.mark.parametrize("count", [2, 3, 10, pytest.param(40, marks=pytest.mark.heavy)])

@@ -8,8 +8,7 @@ from cluster.links.frames import FrameStream
 from cluster.links.link import BYE_TIMEOUT_S, Link
 from cluster.protocol.codec import FrameReader
 from cluster.protocol.messages import Bye
-from tests.cluster.links.test_link import HELLO, ignore
-from tests.cluster.links.test_outbox import FakeReplica
+from tests.cluster.links.fakes import HELLO, FakeReplica, ignore
 
 
 async def test_a_peer_that_does_not_close_is_left_at_the_limit(autojump_clock):

@@ -14,12 +14,11 @@ from cluster.links.frames import FRAMES_MAX, UNKNOWN_FRAMES_MAX, FrameStream
 from cluster.links.link import Link
 from cluster.links.transport import LinkError, link_errors, send_now
 from cluster.protocol.codec import BATCH_BYTES, FrameError, FrameReader, encode
-from cluster.protocol.messages import Bye, Confirm, Hello, Message, Ping, Push, Want, WireRecord
+from cluster.protocol.messages import Bye, Confirm, Message, Ping, Push, Want, WireRecord
 from tests.cluster.channels import KEY, security, shake
 from tests.cluster.channels import ends as channel_ends
-from tests.cluster.links.test_outbox import FakeReplica
+from tests.cluster.links.fakes import HELLO, FakeReplica, ignore
 
-HELLO = Hello(1, 1, [], bytes(16), 1, "dayfly", "n", 7946, "", "rules", 0, 1)
 COUNT = 20_000
 """Pings of 60 bytes. Together they are more than a socket's buffer can hold, but less than the outbox."""
 
@@ -52,9 +51,6 @@ def test_the_reason_why_a_connection_broke_is_in_words() -> None:
     """`dayfly peers` and the log show it to people, so it has no number of an error."""
     with pytest.raises(LinkError, match=r"^Connection reset by peer$"), link_errors():
         raise trio.BrokenResourceError from ConnectionResetError(104, "Connection reset by peer")
-
-
-async def ignore(link: Link, messages: list[Message]) -> None: ...
 
 
 async def test_data_that_the_kernel_does_not_accept_at_once_follows_in_order(

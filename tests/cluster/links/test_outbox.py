@@ -1,54 +1,11 @@
 """The outbox of one peer: its limits, the order in which it sends, and that it loses nothing silently."""
 
-from collections.abc import Sequence
-
 import pytest
 
 from cluster.links.outbox import CONTROL_BYTES_MAX, LOOKUP_RECORDS, PUSH_BYTES_MAX, REQUESTS_MAX, Outbox
 from cluster.protocol.codec import FrameReader, encode, encode_push
-from cluster.protocol.items import Items
-from cluster.protocol.messages import Gone, IHave, Message, Page, Ping, Push, WireRecord
-from cluster.protocol.replica import Admitted
-from tests.fakes.sorted_items import SortedItems
-from validator import Record, sign
-
-
-class FakeReplica:
-    """A `Replica` of a few records."""
-
-    has_labels = False
-
-    def __init__(self, records: Sequence[Record]) -> None:
-        self.records = list(records)
-        self.slices: list[int] = []  # how many records each lookup asked for
-
-    def admit(self, records: Sequence[WireRecord], peer: str) -> Admitted:
-        return Admitted()
-
-    def lookup(self, digests: Sequence[bytes]) -> list[Record]:
-        self.slices.append(len(digests))
-        by_digest = {r.digest: r for r in self.records}
-        return [by_digest[d] for d in digests if d in by_digest]
-
-    def page(self, after: bytes, count_max: int) -> list[Record]:
-        self.slices.append(count_max)
-        rest = [r for r in sorted(self.records, key=lambda r: r.key) if r.key > after]
-        return rest[:count_max]
-
-    def has(self, digest: bytes) -> bool:
-        return any(r.digest == digest for r in self.records)
-
-    def window(self, lower_ms: int, upper_ms: int) -> Items:
-        return SortedItems([])
-
-    def __len__(self) -> int:
-        return len(self.records)
-
-
-def record(number: int, size: int = 100) -> Record:
-    """Return a record of about this size."""
-    raw = "x" * size
-    return Record.of(f"{number:06}", raw, sign(raw), number)
+from cluster.protocol.messages import Gone, IHave, Message, Page, Ping, Push
+from tests.cluster.links.fakes import FakeReplica, record
 
 
 def drain(outbox: Outbox) -> list[Message]:

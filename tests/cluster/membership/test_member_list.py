@@ -17,7 +17,7 @@ from cluster.membership.member_list import (
 from cluster.protocol.engine_io import Now
 from cluster.protocol.messages import Hello, Member, WireRecord
 from cluster.protocol.replica import Admitted
-from tests.cluster.links.test_outbox import FakeReplica, record
+from tests.cluster.links.fakes import FakeReplica, record
 from validator import FUTURE_MS_MAX
 
 START_MS = 1_700_000_000_000

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.api.nodes import lone_node
-from tests.dayfly.cli.test_watch import watching
+from tests.dayfly.cli.watchers import watching
 from tests.dayfly.commands import dayfly, on_terminal
 from tests.processes import NodeProcess, cluster, wait_until
 

@@ -3,7 +3,7 @@
 import pytest
 
 from dayfly.cli.doctor import doctor
-from tests.dayfly.cli.test_init import home, run  # noqa: F401 - a fixture
+from tests.dayfly.cli.init_home import home, run  # noqa: F401 - a fixture
 
 
 @pytest.mark.usefixtures("home")

@@ -10,7 +10,7 @@ from node import system
 from node.settings.config import load
 from node.settings.folders import config_folder
 from node.settings.sources import gather
-from tests.dayfly.cli.test_init import files, home, run  # noqa: F401 - a fixture
+from tests.dayfly.cli.init_home import files, home, run  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.usefixtures("home")
 

@@ -16,6 +16,7 @@ from node.apps.files.files import FILES_MAX
 from node.client import Client, NodeRefused
 from node.client.transfer import FileTransfer
 from tests.api.nodes import lone_node
+from tests.dayfly.cli.folders import read, write
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.dayfly.terminals import in_terminal
 from tests.files import MIB, noise, put
@@ -41,19 +42,6 @@ def run(nodes, tmp_path):
         return dayfly(*arguments, cwd=cwd, DAYFLY_NODE=node.url, XDG_CACHE_HOME=str(tmp_path))
 
     return run
-
-
-def write(root, files):
-    for name, data in files.items():
-        (root / name).parent.mkdir(parents=True, exist_ok=True)
-        (root / name).write_bytes(data)
-    return root
-
-
-def read(root):
-    return {
-        path.relative_to(root).as_posix(): path.read_bytes() for path in root.rglob("*") if path.is_file()
-    }
 
 
 def results(sent):

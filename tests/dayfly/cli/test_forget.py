@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from tests.dayfly.cli.test_tokens import key, run  # noqa: F401 - fixtures
+from tests.dayfly.cli.owner import key, run  # noqa: F401 - fixtures
 from tests.dayfly.commands import PATIENT
 from tests.processes import cluster, free_port, wait_until
 

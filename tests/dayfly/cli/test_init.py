@@ -7,43 +7,22 @@ import socket
 import ssl
 import subprocess
 import sys
-import tomllib
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from dayfly.cli.connect.default_node import configured_node
-from dayfly.cli.main import cli
 from node.settings import self_signed, setup
 from node.settings.folders import config_folder, data_folder
 from node.settings.sources import file_beside_setup
+from tests.dayfly.cli.init_home import files, home, run, settings  # noqa: F401 - a fixture
 from tests.dayfly.commands import ENVIRONMENT
 from tests.processes import ROOT
 
-
-@pytest.fixture
-def home(tmp_path, monkeypatch):
-    (home := tmp_path / 'Jörg\'s "home"').mkdir()
-    monkeypatch.setenv("HOME", str(home))
-    monkeypatch.chdir(tmp_path)
-    return home
-
-
-def run(*arguments):
-    result = CliRunner().invoke(cli, arguments, catch_exceptions=False)
-    return result.exit_code, result.output
-
-
-def files(home):
-    return {path: path.read_bytes() for path in home.rglob("*") if path.is_file()}
-
-
-def settings():
-    return tomllib.loads((config_folder() / "dayfly.toml").read_text())
+# ruff: noqa: F811
 
 
 def test_tests_have_a_home_of_their_own():

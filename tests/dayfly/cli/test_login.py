@@ -6,31 +6,17 @@ import subprocess
 from contextlib import closing
 
 import pytest
-from click.testing import CliRunner
 
 from dayfly.cli.connect import default_node
 from dayfly.cli.connect.known import KnownAddress
 from dayfly.cli.connect.local import LocalNode, registered, running_nodes
 from dayfly.cli.connect.logins import logins_path
-from dayfly.cli.main import cli
 from node.http_client.errors import NodeUnreachable
 from tests.api.nodes import lone_node
-from tests.dayfly.cli.test_reload import impostor
+from tests.dayfly.cli.fake_nodes import impostor
+from tests.dayfly.cli.login_home import home, run  # noqa: F401 - a fixture
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.processes import ROOT, free_port, wait_until
-
-
-@pytest.fixture(autouse=True)
-def home(tmp_path, monkeypatch):
-    """An empty home, and a default address that is no other program's."""
-    for name in ("HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME"):
-        monkeypatch.setenv(name, str(tmp_path / name))
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(default_node, "NODE_DEFAULT", f"http://127.0.0.1:{free_port()}")
-
-
-def run(*arguments, stdin=None):
-    return CliRunner().invoke(cli, arguments, input=stdin, catch_exceptions=False)
 
 
 def set_up(tmp_path, url):

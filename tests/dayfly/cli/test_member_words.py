@@ -1,19 +1,16 @@
 """What `peers`, `forget` and `doctor` say about members, from answers as a node gives them."""
 
-import json
 from dataclasses import replace
 
 import msgspec
 import pytest
-from click.testing import CliRunner
 
 from dayfly.cli import peers as commands
 from dayfly.cli.doctor.findings import Facts, Probe, Responses, exit_code, findings
 from dayfly.cli.doctor.node_state import NodeState
-from dayfly.cli.main import cli
 from dayfly.cli.peer_words import Peer
 from tests.api.nodes import lone_node
-from tests.dayfly.commands import answering
+from tests.dayfly.cli.fake_nodes import run
 
 DESK = {"name": "desk", "address": "192.168.100.20:7946", "state": "up", "error": "", "offset_ms": 0}
 DESK |= {"member": "d" * 16, "down_after_s": 30}
@@ -36,13 +33,6 @@ def facts(shown, *peers):
 
 def faults(facts):
     return [f for f in findings(facts) if f.level != "good" and f.check != "loop lag"]
-
-
-def run(command, answer, *arguments):
-    body = json.dumps(answer).encode()
-    head = f"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
-    with answering(head.encode() + body) as url:
-        return CliRunner().invoke(cli, [command.name, *arguments, "--node", url], env={"COLUMNS": "80"})
 
 
 def test_peers_names_a_member_that_is_off_and_shows_who_is_watched(monkeypatch):

@@ -16,7 +16,7 @@ from node.settings.config import load
 from node.settings.folders import config_folder
 from node.settings.self_signed import valid_hosts
 from node.settings.sources import gather
-from tests.dayfly.cli.test_init import files, home, run, settings  # noqa: F401 - a fixture
+from tests.dayfly.cli.init_home import files, home, run, settings  # noqa: F401 - a fixture
 
 
 def certified():

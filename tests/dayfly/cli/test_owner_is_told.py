@@ -18,7 +18,7 @@ from node.http_client.connection import fingerprint_of
 from node.process.clock import system_wall_ms
 from node.settings.self_signed import new_private_key, self_signed
 from tests.api.nodes import lone_node
-from tests.dayfly.cli.test_login import home, run  # noqa: F401 - `home` is an autouse fixture
+from tests.dayfly.cli.login_home import home, run  # noqa: F401 - `home` is an autouse fixture
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.foreign import need
 from tests.processes import ROOT, wait_until

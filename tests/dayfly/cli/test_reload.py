@@ -1,10 +1,7 @@
 """`dayfly reload`, the administrator's token, and the files of running nodes."""
 
-import http.server
 import signal
 import subprocess
-import threading
-from contextlib import contextmanager
 
 import msgspec
 import pytest
@@ -19,6 +16,7 @@ from dayfly.cli.connect.local import (
 )
 from node.client import NodeUnreachable
 from tests.api.nodes import lone_node
+from tests.dayfly.cli.fake_nodes import impostor
 from tests.dayfly.commands import dayfly
 
 WRITE, READ = "w" * 32, "r" * 32
@@ -44,28 +42,6 @@ def keys(tmp_path):
 
 def bearer(token):
     return {"authorization": f"Bearer {token}"}
-
-
-@contextmanager
-def impostor(answer):
-    """Yield the URL of a server that answers `answer(path)`, and the requests that it gets."""
-    seen = []
-
-    class Handler(http.server.BaseHTTPRequestHandler):
-        protocol_version = "HTTP/1.1"
-
-        def do_GET(self):
-            seen.append(f"{self.requestline}\n{self.headers}")
-            body = answer(self.path)
-            self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
-
-        def do_POST(self):
-            self.do_GET()
-
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        yield f"http://127.0.0.1:{server.server_port}", seen
-        server.shutdown()
 
 
 def test_reload_tells_the_real_result_and_stop_removes_the_file(keys, reload):

@@ -12,7 +12,7 @@ from rich.cells import cell_len
 from dayfly import Client, TrioClient
 from dayfly.cli import status as command
 from node.inputs.names import UNSAFE
-from tests.dayfly.cli.test_member_words import run
+from tests.dayfly.cli.fake_nodes import run
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.processes import ROOT, cluster, wait_until
 from tests.releases.wheels import unpack

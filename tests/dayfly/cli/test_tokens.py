@@ -12,24 +12,14 @@ from node.client import Client, NodeRefused
 from node.settings.key_files import KeyFileError
 from node.settings.tokens_file import format_line, make_entry, read_tokens_file
 from tests.api.nodes import lone_node
+from tests.dayfly.cli.owner import key, run  # noqa: F401 - fixtures
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, PATIENT, dayfly
 from tests.processes import ROOT, cluster, wait_until
 from tests.releases.wheels import unpack
 
+# ruff: noqa: F811
+
 HASH = "sha256:" + "ab" * 32
-
-
-@pytest.fixture
-def run(tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_STATE_HOME", state := str(tmp_path / "state"))
-    return lambda *arguments: dayfly(*arguments, XDG_STATE_HOME=state)
-
-
-@pytest.fixture
-def key(tmp_path):
-    file = str(tmp_path / "cluster.key")
-    assert dayfly("keygen", "-o", file).code == 0
-    return file
 
 
 def status(node, token, method="GET", path="/v1/records", body=None):

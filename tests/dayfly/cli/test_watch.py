@@ -2,9 +2,7 @@
 
 import json
 import signal
-import subprocess
-from collections.abc import Generator, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
@@ -17,10 +15,10 @@ from node.client.progress import Delivery
 from node.client.state_file import STATE_BYTES_MAX
 from node.delivery.sink import Sink
 from tests.api.nodes import lone_node
+from tests.dayfly.cli.watchers import watching
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.dayfly.terminals import in_terminal
-from tests.forked import Forked
-from tests.processes import ROOT, NodeProcess, free_port, wait_until
+from tests.processes import NodeProcess, free_port, wait_until
 
 TELL = ["sh", "-c", 'cat > "$0/$DAYFLY_SIZE.raw" && env | grep ^DAYFLY_ | sort > "$0/$DAYFLY_SIZE.env"']
 NOTE = ["sh", "-c", 'echo "$DAYFLY_ID" >> "$0"']
@@ -32,51 +30,6 @@ def node() -> Iterator[NodeProcess]:
     """Start one node for all tests in this file. Each test uses its own ids."""
     with lone_node() as node:
         yield node
-
-
-class Watching:
-    """A running `dayfly watch`. `out` and `err` are files with its output."""
-
-    def __init__(self, process: "subprocess.Popen[bytes]", out: Path, err: Path) -> None:
-        self.process = process
-        self.out = out
-        self.err = err
-
-    def stop(self, number: int = signal.SIGINT) -> int:
-        """Send a signal to the command and return its exit code. It must not print a traceback."""
-        self.process.send_signal(number)
-        code = self.process.wait(20)
-        assert "Traceback" not in self.err.read_text()
-        return code
-
-
-@contextmanager
-def watching(folder: Path, state: Path, node: NodeProcess, *arguments: str) -> Generator[Watching]:
-    """Start the command and wait until it follows the node and has written its state file."""
-    opened = followers(node)
-    out, err = folder / "out", folder / "err"
-    with out.open("wb") as stdout, err.open("wb") as stderr:
-        process = Forked(
-            ["watch", "--node", node.url, "--state", str(state), *arguments],
-            cwd=ROOT,
-            env=ENVIRONMENT,
-            stdout=stdout,
-            stderr=stderr,
-        )
-    try:
-        wait_until(lambda: followers(node) > opened, "the command follows the node")
-        wait_until(
-            lambda: state.exists() and node.url in state.read_text(), "the command has written its state"
-        )
-        yield Watching(process, out, err)
-    finally:
-        process.kill()
-        process.wait()
-
-
-def followers(node: NodeProcess) -> int:
-    """Return how many feeds the node has opened since it started."""
-    return sum(node.get("/v1/node")["feeds"]["opened"].values())
 
 
 def noted(file: Path) -> list[str]:

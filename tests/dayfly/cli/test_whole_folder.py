@@ -16,7 +16,7 @@ from dayfly.cli.main import cli
 from node.client import Client, NodeUnreachable, download, exchange, transfer
 from node.client.folders import put_index, read_folder
 from tests.api.nodes import lone_node
-from tests.dayfly.cli.test_folders import read, write
+from tests.dayfly.cli.folders import read, write
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.files import noise, post_manifest, put, wait_state
 from tests.processes import cluster, wait_until

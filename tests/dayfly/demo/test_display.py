@@ -10,7 +10,7 @@ from rich.live import Live
 
 from dayfly.demo.display import LiveTable
 from dayfly.demo.story import NodeSnapshot, State
-from tests.dayfly.demo.test_story import AMBER, BIRCH, PLAN
+from tests.dayfly.demo.sample_plan import AMBER, BIRCH, PLAN
 
 JUNIPER = replace(AMBER, name="juniper", pid=4_194_304, state=State.BY_HAND, http_port=65_535)
 

@@ -1,16 +1,12 @@
 """The events that a demo reports. Each change is reported once."""
 
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
-from dayfly.demo.story import Event, NodeSnapshot, Plan, State, Story
+from dayfly.demo.story import Event, State, Story
 from node.schema.records import ReceivedRecord
-
-PLAN = Plan(count=2, ttl="24h", cluster="demo-8080", command=("./scripts/dayfly",), logs=Path("logs"))
-AMBER = NodeSnapshot("amber", 8080, 11, State.UP, "again amber", peers=1, records=0, in_sync=True)
-BIRCH = NodeSnapshot("birch", 8081, 12, State.UP, "again birch", peers=1, records=0, in_sync=True)
+from tests.dayfly.demo.sample_plan import AMBER, BIRCH, PLAN
 
 
 def told(events: list[Event]) -> list[tuple[str, str]]:

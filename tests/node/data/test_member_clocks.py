@@ -10,7 +10,7 @@ from api.apps.status.board import Board
 from node.data.open_journal import open_journal
 from node.node import Node
 from tests.cluster.peer import config
-from tests.node.data.test_clock_watch import HOUR_MS, YEARS_MS, Clock, accepts, new_key, until
+from tests.node.data.clocks import HOUR_MS, YEARS_MS, Clock, accepts, new_key, until
 from tests.processes import free_port
 
 DAY_MS = 24 * HOUR_MS

@@ -13,7 +13,7 @@ from dayfly import Client
 from node.apps.alerts.spare_file import decode
 from node.data.registry_format import decode_log, decode_snapshot
 from storage.data_dir import replace_file
-from tests.dayfly.cli.test_notify import receiver  # noqa: F401 - a fixture
+from tests.dayfly.cli.receivers import receiver  # noqa: F401 - a fixture
 from tests.dayfly.commands import dayfly
 from tests.mounts import mounted
 from tests.processes import ROOT, cluster, wait_until

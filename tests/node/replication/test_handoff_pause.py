@@ -3,7 +3,7 @@
 import trio
 
 from node.replication import waiting
-from tests.node.data.test_clock_watch import nodes, until
+from tests.node.data.clocks import nodes, until
 
 
 async def waits(node):

@@ -7,7 +7,7 @@ import pytest
 from node.apps.alerts.checks.schedule import Schedule
 from tests.sim.lasting.cluster import DAY_S, CheckCluster, every
 from tests.sim.later.cluster import HOUR_S
-from tests.sim.later.test_days import IDLE_INTERVALS
+from tests.sim.later.intervals import IDLE_INTERVALS
 
 DAYS = [date(2024, 1, 1) + timedelta(n) for n in range(366)]
 SPRING, AUTUMN = date(2024, 3, 31), date(2024, 10, 27)

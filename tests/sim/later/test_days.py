@@ -9,17 +9,7 @@ import os
 import pytest
 
 from tests.sim.later.cluster import HOUR_S, Cluster
-
-IDLE_INTERVALS = (
-    "cluster.discovery.beacon.COMPLETE_S",
-    "cluster.discovery.beacon.SEARCHING_S",
-    "cluster.membership.candidates.BACKOFF_S_MAX",
-    "cluster.membership.peers.PING_AFTER_S",
-    "cluster.membership.peers.PING_BUSY_S",
-    "node.apps.alerts.scheduling.scheduler.WAIT_S_MAX",
-    "tests.sim.host.SWEEP_S",
-    "tests.sim.host.SYNC_INTERVAL_S",
-)
+from tests.sim.later.intervals import IDLE_INTERVALS
 
 
 @pytest.fixture(autouse=True)

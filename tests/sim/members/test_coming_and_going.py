@@ -2,9 +2,9 @@
 
 import pytest
 
+from tests.sim.members.endings import ends_with
 from tests.sim.members.host import Disk, MemberHost
 from tests.sim.members.house import House
-from tests.sim.members.test_stories import ends_with
 
 NEW_DISK = "nas is back, with a new disk"
 

@@ -5,18 +5,11 @@ import pytest
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import REGISTRY_FEATURE
 from node.apps.alerts.checks.pauses import Pauses
-from tests.sim.later.test_days import IDLE_INTERVALS
+from tests.sim.later.intervals import IDLE_INTERVALS
+from tests.sim.members.endings import ends_with
 from tests.sim.members.host import Disk
 from tests.sim.members.house import DAY_S, House
 from tests.sim.members.promises import GOODBYE, UNSEEN
-
-
-def ends_with(house, *beginnings, forgotten=()):
-    """Check the end, and that these are all notices, in any order."""
-    house.promises.check_end(forgotten)
-    said = sorted(house.said())
-    assert len(said) == len(beginnings), said
-    assert all(map(str.startswith, said, sorted(beginnings))), said
 
 
 def run_until_absent(house, box, at):

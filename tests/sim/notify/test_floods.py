@@ -8,7 +8,7 @@ from node.apps.alerts.notify.rate_limit import BURST
 from node.apps.alerts.notify.reasons import Reason
 from tests.sim.lasting.cluster import DAY_S
 from tests.sim.notify.cluster import NTFY, NotifyCluster
-from tests.sim.notify.test_stories import each_came_once, idle_rarely, post_for
+from tests.sim.notify.steps import each_came_once, idle_rarely, post_for
 from validator.series import DOWN_TAG, FAILED_TAG, RECOVERED_TAG
 
 NTFY_SH = "ntfy+https://ntfy.sh/topic"

@@ -7,31 +7,9 @@ import pytest
 from node.delivery.failure import Failure
 from storage import StoreLimits
 from tests.sim.lasting.cluster import DAY_S, every
-from tests.sim.later.test_days import IDLE_INTERVALS
 from tests.sim.notify.cluster import WEBHOOK, NotifyCluster
+from tests.sim.notify.steps import each_came_once, idle_rarely, post_for
 from validator.series import DOWN_TAG, FAILED_TAG, RECOVERED_TAG
-
-
-def post_for(cluster, host, seconds, gap_s=0.5):
-    for _ in range(round(seconds / gap_s)):
-        cluster.post(host)
-        cluster.run(gap_s)
-
-
-def each_came_once(cluster):
-    assert not cluster.receiver.repeats(), "twice"
-    records = [record for record in cluster.receiver.records() if "its store is full" not in record.raw]
-    assert {r.digest for r in records} == {r.digest for r in cluster.posts}, "lost"
-
-
-def idle_rarely(monkeypatch, seconds):
-    for name in (
-        *IDLE_INTERVALS,
-        "node.apps.alerts.notify.forwarder.WAIT_S_MAX",
-        "tests.sim.lasting.host.FLUSH_S",
-    ):
-        monkeypatch.setattr(name, seconds)
-
 
 # --- the line -------------------------------------------------------------------------------------------
 

@@ -16,6 +16,7 @@ import pytest
 
 from storage import Inserted, JournalBehind, JournalStore, StoreFull, StoreUnusable
 from tests.mounts import mounted
+from tests.storage.journal.disk import fill
 from tests.storage.journals import (
     ROOT,
     T0,
@@ -40,17 +41,6 @@ def small_disk(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]
     path.mkdir()
     with mounted(path, f"size={request.param}m"):
         yield path
-
-
-def fill(path: Path) -> None:
-    """Fill the disk on which `path` is."""
-    with path.open("wb", buffering=0) as file:
-        for size in (65_536, 4_096, 1):
-            try:
-                while file.write(b"\x01" * size) == size:
-                    pass
-            except OSError:
-                continue
 
 
 def add_until_error(store: JournalStore, raw: str = "x" * 500) -> int:

@@ -1,11 +1,10 @@
 """What the dashboard asks the node about a series: a folded list and a plot."""
 
-import json
-
 import pytest
 
 from api.apps.series.plot import POINTS_MAX, PointView, Spans
 from node.apps.values.number import number_in
+from tests.api.apps.dashboard.sample_values import NUMBERS, TEXTS, values
 from tests.api.nodes import lone_node
 
 
@@ -13,15 +12,6 @@ from tests.api.nodes import lone_node
 def served():
     with lone_node() as node:
         yield node
-
-
-def values(node, topic, series, raws):
-    lines = [
-        json.dumps({"id": f"{topic}/{series}{n}", "raw": raw, "attributes": {"series": series}})
-        for n, raw in enumerate(raws)
-    ]
-    answer = node.ask("POST", "/v1/records", "\n".join(lines), content_type="application/x-ndjson")
-    assert answer.body.count(b'"status":201') == len(raws)
 
 
 def test_a_folded_list_has_the_current_value_and_finds_it_by_name(node):
@@ -47,40 +37,6 @@ def test_a_plot_keeps_the_peaks_and_skips_what_is_no_number(node):
     assert (min(p["low"] for p in points), max(p["high"] for p in points)) == (-7.5, 10)
     assert node.get("/v1/plots/plot/none") == {"points": []}
     assert node.get("/v1/plots/" + "x" * 300)["code"] == "too-large"
-
-
-NUMBERS = {
-    " 79%\n": (79, "%"),
-    "Use%\n 79%\n": (79, "%"),
-    "7.9 °C": (7.9, "°C"),
-    "\ufeff+45.0°C\r\n": (45, "°C"),
-    "temp=48.3'C": (48.3, "'C"),
-    "\u22127,9\u00a0°C": (-7.9, "°C"),
-    "0,125 kWh": (0.125, "kWh"),
-    "1,5G": (1.5, "G"),
-    "1,234.5 W": (1234.5, "W"),
-    "1.234,5 €": (1234.5, "€"),
-    "1\u202f234,567": (1234.567, ""),
-    "1'234": (1234, ""),
-    "1,234,567": (1234567, ""),
-    "93.1 Mbit/s": (93.1, "Mbit/s"),
-    "12 µg/m³": (12, "µg/m³"),
-    "1.5e-3 A": (0.0015, "A"),
-    "1.234": (1.234, ""),
-}
-TEXTS = [
-    "1,234",
-    "1,234 W",
-    "12 min left",
-    "12:30",
-    "2026-12-27",
-    "1.2.3",
-    "10.100.100.100",
-    "3/4",
-    "5!",
-    "v2",
-    "ERROR\n5",
-]
 
 
 def test_numbers_are_read_as_tools_print_them():

@@ -14,7 +14,7 @@ from eventbus import RecordExpired
 from node.process.clock import system_wall_ms
 from tests.api.live import live
 from tests.api.nodes import lone_node
-from tests.api.routes.test_cost import Filled
+from tests.api.routes.filled import Filled
 
 
 def test_hidden_records_and_older_values_do_not_count_and_the_answer_is_bounded():

@@ -1,7 +1,9 @@
 """Many small files in one download."""
 
 from cluster.tokens.entry import Entry, key_of
-from tests.api.apps.files.test_batches import LIMITED, MIB, TOKEN, entry, quick, running  # noqa: F401
+from tests.api.access.accounts import TOKEN, quick  # noqa: F401
+from tests.api.apps.files.batches import LIMITED, entry, running  # noqa: F401
+from tests.files import MIB
 
 
 async def test_a_batch_leaves_out_what_is_absent_too_large_or_not_the_clients(running):  # noqa: F811

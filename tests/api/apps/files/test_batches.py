@@ -1,71 +1,19 @@
 """Batches of files, modes and times, and bytes that a node holds already."""
 
 import json
-import time
-from contextlib import asynccontextmanager, closing
-from hashlib import sha256
 
 import pytest
 
 from cluster.tokens.entry import Entry, key_of
 from node.apps.files import batch as batch_module
-from node.data.open_journal import open_journal
-from node.node import Node
 from storage.files import save_whole
-from tests.api.access.test_sessions import ADMIN, KEY, TOKEN, closed, quick  # noqa: F401
-from tests.api.apps.ntfy.test_routes import ask
+from tests.api.access.accounts import ADMIN, KEY, TOKEN, closed, quick  # noqa: F401
+from tests.api.apps.files.batches import LIMITED, entry, running  # noqa: F401 - a fixture
 from tests.api.rawhttp import eventually
-from tests.cluster.peer import config
 from tests.files import MIB, folders, noise
 from validator.manifest import Manifest, parse_manifest
 
-LIMITED = f"Authorization: Bearer {TOKEN}"
-
-
-def entry(id, data, **more):
-    line = {"id": id, "size": len(data), "sha256": sha256(data).hexdigest(), **more}
-    return json.dumps(line).encode() + b"\n" + (b"" if more.get("held") else data)
-
-
-class Client:
-    def __init__(self, live):
-        self.live, self.node = live, live.node
-
-    async def ask(self, line, body=b"", *headers, token=ADMIN):
-        return await ask(self.live, *line.split(), token, *headers, body=body)
-
-    async def json(self, line, body=b""):
-        return json.loads((await self.ask(line, body)).body)
-
-    async def batch(self, *entries, token=ADMIN, query=""):
-        answer = await self.ask(f"POST /v1/file-batches{query}", b"".join(entries), token=token)
-        assert answer.status == 200, answer.body
-        return json.loads(answer.body)["files"]
-
-    async def results(self, *entries, **how):
-        return [row.get("code", row["status"]) for row in await self.batch(*entries, **how)]
-
-    async def read(self, id):
-        return (await self.ask(f"GET /v1/files/{id}")).body
-
-    @property
-    def used(self):
-        return self.node.files.copies.blob_store.bytes
-
-
-@pytest.fixture
-def running(tmp_path, monkeypatch):
-    @asynccontextmanager
-    async def run(files_max="2MiB"):
-        given = config(("data_dir", str(tmp_path)), ("files_max", files_max), ("key", KEY), ("encoders", "0"))
-        with closing(await open_journal(given, tmp_path, time.time_ns() // 1_000_000)) as store:
-            monkeypatch.setattr("tests.api.live.make_node", lambda **_: Node(given, store=store))
-            async with closed() as live:
-                live.node.serving(["http://127.0.0.1:1"])
-                await eventually(lambda: live.node.ready, 10)
-                yield Client(live)
-
-    return run
+# ruff: noqa: F811
 
 
 async def test_each_file_of_a_batch_is_a_version_of_its_name_or_refused_alone(running, tmp_path):

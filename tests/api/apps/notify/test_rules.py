@@ -11,7 +11,7 @@ from cluster.engine.contacts import WAKING_S, Contacts
 from node.apps.alerts.notify.context import ClusterState
 from node.apps.alerts.notify.rule import RULES_MAX, Rule
 from node.schema.notify import NewRule, RuleView, SenderView
-from tests.api.access.test_grants import ADMIN, ready, site  # noqa: F401 - a fixture
+from tests.api.access.sites import ADMIN, ready, site  # noqa: F401 - a fixture
 
 RULE = {"url": "http://127.0.0.1:1/hook", "test": False}
 

@@ -6,9 +6,9 @@ from hashlib import sha256
 import pytest
 
 from api import Access, Credentials
+from tests.api.apps.ntfy.arrivals import arrive
 from tests.api.apps.ntfy.cases import AS_IN_NTFY, BEYOND_NTFY, REFUSED, shown
-from tests.api.apps.ntfy.test_resume import arrive
-from tests.api.apps.ntfy.test_routes import ask, events, follow
+from tests.api.apps.ntfy.client import ask, events, follow
 from tests.api.live import live
 
 

@@ -5,19 +5,13 @@ import json
 import pytest
 
 from api.apps.ntfy.later import waiting
-from node.apps.alerts.plans.plan import message_of
-from tests.api.apps.ntfy.test_phone import copy, replayed, say
-from tests.api.apps.ntfy.test_routes import ask, events, follow
+from tests.api.apps.ntfy.arrivals import fire
+from tests.api.apps.ntfy.client import ask, copy, events, follow, replayed, say
 from tests.api.live import live
 
 
 async def polled(it, query=""):
     return events(await ask(it, "GET", f"/alerts/json?poll=1&{query}"))
-
-
-def fire(node, name):
-    """Send the message as a node that is cut off would, but early."""
-    assert node.admission.store_own(*message_of(node.plans.get(name)), node.wall_ms()).verdict is None
 
 
 @pytest.mark.parametrize("fast", [False, True])

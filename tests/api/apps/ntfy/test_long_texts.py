@@ -8,7 +8,7 @@ import trio
 from api import HttpLimits
 from api.apps.ntfy.messages import MessageEncoding
 from api.feeds.encodings import RecordEvent
-from tests.api.apps.ntfy.test_routes import ask, events
+from tests.api.apps.ntfy.client import ask, events
 from tests.api.live import live
 
 

@@ -1,6 +1,5 @@
 """What a phone shows after reconnects, retractions and a stop of its node."""
 
-import json
 import signal
 import time
 from contextlib import closing
@@ -16,8 +15,8 @@ from api.apps.ntfy.resume import ResumeIndex
 from cluster.protocol.messages import WireRecord
 from node.node import Node
 from storage import open_store
-from tests.api.apps.ntfy.test_routes import ask, events, follow
-from tests.api.live import Live, WebSocket, handshake, live, make_node
+from tests.api.apps.ntfy.client import ask, copy, events, follow, replayed, say
+from tests.api.live import WebSocket, handshake, live, make_node
 from tests.api.nodes import lone_node
 from tests.api.rawhttp import RawClient
 
@@ -28,27 +27,6 @@ def arrive(node: Node, text: str, age_s: float, label: str = "") -> str:
     record = WireRecord(f"alerts/{id}", text, md5(text.encode()).hexdigest(), stamp, label)
     assert node.admit([record], "peer").stored
     return id
-
-
-def copy(source: Node, target: Node, *, hidden: bool = True) -> None:
-    records = [r for r in source.page(b"", 100) if hidden or not r.id.startswith(".")]
-    target.admit([WireRecord(r.id, r.raw, r.signature, r.time_stamp, r.label) for r in records], "peer")
-
-
-async def say(node: Live, method: str, target: str, text: str = "") -> dict:
-    answer = await ask(node, method, target, body=text.encode())
-    assert answer.status in (200, 201), answer
-    return json.loads(answer.body)
-
-
-async def replayed(node: Live, since: str) -> list[str]:
-    """Reconnect, and return each text or `EVENT SEQUENCE_ID` that comes before a new message."""
-    stream = await follow(node, f"/alerts,last/json?since={since}")
-    last, found = await say(node, "POST", "/last"), []
-    while (event := await stream.event())["id"] != last["id"]:
-        if event["topic"] == "alerts":
-            found.append(event.get("message") or f"{event['event']} {event['sequence_id']}")
-    return found
 
 
 @pytest.mark.parametrize("ends", ["delete", "clear"])

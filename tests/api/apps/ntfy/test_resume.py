@@ -1,26 +1,13 @@
 """Continue after the last message that a client has seen, also on a node that has never held it."""
 
-from hashlib import md5
-
 import pytest
 
 from api.apps.ntfy.message_id import make_id
 from api.apps.ntfy.resume import MARGIN_MS, ResumeIndex
 from api.feeds.cursor import Position
-from cluster.protocol.messages import WireRecord
 from node.node import Node
+from tests.api.apps.ntfy.arrivals import arrive
 from tests.api.live import make_node
-
-
-def arrive(node: Node, *ages_s: float) -> list[str]:
-    """Let records of these ages arrive at a node, in this order. Return the ids of their messages."""
-    now_ms, ids = node.wall_ms(), list[str]()
-    for age_s in ages_s:
-        stamp = round(now_ms - age_s * 1000)
-        ids.append(make_id(stamp, len(node)))
-        record = WireRecord(f"t/{ids[-1]}", "x", md5(b"x").hexdigest(), stamp)
-        assert len(node.admit([record], "peer").stored) == 1
-    return ids
 
 
 async def seen_after(node: Node, message_id: str, *, exact: bool = False) -> list[str]:

@@ -3,7 +3,6 @@
 import base64
 import json
 from hashlib import sha256
-from typing import Any
 
 import pytest
 import trio
@@ -18,36 +17,12 @@ from api.apps.ntfy.reading import KEEP_ALIVE_S, TOPICS_MAX, TopicFeeds
 from api.feeds.fanout import TIMER_SLACK_S
 from api.feeds.feed import CHUNK_RECORDS
 from api.http.body import LiveResponse
-from tests.api.live import Lines, Live, live, make_node, post
-from tests.api.rawhttp import Answer, frame
+from tests.api.apps.ntfy.client import ask, events, follow
+from tests.api.live import live, make_node, post
+from tests.api.rawhttp import frame
 
 TOKEN = "eye"
 PHONE = "Authorization: Basic " + base64.b64encode(b"phone:eye").decode()
-
-
-async def ask(node: Live, method: str, target: str, *headers: str, body: bytes = b"") -> Answer:
-    """Send one request on a connection of its own."""
-    client = await node.server.client()
-    lines = "".join(
-        f"{header}\r\n" for header in ("Host: 127.0.0.1", f"Content-Length: {len(body)}", *headers)
-    )
-    await client.say(f"{method} {target} HTTP/1.1\r\n{lines}\r\n".encode("latin-1") + body)
-    return await client.answer(head_only=method == "HEAD")
-
-
-async def follow(node: Live, target: str, *headers: str) -> Lines:
-    """Follow topics as lines of JSON. Return when the first event has arrived, which must be `open`."""
-    client = await node.get(target, *headers)
-    assert (await client.until(b"\r\n\r\n")).startswith(b"HTTP/1.1 200 ")
-    lines = Lines(client)
-    assert (await lines.event())["event"] == "open"
-    return lines
-
-
-def events(answer: Answer) -> list[dict[str, Any]]:
-    """Return the events in the answer to a poll."""
-    assert answer.status == 200, answer
-    return [json.loads(line) for line in answer.body.splitlines()]
 
 
 @pytest.mark.parametrize("protected", [False, True])

@@ -7,7 +7,7 @@ import pytest
 from api.apps.ntfy.posting import NtfyParams, record_of
 from api.apps.ntfy.templates import apply_template, uses_template
 from api.errors import Problem
-from tests.api.apps.ntfy.test_routes import ask
+from tests.api.apps.ntfy.client import ask
 from tests.api.live import live
 from tests.api.nodes import lone_node
 

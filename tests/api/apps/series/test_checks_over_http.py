@@ -2,30 +2,10 @@
 
 import json
 
-from tests.api.access.test_grants import ADMIN, site
-from tests.api.apps.ntfy.test_phone import say
-from tests.api.apps.ntfy.test_routes import ask, events
+from tests.api.access.sites import ADMIN, site
+from tests.api.apps.ntfy.client import ask, say
+from tests.api.apps.series.checks import JOB, REPORT, check_of, heard, refused
 from tests.api.live import live
-
-JOB = "/v1/series/jobs/a"
-REPORT = f"{JOB}?in=1m&back=back"
-
-
-async def check_of(it):
-    rows = (await say(it, "GET", "/v1/series?prefix=jobs/a"))["series"]
-    return rows[0]["check"] if rows else None
-
-
-async def heard(it):
-    """Return what a subscriber of ntfy has got: the texts, each with its tags."""
-    messages = events(await ask(it, "GET", "/jobs/json?poll=1"))
-    return [(m["message"], *m.get("tags", ())) for m in messages if m["event"] == "message"]
-
-
-async def refused(it, method, target, *headers):
-    answer = await ask(it, method, target, *headers, body=b"alarm")
-    assert answer.status >= 400, answer
-    return json.loads(answer.body)
 
 
 async def test_a_report_writes_its_definition_only_if_that_differs(pass_time):

@@ -4,9 +4,8 @@ import json
 
 import pytest
 
-from tests.api.apps.ntfy.test_later import fire
-from tests.api.apps.ntfy.test_phone import say
-from tests.api.apps.ntfy.test_routes import ask
+from tests.api.apps.ntfy.arrivals import fire
+from tests.api.apps.ntfy.client import ask, say
 from tests.api.live import live
 from tests.api.nodes import lone_node
 

@@ -14,15 +14,11 @@ from cluster.registry.shares import SHARES
 from cluster.tokens.entry import key_of
 from node.admission import PostedRecord
 from node.apps.alerts.checks.schedule import Schedule
-from tests.api.access.endpoints import ADMIN, private_node
-from tests.api.access.test_every_endpoint import FLAGS, headers_of
+from tests.api.access.endpoints import ADMIN, FLAGS, headers_of, private_node
+from tests.api.apps.series.checks import ping, posted
 from tests.api.rawhttp import eventually
 
 RID = "0B9E5C1E-7D3A-4F60-8a11-5f2c9d7e4b30"
-
-
-async def ping(it, path, body=b"", *headers, token=ADMIN, method="POST"):
-    return (await it.ask(f"{method} /v1/ping/{path}", token, body, *headers)).status
 
 
 async def define(it, *names):
@@ -37,11 +33,6 @@ def status(it, name):
 def results(it, name):
     """Leaves out the report that defined the check."""
     return [result for _, result in status(it, name).report.results[1:]]
-
-
-def posted(it):
-    records = (record for _, record in it.node.arrivals(0, 1000) if record and record.id[0] != ".")
-    return [record.raw for record in records]
 
 
 def basic(secret):

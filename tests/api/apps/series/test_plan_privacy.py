@@ -6,10 +6,9 @@ import pytest
 
 from node.node import Node
 from storage import MemoryStore, StoreFull
-from tests.api.access.test_grants import ADMIN, site
-from tests.api.apps.ntfy.test_later import fire
-from tests.api.apps.ntfy.test_phone import say
-from tests.api.apps.ntfy.test_routes import ask
+from tests.api.access.sites import ADMIN, site
+from tests.api.apps.ntfy.arrivals import fire
+from tests.api.apps.ntfy.client import ask, say
 from tests.api.live import live
 
 

@@ -6,9 +6,8 @@ import pytest
 
 from node.admission import PostResult, Submission
 from storage import MemoryStore
-from tests.api.apps.ntfy.test_phone import say
-from tests.api.apps.ntfy.test_routes import ask
-from tests.api.apps.series.test_checks_over_http import JOB, REPORT, check_of, heard, refused
+from tests.api.apps.ntfy.client import ask, say
+from tests.api.apps.series.checks import JOB, REPORT, check_of, heard, refused
 from tests.api.live import live
 from validator import Outcome, Verdict
 

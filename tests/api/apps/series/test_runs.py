@@ -6,7 +6,7 @@ import pytest
 
 from cluster.registry.shares import SHARES
 from tests.api.access.endpoints import ADMIN, ALL, private_node
-from tests.api.apps.series.test_ping import ping, posted
+from tests.api.apps.series.checks import ping, posted
 
 pytestmark = pytest.mark.usefixtures("pass_time")
 

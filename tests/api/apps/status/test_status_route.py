@@ -14,7 +14,7 @@ from node.apps.alerts.checks.schedule import Schedule
 from node.apps.alerts.status.schedule_words import schedule_text
 from node.node import Node
 from node.schema.notify import RuleView, SenderView
-from tests.api.access.test_grants import ADMIN, ready, site  # noqa: F401 - a fixture
+from tests.api.access.sites import ADMIN, ready, site  # noqa: F401 - a fixture
 
 NAS = PeerView("a" * 32, "nas", "", "", "up", member="a" * 16, down_after_s=30)
 DESK = replace(NAS, id="d" * 32, name="desk", member="d" * 16)

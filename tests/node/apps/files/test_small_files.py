@@ -10,7 +10,7 @@ from node.admission import PostedRecord
 from node.apps.files.copies import Copies
 from storage.files import save_whole
 from tests.cluster.peer import config, running, until
-from tests.node.apps.files.test_kept_files import Machine, read, upload
+from tests.node.apps.files.machine import Machine, read, upload
 from validator.manifest import FILE_TYPE, Manifest
 
 DATA = {f"d/{number}": b"%d" % number * number for number in range(20)}

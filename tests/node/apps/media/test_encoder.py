@@ -8,33 +8,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.apps.media.encoder import Encoder
 from node.apps.media.mp4_index import read_index
-from node.apps.media.probe import EncodeError
 from node.apps.media.process import KEPT_ERROR_BYTES, run_limited
 from node.apps.media.programs import Programs, find_programs
-from tests.clips import clip, is_running, needs_ffmpeg, no_film, script, sound_only_ffprobe
+from tests.clips import clip, is_running, needs_ffmpeg, no_film, script
 from tests.mounts import mounted
+from tests.node.apps.media.encoders import encoder, failure
 from tests.processes import wait_until
 
 pytestmark = needs_ffmpeg
-
-
-def encoder(folder: Path, original: bytes = b"", ffmpeg: str = "") -> Encoder:
-    """Make an encoder for a video. `ffmpeg` is a shell script that stands in for the real program."""
-    (folder / "source").write_bytes(original)
-    (folder / "work").mkdir()
-    if ffmpeg:
-        sound_only_ffprobe(folder, 9)
-    programs = find_programs(script(folder / "ffmpeg", ffmpeg) if ffmpeg else None)
-    assert programs is not None
-    return Encoder(programs, folder / "source", folder / "work", 3600, 10_000_000, priority="normal")
-
-
-def failure(made: Encoder) -> EncodeError:
-    with pytest.raises(EncodeError) as caught:
-        trio.run(made.run)
-    return caught.value
 
 
 @pytest.mark.heavy

@@ -13,7 +13,7 @@ import trio
 
 from node.apps.media.mp4_index import read_index
 from tests.clips import H264, needs_ffmpeg
-from tests.node.apps.media.test_encoder import encoder, failure
+from tests.node.apps.media.encoders import encoder, failure
 
 pytestmark = needs_ffmpeg
 

@@ -2,47 +2,14 @@
 
 import contextlib
 
-import pytest
-import trio
-
-from cluster.engine import readiness
-from cluster.keys.cluster_key import ClusterKey
-from cluster.protocol.engine_io import Now
 from cluster.tokens.entry import Entry, key_of
 from dayfly.cli.running.members import Members
-from node.node import Node, system_clock
 from node.schema.admin import RekeyRequest
-from storage import open_store
 from storage.data_dir import replace_file
-from tests.cluster.peer import config, until
+from tests.cluster.peer import until
+from tests.node.apps.alerts.members.machines import NEW, OLD, listed, start  # noqa: F401 - a fixture
 
-OLD, NEW = ClusterKey(b"o" * 32), ClusterKey(b"n" * 32)
-
-
-@pytest.fixture
-def start(tmp_path, monkeypatch):
-    monkeypatch.setattr(readiness, "ALONE_GRACE_S", 0.05)
-    monkeypatch.setattr("cluster.tables.service.LAST_SAVE_S", 60.0)  # for a busy disk
-
-    @contextlib.asynccontextmanager
-    async def start(name, *joined, days=0):
-        def clock():
-            now = system_clock()
-            return Now(now.s, now.wall_ms + days * 86_400_000)
-
-        if not (key := tmp_path / f"{name}.key").exists():
-            replace_file(key, OLD.line.encode())
-        flags = [("name", name), ("key_file", str(key)), ("data_dir", str(tmp_path / name))]
-        settings = config(("http", "127.0.0.1:0"), *flags, *(("join", node.peer_address) for node in joined))
-        with contextlib.closing(open_store(settings.ttl_ms, None, settings.data_dir)) as store:
-            node = Node(settings, clock, store)
-            async with trio.open_nursery() as nursery:
-                await nursery.start(node.run)
-                await until(lambda: node.tokens.is_ready, f"{name} is ready")
-                yield node
-                node.close()
-
-    return start
+# ruff: noqa: F811
 
 
 async def meet(start, *names):
@@ -52,10 +19,6 @@ async def meet(start, *names):
             await others.enter_async_context(start(name, a))
         machines = a.cluster.registry.machines
         await until(lambda: sum(bool(m.value.address) for m in machines.others()) == len(names), "all enrol")
-
-
-def listed(node):
-    return sorted(peer.name or peer.address for peer in node.cluster.status().peers)
 
 
 async def test_a_machine_that_is_off_counts_after_a_month_a_rotation_and_a_rekey(start):

@@ -8,7 +8,7 @@ from cluster.registry.machines import MemberValue
 from dayfly.cli.running.members import Members
 from node.schema.admin import RekeyRequest
 from tests.cluster.peer import until
-from tests.node.apps.alerts.members.test_remembered_machines import listed, start  # noqa: F401 - a fixture
+from tests.node.apps.alerts.members.machines import listed, start  # noqa: F401 - a fixture
 
 
 def enrol(node, id, name, address=""):

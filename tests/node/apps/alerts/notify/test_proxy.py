@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from node.delivery import proxy
-from tests.node.apps.alerts.notify.test_destinations import receiver, send  # noqa: F401 - a fixture
+from tests.node.apps.alerts.notify.sending import receiver, send  # noqa: F401 - a fixture
 from tests.processes import free_port
 
 # ruff: noqa: F811

@@ -12,7 +12,7 @@ from aiosmtpd.controller import Controller
 
 from tests.api.apps.ntfy.original import ntfy_server
 from tests.foreign import need
-from tests.node.apps.alerts.notify.test_destinations import message, send
+from tests.node.apps.alerts.notify.sending import message, send
 from tests.processes import free_port
 
 pytestmark = pytest.mark.heavy

@@ -21,7 +21,7 @@ from tests.api.apps.ntfy.original import ntfy_server
 from tests.certificates import make_certificate
 from tests.foreign import need
 from tests.node.apps.alerts.notify.mock_services import HOSTS, TOKEN, URLS, mock_services
-from tests.node.apps.alerts.notify.test_destinations import receiver, send  # noqa: F401 - a fixture
+from tests.node.apps.alerts.notify.sending import receiver, send  # noqa: F401 - a fixture
 from tests.processes import free_port
 from validator.label import write_label
 from validator.record import Record

@@ -10,7 +10,7 @@ from node.apps.alerts.notify.message import stand_ins
 from tests.api.apps.ntfy.original import ntfy_server
 from tests.foreign import need
 from tests.node.apps.alerts.notify.android import Android
-from tests.node.apps.alerts.notify.test_destinations import message, send
+from tests.node.apps.alerts.notify.sending import message, send
 from tests.programs import hook
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.house import House

@@ -7,7 +7,7 @@ import pytest
 from node.admission import PostedRecord
 from storage import StoreLimits, open_store
 from tests.node.admissions import MINUTE_MS, T0, TTL_MS
-from tests.node.apps.alerts.plans.test_plans import HOUR_MS, NAME, Host
+from tests.node.apps.alerts.plans.host import HOUR_MS, NAME, Host
 
 SECRET = "the code is 4711"
 

@@ -5,47 +5,17 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
-from cluster.engine.contacts import WAKING_S, Contact, Contacts
-from cluster.protocol.engine_io import Now
+from cluster.engine.contacts import WAKING_S, Contact
 from eventbus import RecordStored
 from node.admission import PostedRecord, PostResult, Submission, is_hidden
 from node.apps.alerts.plans.plan import TEXT_BYTES_MAX, Lifetimes, Plan, draft_of, read_plan
 from node.apps.alerts.scheduling.results import Scheduled
 from storage import StoreLimits
-from tests.node.admissions import MINUTE_MS, T0, TTL_MS, Replica
-from tests.node.apps.alerts.scheduling import add_scheduling
+from tests.node.admissions import MINUTE_MS, T0, TTL_MS
+from tests.node.apps.alerts.plans.host import ALONE, HOUR_MS, NAME, Host
 from validator import Record, sign
 
-NAME = "backups/nightly"
-HOUR_MS = 60 * MINUTE_MS
-ALONE = Contacts(-1e6, -inf, (), unheard=False, relayed=False)
 PEER = Contact(b"p", -1e6, 2**50, 0, answered=True, in_sync=True, compared_s=-1, comparing=False)
-
-
-class Host(Replica):
-    def __post_init__(self):
-        super().__post_init__()
-        self.start()
-
-    def start(self, expired=()):
-        add_scheduling(self, lambda: self.wall_ms, expired)
-
-    @property
-    def now(self):
-        return Now((self.wall_ms - T0) / 1000, self.wall_ms)
-
-    def expect(self, in_ms=MINUTE_MS, name=NAME):
-        scheduled = self.plans.schedule(name, PostedRecord("alarm"), self.wall_ms + in_ms, "back")
-        assert isinstance(scheduled, Scheduled), scheduled
-        return scheduled
-
-    def tick(self, after_ms=0, contacts=ALONE):
-        self.wall_ms += after_ms
-        self.store.expire(self.wall_ms, 10**6)
-        return self.scheduler.tick(contacts, self.now)
-
-    def shown(self):
-        return [record.raw for record in self.records() if not is_hidden(record)]
 
 
 def test_all_nodes_make_the_same_message_and_not_early():

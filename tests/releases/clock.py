@@ -1,0 +1,14 @@
+"""Set back the clock in the process of a node."""
+
+# Stands before the command `python -m node ...`, and runs it with a wall clock that is set back.
+# OpenSSL reads the real clock, so the certificates of links must last that much longer.
+SET_BACK = """
+import runpy, sys, time
+back_ns, real_ns = int(sys.argv[1]), time.time_ns
+time.time_ns = lambda: real_ns() - back_ns
+time.time = lambda: time.time_ns() / 1e9
+from cluster.keys import certificate
+certificate.VALIDITY_MS += back_ns // 1_000_000
+del sys.argv[:4]
+runpy.run_module("node", run_name="__main__", alter_sys=True)
+"""
