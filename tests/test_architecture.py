@@ -402,6 +402,18 @@ def test_no_import_cycles() -> None:
         pytest.fail(" imports ".join(reversed(error.args[1])))
 
 
+def test_no_file_imports_from_a_file_of_tests() -> None:
+    """Only the planted bugs may, because they run the tests that must catch them."""
+    found = [
+        f"{path.relative_to(ROOT)} imports {name}"
+        for path in sorted((ROOT / "tests").rglob("*.py"))
+        if not path.is_relative_to(ROOT / "tests/planted")
+        for name in imported(ast.parse(path.read_bytes()))
+        if name.startswith(("tests.", ".")) and ".test_" in name
+    ]
+    assert not found, "move shared helpers and fixtures into a support module"
+
+
 def test_the_lists_name_existing_code() -> None:
     assert {path.split("/")[0] for path in source_files()} == set(LAYERS)
     assert set(source_files()) >= WALL_CLOCK_READERS | PLATFORM_FILES
