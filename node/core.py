@@ -103,6 +103,7 @@ class Core(StoreReplica):
         super().__init__(store, admission, wall_clock_of(clock))
         self.store = store
         self._applications: list[Application] = []
+        self._has_started = False
         self._candidates = candidates_of(store)
         self._durability = durability_of(store)
         self._clock = clock
@@ -128,6 +129,8 @@ class Core(StoreReplica):
 
     def add(self, application: _Application) -> _Application:
         """Add an application, and return it. Call this before `run`."""
+        if self._has_started:
+            raise RuntimeError(f"add {type(application).__name__} before `run`, or its task never starts")
         self._applications.append(application)
         self.clock_watch.trust_stored()  # What its constructor has restored counts as loaded from the disk.
         return application
@@ -156,6 +159,7 @@ class Core(StoreReplica):
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until `close`. Raises OSError if the peer port cannot be bound."""
+        self._has_started = True
         saved_clock = SavedClock(self.data_dir, self.cluster, self.clock_watch.check)
         if self._durability is not None and self._durability.report.left_out:
             self.cluster.note_left_out()
@@ -262,7 +266,10 @@ class Core(StoreReplica):
         """Return, by digest and only once, what applications have to tell the client of these posts."""
         warnings: dict[bytes, str] = {}
         for application in self._applications:
-            warnings |= application.take_warnings(records)
+            try:
+                warnings |= application.take_warnings(records)
+            except Exception as error:  # The records are stored, so the post must not fail.
+                self.bus.guard.note_failure(application.part, error)
         return warnings
 
     def commit_number(self, records: Iterable[Record]) -> int:
@@ -378,7 +385,15 @@ class Core(StoreReplica):
 
     def has(self, digest: bytes) -> bool:
         """Return whether the store has this record, or an application this content, such as a whole file."""
-        return self._store.has(digest) or any(each.has_content(digest) for each in self._applications)
+        if self._store.has(digest):
+            return True
+        for application in self._applications:
+            try:
+                if application.has_content(digest):
+                    return True
+            except Exception as error:  # Gossip must go on.
+                self.bus.guard.note_failure(application.part, error)
+        return False
 
     def _cluster_config(self, keeps_files: bool) -> ClusterConfig:
         c = self.config

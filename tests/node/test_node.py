@@ -13,6 +13,7 @@ from cluster.protocol.engine_io import Now
 from cluster.protocol.replica import Replica
 from eventbus import Event, RecordExpired
 from node.admission import PostResult
+from node.application import Application
 from node.core import SWEEP_RECORDS, SWEEP_S_MAX
 from node.names.new_name import new_name
 from node.node import Node
@@ -74,6 +75,32 @@ def post(node: Node, count: int, raw: str = "x") -> list[Record]:
         assert submission.record is not None
         made.append(submission.record)
     return made
+
+
+# --- applications ---------------------------------------------------------------------------------------
+
+
+async def test_an_application_that_would_never_run_is_refused(node):
+    async with running(node):
+        with pytest.raises(RuntimeError, match="before `run`"):
+            node.add(Application())
+
+
+@pytest.mark.part_fails
+def test_an_application_that_cannot_answer_fails_neither_a_post_nor_a_link(node):
+    class Broken(Application):
+        part = "broken"
+
+        def take_warnings(self, records):
+            raise KeyError
+
+        def has_content(self, digest):
+            raise KeyError
+
+    node.add(Broken())
+    assert node.take_warnings(post(node, 1)) == {}
+    assert not node.has(bytes(32))
+    assert node.bus.guard.failures == {"broken": 2}
 
 
 # --- one clock ------------------------------------------------------------------------------------------
