@@ -97,6 +97,10 @@ def make_blueprint(node: Core) -> Blueprint:
 
 
 async def answer_post(node: Core, body: bytes, content_type: str) -> Reply:
+    """Handle `/postNewData`. Small posts come here without Quart, through `fast_routes` in `api/app.py`.
+
+    Nothing here sends to peers: admission publishes an event, and `cluster/bus_listener.py` passes it on.
+    """
     # As in the legacy server, the media type is ignored, and names match in any letter case.
     names = OriginalRecord.__struct_fields__
     ignored: list[str] = []

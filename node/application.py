@@ -11,7 +11,10 @@ class Application:
     """A feature on top of the core. Override the hooks that you need, and pass the object to `Core.add`.
 
     In its constructor, an application may also listen to the bus and add `AdmissionHooks`.
-    docs/examples/two_cores.py has a small one.
+    Pass `part` to `bus.listen`, or a failure of the listener counts as one of the core.
+
+    Routes are separate, because `node` does not import `api`. Dayfly adds its applications in `node/node.py`,
+    and their routes in `api/app.py`. docs/examples/two_cores.py has a small application with a route.
 
     Attributes:
         part: one word, by which the log and the status name the application if it fails.

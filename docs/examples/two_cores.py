@@ -15,8 +15,10 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import trio
+from quart import Blueprint
 
 from api import HttpLimits, serve
+from api.access.grant import Need, needs
 from api.core_app import core_app
 from eventbus import Event, RecordStored
 from node.admission import is_hidden
@@ -47,20 +49,34 @@ class WordCount(Application):
         print("words:", self.words)
 
 
+def make_blueprint(count: WordCount) -> Blueprint:
+    routes = Blueprint("words", __name__)
+
+    @routes.get("/words")
+    @needs(Need.READ_EVERYTHING)
+    async def words() -> dict[str, int]:
+        return {"words": count.words}
+
+    return routes
+
+
 def new_core(*join: str) -> Core:
     flags = {"http": ["127.0.0.1:0"], "peer": ["127.0.0.1:0"], "multicast": ["off"], "join": list(join)}
     return Core(load(gather(flags, {}, Path(os.devnull))))
 
 
-async def start(nursery: trio.Nursery, core: Core) -> None:
-    server = partial(serve, core_app(core), "127.0.0.1:0", HttpLimits(), shutdown=core.bus.closed.wait)
+async def start(nursery: trio.Nursery, core: Core, *blueprints: Blueprint) -> None:
+    app = core_app(core)
+    for blueprint in blueprints:
+        app.register_blueprint(blueprint)
+    server = partial(serve, app, "127.0.0.1:0", HttpLimits(), shutdown=core.bus.closed.wait)
     core.serving(await nursery.start(server))
     await nursery.start(core.run)
 
 
-def post(core: Core, path: str, body: str = "") -> str:
+def request(core: Core, method: str, path: str, body: str = "") -> str:
     with closing(HTTPConnection(core.http_urls[0].removeprefix("http://"))) as connection:
-        connection.request("POST", path, body)
+        connection.request(method, path, body)
         return connection.getresponse().read().decode().strip()
 
 
@@ -70,14 +86,15 @@ async def main() -> None:
         await start(nursery, first)
         second = new_core(first.peer_address)
         count = second.add(WordCount(second))
-        await start(nursery, second)
+        await start(nursery, second, make_blueprint(count))
 
         text = "hello over there"
         signature = hashlib.md5(text.encode(), usedforsecurity=False).hexdigest()
         body = json.dumps({"id": "greeting", "raw": text, "signature": signature})
-        print(await trio.to_thread.run_sync(post, first, "/postNewData", body))
+        print(await trio.to_thread.run_sync(request, first, "POST", "/postNewData", body))
         await count.has_counted.wait()
-        print(await trio.to_thread.run_sync(post, second, "/listAllRecentData"))
+        print(await trio.to_thread.run_sync(request, second, "POST", "/listAllRecentData"))
+        print(await trio.to_thread.run_sync(request, second, "GET", "/words"))
         first.close()
         second.close()
 

@@ -6,7 +6,8 @@ from validator import Record
 class AdmissionHooks:
     """Override the hooks that you need, and pass the object to `Admission.add_hooks`.
 
-    Hooks run inside admission, in the order in which they were added, so they must be quick.
+    Hooks run inside admission, in the order in which they were added, so they must be quick. Unlike a
+    listener of the bus, a hook is not guarded: its exception reaches the caller of admission.
     """
 
     def filter_incoming(self, records: list[Record], wall_ms: int) -> list[Record]:
