@@ -1,6 +1,6 @@
 """Which series a record belongs to, and its place in it. Nodes and signing clients share these rules.
 
-The name of a member is its id with the attribute `series` in place of the last part: `home/IYGCnSJObD2Z` with
+The name of a value is its id with the attribute `series` in place of the last part: `home/IYGCnSJObD2Z` with
 `series: temp` is a value of `home/temp`. A name that cannot be written so stands whole in the attribute,
 percent-encoded after `WHOLE`.
 
@@ -45,7 +45,7 @@ RECOVERED_TAG: Final = "recovered"
 NOTICE_TAGS: Final = frozenset((FAILED_TAG, MISSING_TAG, ENDED_TAG, DOWN_TAG, RECOVERED_TAG))
 
 _ENDINGS: Final[dict[str, Ending]] = {"clear": "clear", "delete": "delete"}
-_TOKEN_BYTES_MAX: Final = 32
+_SUFFIX_BYTES_MAX: Final = 32
 _NTFY_NAME: Final = re.compile(r"[-_A-Za-z0-9]{1,64}/[-_A-Za-z0-9]{1,64}")
 _PLANNED: Final = re.compile(r"(?:^|\n)planned: ([0-9]{1,18})\n")
 
@@ -54,8 +54,8 @@ def name_in(id: str, series: str) -> str:
     """Return the name for an id and its attribute `series`. Without the attribute, the id is the name."""
     if series.startswith(WHOLE):
         # With ed25519, the beginning of the id says who may post. So it must be that of the name.
-        name, (head, _, token) = unquote(series.removeprefix(WHOLE)), id.rpartition("~")
-        if name and len(token.encode(errors="replace")) <= _TOKEN_BYTES_MAX and head == _head(name, token):
+        name, (head, _, suffix) = unquote(series.removeprefix(WHOLE)), id.rpartition("~")
+        if name and len(suffix.encode(errors="replace")) <= _SUFFIX_BYTES_MAX and head == _head(name, suffix):
             return name
     return id[: id.rfind("/") + 1] + series if series else id
 
@@ -79,8 +79,8 @@ def is_readable(record: Record, prefixes: tuple[str, ...]) -> bool:
     return name.startswith(prefixes) or record.id.startswith(f"{name}~")
 
 
-def is_member(record: Record) -> bool:
-    """Whether the record has the attribute `series`. A record whose id is the name is no member."""
+def has_series(record: Record) -> bool:
+    """Whether the record has the attribute `series`. A record whose id is the name needs none."""
     label = record.label
     return "series: " in label and ("\nseries: " in label or label.startswith("series: "))
 
@@ -135,29 +135,29 @@ def follows_from_plan(record: Record) -> bool:
     return _PLANNED.search(record.label) is not None
 
 
-def member(name: str, token: str) -> tuple[str, str]:
-    """Return the id and the attribute `series` for a new member. `token` is unique, short and ASCII.
+def value_id(name: str, suffix: str) -> tuple[str, str]:
+    """Return the id and the attribute `series` for a new value. `suffix` is unique, short and ASCII.
 
     A name that ntfy could post to gets ntfy's form of id. Other ids begin with as much of the name as fits,
-    so that whoever selects the name by a prefix also gets its members.
+    so that whoever selects the name by a prefix also gets its values.
     """
     topic, slash, last = name.rpartition("/")
     if _NTFY_NAME.fullmatch(name):
-        return f"{topic}/{token}", last
-    head = _head(name, token)
+        return f"{topic}/{suffix}", last
+    head = _head(name, suffix)
     if last and last == last.strip(" ") and head.startswith(topic + slash):
-        return f"{head}~{token}", last
-    return f"{head}~{token}", WHOLE + name.replace("%", "%25").replace(" ", "%20")
+        return f"{head}~{suffix}", last
+    return f"{head}~{suffix}", WHOLE + name.replace("%", "%25").replace(" ", "%20")
 
 
-def id_under(name: str, token: str) -> str:
+def id_under(name: str, suffix: str) -> str:
     """Return an id that begins with as much of the name as fits."""
-    return f"{_head(name, token)}~{token}"
+    return f"{_head(name, suffix)}~{suffix}"
 
 
 def _value_after(start: str, label: str) -> str:
     return f"\n{label}".partition(start)[2].partition("\n")[0]
 
 
-def _head(name: str, token: str) -> str:
-    return name.encode(errors="replace")[: ID_BYTES_MAX - len(token) - 1].decode(errors="ignore")
+def _head(name: str, suffix: str) -> str:
+    return name.encode(errors="replace")[: ID_BYTES_MAX - len(suffix) - 1].decode(errors="ignore")

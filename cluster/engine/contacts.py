@@ -63,7 +63,7 @@ class Contacts(Struct, frozen=True):
         unheard: a node that this one waits for is out of reach, and has neither answered nor said goodbye.
         relayed: some nodes are reached only through others.
         slept_s: the end of the last sleep; -inf if there was none.
-        is_away, has_laptops: see `Machines`.
+        is_roaming, has_laptops: see `Machines`.
     """
 
     awake_s: float
@@ -72,7 +72,7 @@ class Contacts(Struct, frozen=True):
     unheard: bool
     relayed: bool
     slept_s: float = -inf
-    is_away: bool = False
+    is_roaming: bool = False
     has_laptops: bool = False
 
 
@@ -165,7 +165,7 @@ class ContactLog:
             unheard=is_waiting and self._unheard(),
             relayed=relayed,
             slept_s=self._slept_s,
-            is_away=machines.is_away,
+            is_roaming=machines.is_roaming,
             has_laptops=machines.has_laptops,
         )
 

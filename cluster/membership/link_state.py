@@ -29,11 +29,11 @@ from cluster.protocol.messages import (
 PAUSE_S_MIN, PAUSE_S_PER_PEER = 0.02, 0.01
 
 
-def profile_of(hello: Hello, seat: bytes = b"") -> Profile:
+def profile_of(hello: Hello, host_hash: bytes = b"") -> Profile:
     name, version, *features = (
         text[:WORD_CHARS_MAX] for text in (hello.name, hello.version, *hello.features)
     )
-    return Profile(hello.node_id, name, version, features[:PROFILE_FEATURES_MAX], seat, hello.access)
+    return Profile(hello.node_id, name, version, features[:PROFILE_FEATURES_MAX], host_hash, hello.access)
 
 
 class LinkState:
@@ -86,8 +86,8 @@ class LinkState:
 
     def link_up(self, event: LinkUp) -> list[Effect]:
         if self._profile is None:
-            seat = blake2b(f"{self._machine} {event.hello.seen}".encode(), digest_size=8).digest()
-            self._profile = profile_of(event.ours, seat if self._machine else b"")
+            host_hash = blake2b(f"{self._machine} {event.hello.seen}".encode(), digest_size=8).digest()
+            self._profile = profile_of(event.ours, host_hash if self._machine else b"")
         self._links_changed()
         peer = event.hello.node_id
         if LINKS_FEATURE not in event.hello.features:

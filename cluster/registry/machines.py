@@ -150,7 +150,7 @@ class Machines:
         return bool(watched) and not any(machine.is_present for machine in watched)
 
     @property
-    def is_away(self) -> bool:
+    def is_roaming(self) -> bool:
         """Whether this node is not watched, knows watched members, and reaches none of them.
 
         It is then like a laptop in a café, to which every job at home looks late.

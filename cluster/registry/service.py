@@ -1,9 +1,9 @@
 """`node.cluster.registry`: write entries, and learn how far they have come.
 
-Each change is appended to a log on the disk. To *fold* is to write the whole table and empty the log. That
+Each change is appended to a log on the disk. To *compact* is to write the whole table and empty the log. That
 happens at the start and the stop, every `FLUSH_S`, soon after a text is removed, and when the log is long.
 
-A report that this node derives from its journal waits for the next fold. One that is written with a
+A report that this node derives from its journal waits for the next compaction. One that is written with a
 definition, or comes from a peer, joins the next append, because the journal may not have its plan. One
 whose plan has found no room in the store is appended at once.
 """
@@ -75,7 +75,7 @@ class Registry(TableService[RegistryEntry]):
         self.listeners: list[Callable[[Sequence[RegistryEntry]], None]] = []
         self._log: RegistryDisk | None = None
         self._unsaved_keys: dict[str, None] = {}  # of the entries for the next append, in order
-        self._is_fold_due = True
+        self._is_compaction_due = True
         self._repair: Repair | None = None  # while damage is reported
 
     @property
@@ -133,36 +133,36 @@ class Registry(TableService[RegistryEntry]):
             self._log.loss = None
             self._repair = None
             self.table.version += 1  # A disk is written only if the version has changed.
-            self._fold_soon()
+            self._compact_soon()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._fold_in_time)
+            nursery.start_soon(self._compact_in_time)
             await super().run(task_status)
 
-    async def _fold_in_time(self) -> None:
+    async def _compact_in_time(self) -> None:
         while True:
             flush_s = trio.current_time() + FLUSH_S
             while trio.current_time() < flush_s and not self.table.has_removed_texts:
                 await trio.sleep(ERASE_S)
                 self._dismiss_repaired_loss()
             self.table.has_removed_texts = False
-            self._fold_soon()
+            self._compact_soon()
 
     def _dismiss_repaired_loss(self) -> None:
         if not self.has_lost_entries:
             self.dismiss_loss()
 
-    def _fold_soon(self) -> None:
-        self._is_fold_due = True
+    def _compact_soon(self) -> None:
+        self._is_compaction_due = True
         self._saver.changed.notify()
 
     def _next_write(self) -> Callable[[], None] | None:
         self._dismiss_repaired_loss()
         log = self._log
-        if log is not None and log.can_append and self._running and not self._is_fold_due:
+        if log is not None and log.can_append and self._running and not self._is_compaction_due:
             return self._next_append(log)
-        self._is_fold_due = False
+        self._is_compaction_due = False
         self._unsaved_keys.clear()
         self.table.flush()
         if log is not None and log.has_log:
@@ -170,7 +170,7 @@ class Registry(TableService[RegistryEntry]):
         return super()._next_write()
 
     def _next_append(self, log: RegistryDisk) -> Callable[[], None] | None:
-        """Return what appends the changes, or None without any. If it fails, the next write is a fold."""
+        """Return what appends the changes, or None without any. If it fails, the next write compacts."""
         if self.is_saved:
             return None
         changes = [self.table.get(key) for key in self._unsaved_keys]

@@ -26,7 +26,7 @@ from cluster.protocol.table_messages import (
     RegistryPoll,
     RegistryWant,
 )
-from cluster.registry.shares import BYTES_MAX, ENTRIES_MAX, SHARES, kind_of
+from cluster.registry.quotas import BYTES_MAX, ENTRIES_MAX, QUOTAS, kind_of
 from cluster.registry.tombstones import Tombstones
 from cluster.tables.table import Table
 
@@ -90,7 +90,7 @@ class RegistryTable(Table[RegistryEntry]):
     def limit_met(self, key: str, value_bytes: int) -> str:
         """Return the limit that a value of this size would pass, in words, or an empty text if it fits."""
         kind = kind_of(key)
-        charge = max(len(key) + value_bytes, SHARES[kind].entry_bytes_min)
+        charge = max(len(key) + value_bytes, QUOTAS[kind].entry_bytes_min)
         held = self.get(key)
         if held is None or not held.value:
             return self._limit(kind, 1, charge)
@@ -98,16 +98,16 @@ class RegistryTable(Table[RegistryEntry]):
 
     def _limit(self, kind: str, added: int, growth: int) -> str:
         """Return the limit that so many further entries and bytes would pass, or an empty text."""
-        share = SHARES[kind]
-        if added > 0 and len(self.of_kind(kind)) + added > share.entries:
-            return f"the cluster has {share.entries} {share.noun}"
-        if growth > 0 and self._used[kind] + growth > share.bytes:
-            return f"the cluster's {share.noun} fill their {share.bytes / 2**20:.2g} MiB of the registry"
+        quota = QUOTAS[kind]
+        if added > 0 and len(self.of_kind(kind)) + added > quota.entries:
+            return f"the cluster has {quota.entries} {quota.noun}"
+        if growth > 0 and self._used[kind] + growth > quota.bytes:
+            return f"the cluster's {quota.noun} fill their {quota.bytes / 2**20:.2g} MiB of the registry"
         return ""
 
     def limits_met(self) -> dict[str, str]:
         """Return, by kind, the limits that clients have reached: a further entry may not fit."""
-        kinds = (kind for kind, share in SHARES.items() if share.noun)
+        kinds = (kind for kind, quota in QUOTAS.items() if quota.noun)
         limits = {kind: self._limit(kind, 1, VALUE_BYTES_MAX) for kind in kinds}
         return {kind: limit for kind, limit in limits.items() if limit}
 
@@ -158,7 +158,7 @@ class RegistryTable(Table[RegistryEntry]):
         if not new.value:
             # A tombstone that would be dropped at once must not count as a change, or it would circle.
             return held is not None or self._tombstones.would_keep(new)
-        if kind_of(new.key) in SHARES and self.fits(new.key, len(new.value)):
+        if kind_of(new.key) in QUOTAS and self.fits(new.key, len(new.value)):
             return True
         growth = _size(new) - (0 if held is None else _size(held))
         has_bytes = growth <= 0 or self._bytes + growth <= MERGED_BYTES_MAX
@@ -214,5 +214,5 @@ def _size(entry: RegistryEntry) -> int:
 
 def _charge(entry: RegistryEntry) -> int:
     """Return the bytes that an entry takes of its kind's share."""
-    share = SHARES.get(kind_of(entry.key))
-    return max(_size(entry), 0 if share is None else share.entry_bytes_min)
+    quota = QUOTAS.get(kind_of(entry.key))
+    return max(_size(entry), 0 if quota is None else quota.entry_bytes_min)

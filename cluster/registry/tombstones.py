@@ -13,7 +13,7 @@ bucket.
 from bisect import bisect_left, insort
 
 from cluster.protocol.table_messages import RegistryEntry
-from cluster.registry.shares import OLDER_TOMBSTONES_MIN, SHARES, TOMBSTONES_MAX, kind_of
+from cluster.registry.quotas import OLDER_TOMBSTONES_MIN, QUOTAS, TOMBSTONES_MAX, kind_of
 
 # A tombstone's version and key.
 _Rank = tuple[int, str]
@@ -79,7 +79,7 @@ class Tombstones:
 
 
 def _older_max(kind: str) -> int:
-    return max(SHARES[kind].entries, OLDER_TOMBSTONES_MIN) if kind in SHARES else 0
+    return max(QUOTAS[kind].entries, OLDER_TOMBSTONES_MIN) if kind in QUOTAS else 0
 
 
 def _entry(rank: _Rank) -> RegistryEntry:

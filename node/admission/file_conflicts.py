@@ -24,7 +24,7 @@ from storage import Store
 from validator import Record
 from validator.label import label_error
 from validator.manifest import FILE_TYPE, manifest_of
-from validator.series import member, name_of
+from validator.series import name_of, value_id
 
 _log = Logger("dayfly.files")
 
@@ -44,7 +44,7 @@ class _Admission(Protocol):
 
 def as_version(loser: Record) -> tuple[str, str]:
     """Return the id and the attribute `series` under which a file lives on."""
-    return member(name_of(loser), make_id(loser.time_stamp, int.from_bytes(loser.digest)))
+    return value_id(name_of(loser), make_id(loser.time_stamp, int.from_bytes(loser.digest)))
 
 
 def veto_id(retracted: Record) -> str:

@@ -14,7 +14,7 @@ from node.client.request import LISTING_LIMIT, BadOption, NodeResponse
 from node.http_client.errors import NodeRefused
 from node.inputs.duration import duration_s
 from node.inputs.text import guess_warning
-from node.names.new_id import new_member
+from node.names.new_id import new_value_id
 from node.schema.records import ReceivedRecord
 from node.schema.results import Plan, Series
 from validator.series import FAILED_TAG
@@ -58,7 +58,7 @@ class SeriesRequests:
         from node.client.signing import KeyFileSigner, stored_attributes  # slow import
 
         path, text = series_path(name), _text(raw)
-        id, series = new_member(name, self._now_ms())
+        id, series = new_value_id(name, self._now_ms())
         stored = stored_attributes({**_own(attributes), "series": series}, ttl)
         fields = {**stored, "id": id}
         if key_file is not None:
@@ -120,7 +120,7 @@ class SeriesRequests:
     ) -> Plan:
         """The id is made here, so that a failover posts the message, `back` or `failure` once."""
         path = with_query(series_path(name), query)
-        id, _ = new_member(name, self._posting_ms(query))
+        id, _ = new_value_id(name, self._posting_ms(query))
         fields = {**own_fields(attributes, ttl), "id": id}
         with self._ask("PUT", path, _text(raw), fields, headers=headers) as response:
             plan = response.decode(Plan)

@@ -30,13 +30,13 @@ from node.client.signing import KeyFileSigner, stored_attributes
 from node.client.transfer import BLOCK_BYTES, STALL_S, FileProgress, FileTransfer, file_path
 from node.http_client.errors import NodeRefused
 from node.http_client.tus import TusUpload
-from node.names.new_id import make_id, new_member
+from node.names.new_id import make_id, new_value_id
 from node.schema.files import BatchRow, CopyView, FileView
 from node.schema.reach import Reach
 from node.schema.records import ReceivedRecord
 from validator.folder_index import FolderView
 from validator.manifest import FILE_TYPE, Manifest, parse_manifest
-from validator.series import member, name_in
+from validator.series import name_in, value_id
 
 # A wait polls often at first, because a small file spreads within milliseconds.
 _POLL_S_MIN = 0.02
@@ -108,7 +108,7 @@ class FileMetadata:
             self.id, series = newest.id, newest.attributes.get("series", "")
         else:
             entropy = int.from_bytes(hashlib.sha256(f"{newest.digest}{manifest.sha256}".encode()).digest())
-            self.id, series = member(self.series_name, make_id(newest.time_stamp + 1, entropy))
+            self.id, series = value_id(self.series_name, make_id(newest.time_stamp + 1, entropy))
         self.attributes.pop("series", None)
         if series:
             self.attributes["series"] = series
@@ -116,14 +116,14 @@ class FileMetadata:
     def renew_unread(self) -> None:
         """Become a new version, for a client that may not read the newest."""
         assert self.series_name is not None
-        self.id, self.attributes["series"] = new_member(self.series_name, _now_ms())
+        self.id, self.attributes["series"] = new_value_id(self.series_name, _now_ms())
         self.series_name = None
 
     def skip_id(self) -> None:
         """Leave a retracted id for another, the same in every process, so that the upload can resume."""
         assert self.series_name is not None
         number = int.from_bytes(hashlib.sha256(self.id.encode()).digest())
-        self.id, self.attributes["series"] = member(self.series_name, make_id(number >> 128, number))
+        self.id, self.attributes["series"] = value_id(self.series_name, make_id(number >> 128, number))
 
     def signature(self, manifest: Manifest) -> str | None:
         return None if self._signer is None else self._signer.sign(self.id, manifest.text(), self.attributes)

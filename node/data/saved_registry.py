@@ -16,7 +16,7 @@ import msgspec
 
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.loss import Loss, mark_of
-from cluster.registry.shares import kind_of
+from cluster.registry.quotas import kind_of
 from cluster.registry.table import REPORT, RULE
 from eventbus.log import Logger
 from node.data import registry_format
@@ -34,7 +34,7 @@ from storage.data_dir import (
 
 _log = Logger("dayfly.node")
 
-# The log is folded in when it is longer than this and than the snapshot, so the bytes written stay linear.
+# The log is compacted when it is longer than this and than the snapshot, so the bytes written stay linear.
 LOG_BYTES_MIN: Final = 1024 * 1024
 
 

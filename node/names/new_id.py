@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from itertools import product
 from typing import Final
 
-from validator.series import member
+from validator.series import value_id
 
 _BASE32 = "0123456789abcdefghjkmnpqrstvwxyz"  # Crockford's base 32 has no i, l, o and u
 
@@ -52,6 +52,6 @@ def has_entropy(id: str, entropy: int) -> bool:
     return id.endswith(make_id(number >> ENTROPY_BITS, entropy))
 
 
-def new_member(name: str, time_ms: int) -> tuple[str, str]:
+def new_value_id(name: str, time_ms: int) -> tuple[str, str]:
     """Return a new id and the attribute `series` for a value of `name`."""
-    return member(name, make_id(time_ms, secrets.randbits(ENTROPY_BITS)))
+    return value_id(name, make_id(time_ms, secrets.randbits(ENTROPY_BITS)))

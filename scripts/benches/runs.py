@@ -15,7 +15,7 @@ from uuid import uuid4
 import msgspec
 
 from cluster.protocol.table_messages import RegistryEntry
-from cluster.registry.shares import CHECKS_MAX
+from cluster.registry.quotas import CHECKS_MAX
 from cluster.registry.table import REPORT, RegistryTable, read_value
 from node.apps.alerts.checks.entries import CHECK, Check, Report
 from node.apps.alerts.checks.history import short_id
@@ -29,7 +29,7 @@ from scripts.benches.machine import bytes_between, exact_cpu_s
 from scripts.benches.nodes import Client
 from scripts.benches.report import Figures, Step
 from tests.processes import ROOT, NodeProcess, cluster
-from validator.series import member
+from validator.series import value_id
 
 PER_MINUTE = CHECKS = 1_000
 
@@ -94,7 +94,7 @@ def _entries(checks: int, *, with_history: bool) -> list[RegistryEntry]:
     table = RegistryTable()
     reports = Reports(table)
     start_ms = time.time_ns() // 1_000_000 - RUNS_MAX * 60_000
-    id, series = member("jobs/0000", "0123456789abcdef")
+    id, series = value_id("jobs/0000", "0123456789abcdef")
     label = f"series: {series}\n"
     for number in range(RUNS_MAX):
         at_ms = start_ms + number * 60_000

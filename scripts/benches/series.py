@@ -34,7 +34,7 @@ from scripts.benches.machine import exact_cpu_s, rss_mb
 from scripts.benches.nodes import Client, bench_cluster
 from scripts.benches.report import Figures, Step
 from tests.processes import NodeProcess
-from validator.series import member
+from validator.series import value_id
 
 OLDER_VALUES = (10, 10_000)
 GETS, GET_TURNS = 200, 50
@@ -143,7 +143,7 @@ async def _gets(node: Node) -> Figures:
     """The two names take turns, and the fastest turn of each counts."""
     for older in OLDER_VALUES:
         for number in range(older + 1):
-            id, series = member(f"home/{older}", f"{older:06}{number:06}")
+            id, series = value_id(f"home/{older}", f"{older:06}{number:06}")
             node.submit_many([PostedRecord(str(number), id, None, {"series": series})])
             if number % 100 == 0:
                 await trio.sleep(1)

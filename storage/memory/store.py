@@ -18,7 +18,7 @@ from storage.memory.by_topic import SeqList, TopicIndex
 from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE
-from validator.series import NOTIFY_PREFIX, follows_from_plan, is_member, may_be_alarm
+from validator.series import NOTIFY_PREFIX, follows_from_plan, has_series, may_be_alarm
 
 # Tombstones may exceed the limits by 1/16. Otherwise a full node would forget retractions. So may
 # what follows from an accepted plan, or it would stay silent when an alarm is due, and so may the notes of
@@ -378,7 +378,7 @@ def _kinds(record: Record) -> tuple[Kind, ...]:
     if not record.label:
         return ()
     kinds: tuple[Kind, ...] = ("file",) if FILE_TYPE in record.label else ()
-    return (*kinds, "series") if is_member(record) else kinds
+    return (*kinds, "series") if has_series(record) else kinds
 
 
 def _stays(held: Record, offered: Record) -> bool:

@@ -11,10 +11,10 @@ from cluster.membership.suspicions import Suspicions
 from node.apps.alerts import spare_file
 from node.apps.alerts.checks import origins
 from node.apps.alerts.notify import backlog, settling, troubles
+from node.apps.alerts.notify.last_sent import LastSentEntries
 from node.apps.alerts.notify.notification_log import NotificationLog, Ticket
 from node.apps.alerts.notify.open_alerts import OpenAlerts
 from node.apps.alerts.notify.rate_limit import LeakyBucket
-from node.apps.alerts.notify.told import ToldEntries
 from node.apps.alerts.scheduling.false_alarms import FalseAlarms
 from node.delivery.failure import Failure
 from tests.node.apps.alerts import test_spare_file
@@ -56,8 +56,8 @@ class StampedByOwnClock(NotificationLog):
         super().append(entry, now)
 
 
-def no_crossings(patch):
-    patch.setattr("node.apps.alerts.notify.crossings.Crossings.take", lambda self, now: [])
+def no_concurrent_sends(patch):
+    patch.setattr("node.apps.alerts.notify.concurrent_sends.ConcurrentSends.take", lambda self, now: [])
 
 
 def corrections_ignore_pauses(patch):
@@ -103,7 +103,7 @@ BUGS = (
     Bug(
         "what was told is not noted",
         "a correction repeats for ever",
-        instead(ToldEntries, "confirm", lambda *arguments: None),
+        instead(LastSentEntries, "confirm", lambda *arguments: None),
         HOUSEHOLDS,
         "without bound|does not end",
     ),
@@ -131,7 +131,7 @@ BUGS = (
     Bug(
         "no maybe before a request",
         "a failure whose sender has died never gets its end",
-        instead(ToldEntries, "begin", lambda *arguments: None),
+        instead(LastSentEntries, "begin", lambda *arguments: None),
         story(last_word.test_trouble_whose_sender_dies_before_the_answer_gets_its_end),
         "wrong last word",
     ),
@@ -174,7 +174,7 @@ BUGS = (
     Bug(
         "clocks order crossed messages",
         "after a split, the phone ends on a failure although the check is up",
-        no_crossings,
+        no_concurrent_sends,
         story(last_word.test_messages_that_cross_are_followed_by_the_state_whatever_the_clocks_say),
         "wrong last word",
     ),

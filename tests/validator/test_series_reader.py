@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from validator import Record
-from validator.series import ending_in, ending_of, is_member, is_planned, name_in, name_of
+from validator.series import ending_in, ending_of, has_series, is_planned, name_in, name_of
 
 NAMES = ("click", "ends", "planned", "series", "sub-series", "title", "unplanned", "weekends")
 VALUES = ("clear", "delete", "deleted", "1", "ends: clear", "series: x", "planned: 1")
@@ -16,6 +16,6 @@ def test_only_a_whole_name_at_the_start_of_a_line_is_an_attribute(attributes):
     record = Record.of("home/1", "text", "", 1, label)
     ending = attributes["ends"] if attributes.get("ends") in ("clear", "delete") else None
     assert ending_of(record) == ending_in(attributes) == ending
-    assert is_member(record) == ("series" in attributes)
+    assert has_series(record) == ("series" in attributes)
     assert is_planned(record) == ("planned" in attributes)
     assert name_of(record) == name_in(record.id, attributes.get("series", ""))

@@ -44,7 +44,7 @@ from node.apps.media.job_index import is_video
 from node.inputs.media_types import type_by_name
 from node.inputs.names import base_name
 from node.inputs.text import charset_of
-from node.names.new_id import new_id, new_member
+from node.names.new_id import new_id, new_value_id
 from node.node import Node
 from node.schema.file_error import FileError
 from node.schema.files import FileView
@@ -61,7 +61,7 @@ from validator.manifest import (
     MTIME_MS_MAX,
     parse_manifest,
 )
-from validator.series import member, name_in, name_of
+from validator.series import name_in, name_of, value_id
 
 FORM: Final = "multipart/form-data"
 OCTETS: Final = "application/octet-stream"
@@ -219,7 +219,7 @@ class Receiver:
         node = self.node
         if node.get(repeated.id) != repeated:  # it was retracted while the indexes were read
             return
-        posted = replace(posted, signature=None).as_member(*new_member(name_of(repeated), node.wall_ms()))
+        posted = replace(posted, signature=None).as_value(*new_value_id(name_of(repeated), node.wall_ms()))
         record, _ = accepted(node, self._submit(posted, self.permitted(posted).record(repeated.raw)))
         await wait_until_saved(node, record)
 
@@ -246,11 +246,11 @@ class Receiver:
         if (
             grant.is_account
             and self.node.get(id) is None
-            and (self.node.series.last_member(id) is not None or self.node.plans.get(id) is not None)
+            and (self.node.series.last_in_series(id) is not None or self.node.plans.get(id) is not None)
         ):
             raise Problem("id-conflict", "a value already has this name; use another id")
         if posted.version:
-            grant.require_post(member(id, "")[0])
+            grant.require_post(value_id(id, "")[0])
         elif series := (posted.attributes or {}).get("series"):
             if grant.is_account:  # the attribute can have a slash, and so name a value in any topic
                 raise grant.refusal("set the attribute series")

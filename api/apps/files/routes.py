@@ -183,7 +183,7 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
         if "spread" in request.args:
             view = _spread_view(node, file, _location(node), current_grant())
             return json_response(view, {"content-type": JSON, "cache-control": "no-store"})
-        has_versions = node.series.last_member(id) is not None
+        has_versions = node.series.last_in_series(id) is not None
         return await downloads.answer(file, f"{file_path(file.record.id)}?exact=1" if has_versions else "")
 
     @routes.get("/v1/files", strict_slashes=False)
@@ -248,7 +248,7 @@ async def _retract_name(node: Node, name: str) -> Response:
     await require_ready_if_preferred(node)
     with suppress(Problem):  # released programs retract files on a node that is catching up
         await require_ready(node)
-    if node.series.last_member(name) is not None:
+    if node.series.last_in_series(name) is not None:
         return await _retract_versions(node, name)
     was_ready, response = node.ready, await answer_retract(node, name)
     if not was_ready:

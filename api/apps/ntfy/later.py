@@ -69,16 +69,18 @@ async def send_later(
         detail = "a file cannot be sent later; send it now, or send a link to it in `Attach`"
         raise Problem("bad-request", detail, ntfy=40014)
     name = name_in(posted.id or "", (posted.attributes or {}).get("series", ""))
-    back = ""
+    recovery_text = ""
     failure = ""
     check_schedule = None
     if report_id is not None:
-        back = params.value("back") or back_text(name)
+        recovery_text = params.value("back") or back_text(name)
         failure = params.value("failure")
         check_schedule = Schedule(period_ms(due_ms - now_ms))
         await await_registry(node)
     try:
-        made = await schedule(node, name, posted, due_ms, back, None, failure, report_id, check_schedule)
+        made = await schedule(
+            node, name, posted, due_ms, recovery_text, None, failure, report_id, check_schedule
+        )
     except Problem as problem:
         if problem.code == "bad-delay":
             problem.ntfy = 40005 if due_ms - node.wall_ms() < DELAY_MS_MIN else 40006

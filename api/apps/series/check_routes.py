@@ -143,21 +143,21 @@ async def _define(node: Node, name: str, body: bytes, query: Query) -> Definitio
         raise Problem("bad-request", "a check needs its schedule; add for example in=26h, or cron")
     due_ms, schedule = timing(query, node.wall_ms(), is_report=True)
     assert schedule is not None
-    back = query.get("back", back_text(name))
-    if not back.strip():
+    recovery_text = query.get("back", back_text(name))
+    if not recovery_text.strip():
         raise Problem("empty-field", "`back` is empty; write the text of the recovery, or leave it out")
     alarm = posted_text(body or alarm_text(name, schedule.within_ms).encode())
     if alarm.signature is None:  # the planner refuses signatures
         alarm = as_value(name, msgspec.structs.replace(alarm, id=None), due_ms)
-    stated = await define_check(node, name, alarm, back, schedule, requested_options(query))
+    defined = await define_check(node, name, alarm, recovery_text, schedule, requested_options(query))
 
-    notes = [stated.warning]
-    if stated.result == "created":
-        notes.append(unheard_warning(node, name, stated.alarm_id))
+    notes = [defined.warning]
+    if defined.result == "created":
+        notes.append(unheard_warning(node, name, defined.alarm_id))
     if node.journal is None and not node.cluster.has_healthy_peer:
         notes.append(_ONE_COPY)
     status = node.checks.status(name, node.wall_ms())
     check = None
     if status is not None and current_grant().may_read(name):
         check = msgspec.convert(check_view(status), Check, from_attributes=True)
-    return Definition(name, stated.result, warning_of(notes), check)
+    return Definition(name, defined.result, warning_of(notes), check)

@@ -89,7 +89,7 @@ async def _answer(
         run = run._replace(id=posted.id)  # A failure that is not posted leaves no record with it.
     due_ms, check_schedule = timing(query, node.wall_ms(), is_report=is_report)
     wait = requested_wait()
-    back, failure = _report_texts(query, name, is_report=is_report)
+    recovery_text, failure = _report_texts(query, name, is_report=is_report)
     report_id = None
     if not posted.signature:  # the planner refuses signatures
         # A report's id is for what it posts now. The alarm gets a new one: a repeat may come after it rang.
@@ -103,7 +103,7 @@ async def _answer(
         may_repeat = node.plans.repeats.is_known_run(name, run, has_failed=bool(failure))
     creates_check = is_report and not node.checks.is_expected(name)
     made = await schedule(
-        node, name, posted, due_ms, back, wait, failure, report_id, check_schedule, options, run
+        node, name, posted, due_ms, recovery_text, wait, failure, report_id, check_schedule, options, run
     )
     shown = plan_view(made.plan)
     status = node.checks.status(name, node.wall_ms())
@@ -133,13 +133,13 @@ async def _answer(
 
 def _report_texts(query: Query, name: str, *, is_report: bool) -> tuple[str, str]:
     """Return `back` and `failure`. Each is empty if the request has none. Raises Problem."""
-    back = query.get("back", back_text(name)) if is_report else ""
-    if is_report and not back.strip():
+    recovery_text = query.get("back", back_text(name)) if is_report else ""
+    if is_report and not recovery_text.strip():
         raise Problem("empty-field", "`back` is empty; write the text for a late report, or leave it out")
     failure = query.get("failure", "")
     if "failure" in query and not (is_report and failure.strip()):
         raise Problem("empty-field", "`failure` needs a text, and `back` for the next good report")
-    return back, failure
+    return recovery_text, failure
 
 
 def _as_requested(

@@ -18,7 +18,7 @@ from api.publish import wait_for_registry
 from api.routes.catching_up import PREFER, require_ready, require_ready_if_preferred
 from api.routes.records import ID
 from cluster.protocol.table_messages import VALUE_BYTES_MAX
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from cluster.registry.table import PAUSES_EVERYTHING
 from node.apps.alerts.checks.entries import PAUSE
 from node.apps.alerts.checks.pauses import EVERYTHING, covers, is_prefix
@@ -168,7 +168,7 @@ async def _pause(node: Node, name: str, query: Query) -> PausedView:
     keys = node.checks.pause(name, now_ms + length_ms, now_ms, is_admin=current_grant().is_admin)
     if not keys:
         limit = node.cluster.registry.table.limit_met(f"{PAUSE}/{name}", VALUE_BYTES_MAX)
-        raise Problem("cannot-pause", f"{limit}; {SHARES[PAUSE].fix}")
+        raise Problem("cannot-pause", f"{limit}; {QUOTAS[PAUSE].fix}")
     await wait_for_registry(node)
     is_everything = name == EVERYTHING
     confirmation = await node.cluster.registry.confirm(keys, [PAUSES_EVERYTHING] if is_everything else [])

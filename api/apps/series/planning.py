@@ -27,7 +27,7 @@ from node.admission import PostedRecord, Submission
 from node.apps.alerts.checks.entries import NO_OPTIONS, UNKNOWN_RUN, Check, GivenRun, Options
 from node.apps.alerts.checks.schedule import Schedule
 from node.apps.alerts.plans.plan import Plan
-from node.apps.alerts.scheduling.results import Scheduled, Stated
+from node.apps.alerts.scheduling.results import Defined, Scheduled
 from node.apps.alerts.status.changes import change_warning
 from node.inputs.run import HOST_HEADER, host_of, sender_of
 from node.node import Node
@@ -56,7 +56,7 @@ async def schedule(
     name: str,
     posted: PostedRecord,
     due_ms: int,
-    back: str = "",
+    recovery_text: str = "",
     wait: Wait | None = None,
     failure: str = "",
     report_id: str | None = None,
@@ -75,7 +75,7 @@ async def schedule(
         node,
         name,
         lambda: node.plans.schedule(
-            name, posted, due_ms, back, failure, report_id, check_schedule, options=options, run=run
+            name, posted, due_ms, recovery_text, failure, report_id, check_schedule, options=options, run=run
         ),
         wait,
     )
@@ -96,21 +96,21 @@ async def report(
 
 
 async def define_check(
-    node: Node, name: str, alarm: PostedRecord, back: str, check_schedule: Schedule, options: Options
-) -> Stated:
+    node: Node, name: str, alarm: PostedRecord, recovery_text: str, check_schedule: Schedule, options: Options
+) -> Defined:
     """State a check without a report, and return when that may be acknowledged. Raises Problem."""
     grant = CURRENT_GRANT.get(None)
     if grant is not None:
         grant.require_post(name)
-    stated = node.plans.define(name, alarm, back, check_schedule, options)
-    if isinstance(stated, Submission):
-        accepted(node, stated)
+    defined = node.plans.define(name, alarm, recovery_text, check_schedule, options)
+    if isinstance(defined, Submission):
+        accepted(node, defined)
         raise AssertionError("a check was refused without a reason; this is a bug")
     await wait_for_registry(node)
-    if stated.keys and node.cluster.has_healthy_peer:
+    if defined.keys and node.cluster.has_healthy_peer:
         with trio.move_on_after(PLAN_COPY_S):
-            await node.cluster.registry.confirm(stated.keys)
-    return stated
+            await node.cluster.registry.confirm(defined.keys)
+    return defined
 
 
 async def _plan(

@@ -23,7 +23,7 @@ from api.routes.catching_up import require_ready, require_ready_if_preferred
 from api.routes.listing import PAGE_BYTES_MAX, PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.records import record_response
 from node.admission import PostedRecord
-from node.names.new_id import new_member
+from node.names.new_id import new_value_id
 from node.node import Node
 from node.replication.waiting import Waiter
 from validator import ID_BYTES_MAX, Record
@@ -58,7 +58,7 @@ def is_on(query: Mapping[str, str], name: str) -> bool:
 def as_value(name: str, posted: PostedRecord, wall_ms: int) -> PostedRecord:
     """Make `posted` a member of the series. A client that signs, or may repeat itself, chooses the id."""
     attributes = posted.attributes or {}
-    id, series = new_member(name, wall_ms)
+    id, series = new_value_id(name, wall_ms)
     if posted.id is None and posted.signature is not None:
         fix = f"sign an id such as {id!r} with the attribute series, and send it as Dayfly-Id"
         raise Problem("bad-request", f"a signature covers the id: {fix}, or use `dayfly set --sign`")

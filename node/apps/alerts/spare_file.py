@@ -21,14 +21,14 @@ import trio
 
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.machines import ABSENCE, NOTICE
-from cluster.registry.shares import kind_of
+from cluster.registry.quotas import kind_of
 from cluster.saving import Saver
 from cluster.service import ClusterService
 from node.admission import Admission
 from node.apps.alerts.checks.entries import HELD, LAST_ALERT
+from node.apps.alerts.notify.last_sent import TOLD
 from node.apps.alerts.notify.notification_log import Delivered
 from node.apps.alerts.notify.rule import RULE
-from node.apps.alerts.notify.told import TOLD
 from node.apps.alerts.plans.plan import Draft
 from storage import Store, Writer, candidates_of, system
 from storage.data_dir import SPARE_NAME, replace_file
@@ -96,8 +96,8 @@ class SpareFile:
             unsaved = decode(data)
             if not set(unsaved.keys).isdisjoint(self._cluster.security.accepted):
                 self._registry.write(unsaved.entries)
-                for receipt in unsaved.receipts:
-                    admission.store_own(*receipt, wall_ms)
+                for delivered in unsaved.receipts:
+                    admission.store_own(*delivered, wall_ms)
 
     async def keep(self, wall_ms: Callable[[], int]) -> None:
         """Keep the file up to date, until cancelled."""
@@ -122,7 +122,7 @@ class SpareFile:
         if not self._registry.table.of_kind(RULE):
             return
         entries = list(self._unsaved_entries.values())
-        receipts = self._unsaved_receipts(wall_ms)
+        receipts = self._unsaved_delivered(wall_ms)
         is_failing = bool(self._journal.trouble or self._registry.save_error)
         if (entries or receipts) and not is_failing:
             return  # They are about to be saved.
@@ -136,16 +136,16 @@ class SpareFile:
         if await self._saver.write(write):
             self._written = line
 
-    def _unsaved_receipts(self, wall_ms: int) -> list[Draft]:
+    def _unsaved_delivered(self, wall_ms: int) -> list[Draft]:
         if not self._journal.waiting:
             return []
         arrivals = candidates_of(self._store)
         found = arrivals(self._journal.durable_seq, wall_ms, _RECORDS_MAX, prefixes=(NOTIFY_PREFIX,))
-        receipts = (record for _, record in found if _is_receipt(record))
+        receipts = (record for _, record in found if _is_delivered(record))
         return [Draft(record.id, record.raw, record.label, record.time_stamp) for record in receipts]
 
 
-def _is_receipt(record: Record) -> bool:
+def _is_delivered(record: Record) -> bool:
     if not record.id.startswith(NOTIFY_PREFIX):
         return False
     try:

@@ -23,7 +23,7 @@ from node.apps.files.held import HashingSpool, HeldBytes
 from node.apps.values.values import Values
 from node.inputs.media_types import HEAD_BYTES, type_by_content
 from node.inputs.text import sniff
-from node.names.new_id import new_member
+from node.names.new_id import new_value_id
 from node.schema.file_error import FileError
 from storage.files import NoSpace, Reservation, Spool
 from storage.files.blob import BYTES_NAME
@@ -83,7 +83,7 @@ class PostedFile(msgspec.Struct, frozen=True):
         attributes = (self.attributes or {}) | {"type": FILE_TYPE}
         return PostedRecord(text, self.id, self.signature, attributes, self.ttl)
 
-    def as_member(self, id: str, series: str) -> "PostedFile":
+    def as_value(self, id: str, series: str) -> "PostedFile":
         """`series` is empty for the first version, whose id is the name."""
         attributes = (self.attributes or {}) | ({"series": series} if series else {})
         return replace(self, id=id, attributes=attributes, version=False)
@@ -357,7 +357,7 @@ class Uploads:
         return None if record is None else self.files.get(record.id)
 
     def has_versions(self, id: str) -> bool:
-        return self._values.last_member(id) is not None
+        return self._values.last_in_series(id) is not None
 
     def _as_version(self, posted: PostedFile, has_bytes: Callable[[Manifest], bool]) -> PostedFile:
         """Choose the id: the newest version's if it has these bytes, mode and attributes, or else a new one.
@@ -366,15 +366,15 @@ class Uploads:
         """
         name, wall_ms = posted.id or "", self.wall_ms()
         if self._values.is_unused(name):
-            return posted.as_member(name, "")
+            return posted.as_value(name, "")
         file = None if posted.renew else self.newest(name)
         if file is not None and has_bytes(file.manifest) and posted.mode in (None, file.manifest.mode):
             newest = file.record
-            again = posted.as_member(newest.id, newest.attributes.get("series", ""))
+            again = posted.as_value(newest.id, newest.attributes.get("series", ""))
             made = self._admission.dry_run(again.record(newest.raw), wall_ms)
             if isinstance(made, Record) and made.label == newest.label:
                 return again
-        return posted.as_member(*new_member(name, wall_ms))
+        return posted.as_value(*new_value_id(name, wall_ms))
 
     def limits(self) -> dict[str, int]:
         blob_store = self.files.copies.blob_store

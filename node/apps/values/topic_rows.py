@@ -12,7 +12,7 @@ from node.core import Core
 from storage import Index
 from storage.sums import TIME_BYTES
 from validator import Record
-from validator.series import ending_of, is_member, is_readable, name_of
+from validator.series import ending_of, has_series, is_readable, name_of
 
 
 class TopicRows:
@@ -84,7 +84,7 @@ class TopicRows:
                 self._discard(before)
         if newest is not None and self._may_read(newest, name):
             self._add([newest])
-            if is_member(newest):
+            if has_series(newest):
                 self._values[name] = newest
 
     def _add(self, records: Iterable[Record]) -> None:

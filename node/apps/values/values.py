@@ -19,7 +19,7 @@ from node.apps.values.number import number_in
 from node.names.sorted_names import SortedNames
 from storage import Store, candidates_of
 from validator import Record
-from validator.series import Rank, ending_of, is_member, is_notice, is_planned, name_of, rank_of
+from validator.series import Rank, ending_of, has_series, is_notice, is_planned, name_of, rank_of
 
 __all__ = ["Values", "name_of", "rank_of"]
 
@@ -78,7 +78,7 @@ class Values(Application, AdmissionHooks):
             return last or plain
         return max(last, plain, key=rank_of)
 
-    def last_member(self, name: str) -> Record | None:
+    def last_in_series(self, name: str) -> Record | None:
         """Return the newest value or delete that has the attribute `series`."""
         lasts = self._last(self._values, name), self._last(self._deletes, name)
         return max(filter(None, lasts), key=rank_of, default=None)
@@ -128,11 +128,11 @@ class Values(Application, AdmissionHooks):
 
     def is_unused(self, name: str) -> bool:
         """Return whether the name has no member, and is free as an id."""
-        return self._store.get(name, self._wall_ms()) is None and self.last_member(name) is None
+        return self._store.get(name, self._wall_ms()) is None and self.last_in_series(name) is None
 
     def is_shared(self, record: Record) -> bool:
         """Return whether another record may have this name. If not, callers can skip the slower `newest`."""
-        if record.label and is_member(record):
+        if record.label and has_series(record):
             return True
         return record.id in self._values or record.id in self._deletes
 
@@ -141,7 +141,7 @@ class Values(Application, AdmissionHooks):
         record = self._store.get(name, self._wall_ms())
         if record is None or is_hidden(record):
             return None
-        if record.label and (is_member(record) or ending_of(record)):
+        if record.label and (has_series(record) or ending_of(record)):
             return None
         return record
 
@@ -208,7 +208,7 @@ class Values(Application, AdmissionHooks):
 
     def _members_for(self, record: Record) -> _Members | None:
         """Return the table in which a record is indexed, or None if it is in neither."""
-        if not is_member(record) or is_hidden(record):
+        if not has_series(record) or is_hidden(record):
             return None
         ending = ending_of(record)
         if ending == "clear":

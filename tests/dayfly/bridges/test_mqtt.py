@@ -25,7 +25,7 @@ from tests.foreign import need
 from tests.hosts.nodes import seconds
 from tests.processes import NodeProcess, free_port, wait_until
 from tests.programs import Program, running
-from validator.series import member
+from validator.series import value_id
 
 
 def broker(folder: Path, port: int, *more: str) -> AbstractContextManager[Program]:
@@ -345,7 +345,7 @@ def test_a_value_goes_out_on_its_name(node, tmp_path, topic, names, expected):
     "name", ["home/lamp", "home/kitchen/temp", "lamp", "home/01hx5zzkbkactav9wevgemmvry"]
 )
 def test_a_value_that_comes_back_is_the_same_record(name):
-    id, series = member(name, "IYGCnSJObD2Z")
+    id, series = value_id(name, "IYGCnSJObD2Z")
     record = ReceivedRecord(id, "on", "", 0, 10**12, "", 2, attributes={"series": series})
     rules, told = BridgeRules("mqtt", 3_600_000), dict(properties_of(record))
     topic = topic_of(id, series)

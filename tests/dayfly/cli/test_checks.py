@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from dayfly import BadOption, Client, NodeRefused, TrioClient
 from node.client.zone import local_zone
 from tests.api.nodes import lone_node
@@ -164,7 +164,7 @@ def test_a_user_without_a_token_is_told_how_to_get_one():
 
 
 def allow_one_check():
-    SHARES["check"] = SHARES["check"]._replace(entries=1)
+    QUOTAS["check"] = QUOTAS["check"]._replace(entries=1)
 
 
 def test_a_node_without_room_for_the_check_is_not_called_old():

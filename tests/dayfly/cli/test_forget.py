@@ -67,7 +67,7 @@ def test_machines_leave_by_themselves_keep_a_given_id_or_are_forgotten_together(
     web = add("web", "--forget-on-stop")
     pod = add("pod", "--member-id", "worker-1")
     desk = add("desk")
-    wait_until(lambda: sum(is_member for _, _, is_member in rows(pi)) == 3, "all enrol")
+    wait_until(lambda: sum(has_series for _, _, has_series in rows(pi)) == 3, "all enrol")
     id = pod.get("/v1/node")["member"]
     for node in (web, pod, desk):
         stop(node)

@@ -98,12 +98,12 @@ def test_a_destination_that_was_added_in_the_future_gets_what_is_new(ahead_s, re
     cluster.run(10)
     cluster.add_rule("second")
     host, _ = correct(cluster)
-    cluster.receiver.is_away = True
+    cluster.receiver.is_unreachable = True
     cluster.post(host, "new")
     cluster.run(60)
     if restarts:
         cluster.restart()
-    cluster.receiver.is_away = False
+    cluster.receiver.is_unreachable = False
     cluster.run(70)
     assert [text.split()[0] for text in cluster.receiver.texts("second")] == ["new"]
 
@@ -368,10 +368,10 @@ def test_an_alarm_that_has_expired_unsent_at_the_correction_is_sent():
     cluster.define(cluster.first[0], NAME, every(60))
     cluster.set_clocks(-MONTH_S)
     cluster.run(10)
-    cluster.receiver.is_away = True
+    cluster.receiver.is_unreachable = True
     cluster.run(80)
     correct(cluster)
-    cluster.receiver.is_away = False
+    cluster.receiver.is_unreachable = False
     cluster.run(120)
     assert [text.split()[0] for text in cluster.phone()] == ["missing"]
 

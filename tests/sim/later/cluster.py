@@ -6,7 +6,7 @@ from tests.sim import checks
 from tests.sim.later.host import PlanHost
 from tests.sim.later.promises import Promises
 from tests.sim.world import Machine, World
-from validator.series import member
+from validator.series import value_id
 
 HOUR_S = 3_600
 
@@ -54,7 +54,7 @@ class Cluster:
 
     def set(self, host, name, **attributes):
         self._values += 1
-        id, series = member(name, f"value{self._values}")
+        id, series = value_id(name, f"value{self._values}")
         (done,) = host.admission.submit_many(
             [PostedRecord("1", id, None, {"series": series, **attributes})], host.wall_ms()
         )

@@ -175,12 +175,14 @@ class Promises:
             raise Violation("the nodes list different notices")
         is_observed = any(host.box.down_after_s for host in current)
         for box in self.boxes:
-            is_member = box.disk.id in current[0].table.of_kind("member")
-            if is_member == (box in forgotten):
-                raise Violation(f"revived: {box} was forgotten" if is_member else f"lost: {box} is no member")
+            has_series = box.disk.id in current[0].table.of_kind("member")
+            if has_series == (box in forgotten):
+                raise Violation(
+                    f"revived: {box} was forgotten" if has_series else f"lost: {box} is no member"
+                )
             if box.host.alive and _says_down(living[0], box):
                 raise Violation(f"unanswered: {box} runs, but its newest notice says that it is down")
-            is_missed = is_observed and is_member and box.down_after_s and not box.host.alive
+            is_missed = is_observed and has_series and box.down_after_s and not box.host.alive
             if is_missed and not _says_down(living[0], box):
                 raise Violation(f"silent: {box} is off, but its newest notice does not say so")
 

@@ -60,7 +60,7 @@ class NotifyHost(CheckHost):
         if at_s != self._tick_s:
             return
         self._tick_s, now, engine = None, self.now(), self.engine
-        state = ClusterState(engine.contacts(now), engine.reached(), engine.ready, engine.machines.is_away)
+        state = ClusterState(engine.contacts(now), engine.reached(), engine.ready, engine.machines.is_roaming)
         jobs, probe = self.forwarder.tick(state, now)
         for sender, job in jobs:
             self._receiver.request(self, sender.rule.name, job, partial(self._done, sender, job))

@@ -156,7 +156,7 @@ class LastWordRun:
             receiver.refusals["phone"] = Failure("503", away=True, status=503)
             self._ends.append(receiver.refusals.clear)
         else:
-            flag = "is_away" if fault == "away" else "loses_answers"
+            flag = "is_unreachable" if fault == "away" else "loses_answers"
             setattr(receiver, flag, True)
             self._ends.append(partial(setattr, receiver, flag, False))
 
@@ -252,7 +252,9 @@ class LastWordRun:
         return self.house.rate_limited()
 
     def _states(self, host, words):
-        states = {name: (host.status(name) and host.status(name).trouble) or "up" for name in self.schedules}
+        states = {
+            name: (host.status(name) and host.status(name).open_alert) or "up" for name in self.schedules
+        }
         members = {
             machine.value.name for machine in host.engine.machines.others() if machine.value.down_after_ms
         }

@@ -21,7 +21,7 @@ class Delivery(NamedTuple):
 class Receiver:
     """Attributes:
     got, tries: by rule, the accepted messages and the times of all requests that arrived.
-    is_away: no node can connect.
+    is_unreachable: no node can connect.
     unreachable: the machines that cannot connect.
     loses_answers: it accepts messages, but their senders time out.
     refusals: by rule, the answer in place of a success.
@@ -33,7 +33,7 @@ class Receiver:
 
     def __init__(self):
         self.got, self.tries = defaultdict(list), defaultdict(list)
-        self.is_away = self.loses_answers = False
+        self.is_unreachable = self.loses_answers = False
         self.unreachable, self.refusals, self.banned = set(), {}, set()
         self.refusals_of = {}
         self.thinks_s = 0.0
@@ -73,7 +73,7 @@ class Receiver:
             else:
                 answer(way_s + self.thinks_s, refusal)
 
-        if self.is_away or host.machine in self.unreachable:
+        if self.is_unreachable or host.machine in self.unreachable:
             answer(job.connect_s, Failure("cannot connect", away=True, unconnected=True))
         else:
             world.at(world.now_s + way_s, arrive)

@@ -5,7 +5,7 @@ from random import Random
 
 from tests.sim.notify.cluster import NTFY, WEBHOOK, NotifyCluster
 from tests.sim.world import Violation
-from validator.series import is_member, name_of, rank_of
+from validator.series import has_series, name_of, rank_of
 
 FAULTS_S = 30.0
 FAULTS = ("power", "kill", "restart", "suspend", "freeze", "split", "away", "unreachable", "answers")
@@ -88,7 +88,7 @@ class Run:
             receiver.unreachable.add(host.machine)
             end = partial(receiver.unreachable.discard, host.machine)
         elif fault in ("away", "answers"):
-            setattr(receiver, flag := "is_away" if fault == "away" else "loses_answers", True)
+            setattr(receiver, flag := "is_unreachable" if fault == "away" else "loses_answers", True)
             end = partial(setattr, receiver, flag, False)
         else:
             cluster.finish(host) if fault == "restart" else cluster.stop(host, fault)
@@ -115,4 +115,4 @@ class CalmRun(Run):
 
 
 def _outdates(newer, record):
-    return is_member(record) and name_of(newer) == name_of(record) and rank_of(newer) > rank_of(record)
+    return has_series(record) and name_of(newer) == name_of(record) and rank_of(newer) > rank_of(record)

@@ -131,9 +131,9 @@ def test_an_alarm_that_waits_for_a_connection_does_not_wait_for_that_repeat_eith
     house = house_after_a_hang
     receiver = house.receiver
     survivor, dead = house.first
-    receiver.is_away = True
+    receiver.is_unreachable = True
     house.stop(dead, "power")
     assert house.world.run_until(lambda: survivor.view().last_error == "cannot connect", 60, 0.5)
-    receiver.is_away = False
+    receiver.is_unreachable = False
     house.run(RELINK_S_MAX + 10)
     assert any(text.startswith(f"{dead.address} is down") for text in receiver.texts())

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from cluster.protocol.table_messages import RegistryEntry
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from node.apps.alerts.notify.notification_log import Entry
 from node.apps.alerts.notify.reasons import Reason
 from node.apps.alerts.notify.relinking import RELINK_S_MAX
@@ -72,13 +72,13 @@ def told(host):
 def test_trouble_whose_records_have_expired_is_sent_by_a_node_that_is_alone():
     house, nas, pi = house_with("weekly")
     house.watch(nas, "poll", every(20))
-    house.receiver.is_away = True
+    house.receiver.is_unreachable = True
     house.stop(pi, "power")
     house.report(nas, "weekly", "secret output")
     house.run(30)
     house.stop(nas)
     house.skip(2 * DAY_S + 60)
-    house.receiver.is_away = False
+    house.receiver.is_unreachable = False
     house.start(nas.machine)
     house.run(120)
     assert sorted(house.phone()) == [
@@ -170,11 +170,11 @@ def test_trouble_whose_sender_dies_before_the_answer_gets_its_end():
 
 def test_trouble_that_has_expired_unsent_is_not_made_up_during_a_pause():
     house, nas = house_with("weekly", offsets_ms=(0,))
-    house.receiver.is_away = True
+    house.receiver.is_unreachable = True
     house.report(nas, "weekly", "exit 1")
     house.hold(nas, "weekly", 2 * DAY_S)
     house.run(1)
-    house.receiver.is_away = False
+    house.receiver.is_unreachable = False
     house.blackout(DAY_S)
     house.run(40)
     assert house.phone() == [], "rang during a pause"
@@ -263,7 +263,7 @@ def test_the_first_format_of_a_held_failure_is_read():
 def test_records_that_expired_while_the_node_was_off_are_counted():
     house, nas = house_with("weekly", offsets_ms=(0,))
     house.wait_for(house.post(nas), 1)
-    house.receiver.is_away = True
+    house.receiver.is_unreachable = True
     house.post(nas)
     house.run(1)
     journal = nas.journal()
@@ -274,7 +274,7 @@ def test_records_that_expired_while_the_node_was_off_are_counted():
 
 
 def test_beyond_its_share_of_the_registry_nothing_is_repeated(monkeypatch):
-    monkeypatch.setitem(SHARES, "told", SHARES["told"]._replace(entries=3))
+    monkeypatch.setitem(QUOTAS, "told", QUOTAS["told"]._replace(entries=3))
     house = House((0,))
     (nas,) = house.first
     for number in range(5):
@@ -306,7 +306,7 @@ def test_a_recovery_does_not_overtake_the_failure_that_a_pause_has_just_released
 def test_a_correction_has_the_rate_limit_of_its_priority():
     house, nas = house_with("weekly", offsets_ms=(0,))
     house.watch(nas, "boiler", WEEKLY, attributes={"priority": "urgent"})
-    house.receiver.is_away = True
+    house.receiver.is_unreachable = True
     house.report(nas, "boiler", "exit 1")
     house.run(1)
     (nas,) = house.blackout(DAY_S)
@@ -328,12 +328,12 @@ def test_a_laptop_that_is_away_corrects_nothing():
 def test_a_late_message_says_so_but_a_webhook_gets_the_record():
     house, nas = house_with("weekly", offsets_ms=(0,), ttl_s=DAY_S)
     house.add_rule("hook", WEBHOOK)
-    house.receiver.is_away = True
+    house.receiver.is_unreachable = True
     house.report(nas, "weekly", "exit 1")
     house.run(1)
     house.post(nas, "UPS on battery")
     house.run(1)
-    house.receiver.is_away = False
+    house.receiver.is_unreachable = False
     house.blackout(3 * 3_600 + 60)
     house.run(20)
     assert house.phone() == [
@@ -365,14 +365,14 @@ def test_when_the_line_returns_only_what_links_may_disprove_waits_for_them(url):
     house, nas, pi = house_with("weekly", url=url)
     house.watch(nas, "poll", every(15))
     house.watch(nas, "flaky", every(15))
-    house.receiver.is_away = True
+    house.receiver.is_unreachable = True
     house.stop(pi, "power")
     house.run(25)
     house.report(nas, "flaky")
     house.watch(nas, "flaky", WEEKLY)
     house.report(nas, "weekly", "exit 1")
     house.post(nas, "smoke")
-    house.receiver.is_away = False
+    house.receiver.is_unreachable = False
     assert house.world.run_until(house.phone, 60, every_s=0.1)
     house.run(2)
     assert sorted(house.phone()) == ["smoke", "weekly failed\nexit 1"]

@@ -75,7 +75,7 @@ def test_every_node_names_the_rate_limit():
 def test_a_node_that_starts_catches_up_and_holds_back_what_arrives_late():
     cluster = NotifyCluster()
     first, second, _ = cluster.first
-    cluster.receiver.is_away = True
+    cluster.receiver.is_unreachable = True
     cluster.post(first)
     cluster.stop(second)
     cluster.run(5)

@@ -4,7 +4,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from cluster.registry.loss import Repair
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from node.admission import PostedRecord, Submission
 from node.apps.alerts.checks.schedule import Schedule
 from node.apps.alerts.status.registry import room_warnings
@@ -25,7 +25,7 @@ def assert_at_rest(cluster):
 
 
 def limit_share(monkeypatch, kind, **limits):
-    monkeypatch.setitem(SHARES, kind, SHARES[kind]._replace(**limits))
+    monkeypatch.setitem(QUOTAS, kind, QUOTAS[kind]._replace(**limits))
 
 
 def expect(cluster, host, name, text="missing", within_s=300):

@@ -38,10 +38,10 @@ def test_a_node_that_cannot_reach_the_receiver_gives_way():
 
 def test_nothing_is_lost_while_the_receiver_is_away():
     cluster = NotifyCluster()
-    cluster.receiver.is_away = True
+    cluster.receiver.is_unreachable = True
     post_for(cluster, cluster.first[0], 120, gap_s=20)
     assert {(host.view().state, host.view().waiting) for host in cluster.first} == {("failing", 6)}
-    cluster.receiver.is_away = False
+    cluster.receiver.is_unreachable = False
     cluster.wait_for(cluster.posts[-1], 80)
     assert cluster.receiver.records() == cluster.posts
 
@@ -148,11 +148,11 @@ def test_a_message_that_is_refused_holds_up_no_other():
 def fill_during_an_outage(records_max, full):
     """The tickets fill what the alerts leave free."""
     cluster = NotifyCluster(limits=dict.fromkeys(full, StoreLimits(records_max=records_max)))
-    cluster.receiver.is_away = True
+    cluster.receiver.is_unreachable = True
     for _ in range(records_max - 3):
         cluster.post(cluster.first[1])
     cluster.run(15)
-    cluster.receiver.is_away = False
+    cluster.receiver.is_unreachable = False
     return cluster
 
 
@@ -186,12 +186,12 @@ def test_a_full_node_sends_if_no_other_can():
 
 def test_a_retracted_record_is_skipped():
     cluster = NotifyCluster()
-    cluster.receiver.is_away = True
+    cluster.receiver.is_unreachable = True
     host = cluster.first[0]
     retracted, kept = cluster.post(host), cluster.post(host)
     cluster.run(1)
     host.admission.retract(retracted.id, None, host.wall_ms())
-    cluster.receiver.is_away = False
+    cluster.receiver.is_unreachable = False
     cluster.run(10)
     assert cluster.receiver.records() == [kept]
     assert [each.view().waiting for each in cluster.first] == [0, 0, 0]
@@ -327,7 +327,7 @@ def test_a_test_that_fails_on_one_node_leaves_the_rule_up():
     results = {first.address: "", second.address: "", third.address: "cannot connect"}
     assert first.sender().test_results(id) == results
     assert [host.view().state for host in cluster.first] == ["up"] * 3
-    cluster.receiver.is_away = True
+    cluster.receiver.is_unreachable = True
     first.sender().request_test(first.now())
     cluster.run(20)
     assert [host.view().state for host in cluster.first] == ["failing"] * 3

@@ -66,7 +66,7 @@ class Alarms:
 
     def _next_alert_ms(self, status: Status, wall_ms: int) -> int | None:
         """Return when this check fires next, or None if it does not before its next report."""
-        if status.held is not None and status.trouble == "failed":
+        if status.held is not None and status.open_alert == "failed":
             return max(status.held.planned, status.paused_until)
         due_ms = self._schedule(status).next_ms
         reminder_ms = failures.next_reminder_ms(status)
@@ -121,7 +121,7 @@ class Alarms:
 
         The timer may be older than the status, so each kind of record has its time checked again.
         """
-        if status.held is not None and status.trouble == "failed":
+        if status.held is not None and status.open_alert == "failed":
             return self._post_held_failure(status, status.held, horizon_ms, wall_ms)
         reminder_ms = failures.next_reminder_ms(status)
         if reminder_ms is not None and reminder_ms < status.report.due_at:

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.protocol.table_messages import VALUE_BYTES_MAX, RegistryEntry
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from cluster.registry.table import REPORT, RegistryTable, read_value
 from node.admission import Admission
 from node.apps.alerts.checks import messages, recovery
@@ -40,7 +40,7 @@ from node.apps.alerts.plans.plan import Plan
 from node.names.sorted_names import SortedNames
 from storage import Store
 from validator import Record
-from validator.series import ending_of, is_notice, member
+from validator.series import ending_of, is_notice, value_id
 from validator.stored_time import is_from_the_future
 
 # With texts of this length, a definition fits into an entry whatever its attributes.
@@ -191,7 +191,7 @@ class Checks:
         if report is not None:
             return report
         defined_ms = self._table.of_kind(CHECK)[name].version
-        id, series = member(name, messages.token_of(defined_ms, name))
+        id, series = value_id(name, messages.id_suffix(defined_ms, name))
         return Report(defined_ms, defined_ms, 0, check.schedule.due_ms(defined_ms), id, series, [])
 
     def _alerted_until(self, name: str, wall_ms: int) -> int:
@@ -223,7 +223,7 @@ class Checks:
         """
         limit = self.limit_met(plan.name)
         if limit:
-            return f"{limit}, so this alarm rings only once; {SHARES[CHECK].fix}"
+            return f"{limit}, so this alarm rings only once; {QUOTAS[CHECK].fix}"
         check, warning = self.fit(plan.name, check)
         held = self._table.of_kind(CHECK).get(plan.name)
         confirms_guess = not is_guess and held is not None and held.version == _GUESS_VERSION
@@ -259,7 +259,7 @@ class Checks:
         shorter = replace(check, raw=held.raw, back=held.back, attributes=held.attributes)
         if shorter == check:
             return check, warning
-        return shorter, f"{limit}, so the check keeps its earlier texts; {SHARES[CHECK].fix}"
+        return shorter, f"{limit}, so the check keeps its earlier texts; {QUOTAS[CHECK].fix}"
 
     def define_without_report(self, name: str, check: Check, at_ms: int, wall_ms: int) -> list[str]:
         """Write a definition without a report, if it differs. Return the keys that were written.
@@ -324,7 +324,7 @@ class Checks:
             self.notices.add(messages.recovery(name, check, value.time_stamp - 1))
         planned = value.time_stamp + 1
         since, gap = order.continuity(self.last_plan(name, wall_ms), planned)
-        id, series = member(name, messages.token_of(planned, name, check.raw))
+        id, series = value_id(name, messages.id_suffix(planned, name, check.raw))
         report = Report(planned, since, gap, check.schedule.due_ms(value.time_stamp), id, series, [])
         return messages.plan_of(name, check, report)
 

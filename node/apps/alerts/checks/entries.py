@@ -7,7 +7,7 @@ from msgspec import Struct
 from cluster.registry.machines import TimeMs
 from node.apps.alerts.checks.schedule import Schedule
 from node.apps.alerts.plans.plan import Plan
-from validator.series import FAILED_TAG, member, tags_in
+from validator.series import FAILED_TAG, tags_in, value_id
 
 # The kinds of entries. That of reports is in `cluster.registry.table`, which does not flood them.
 CHECK: Final = "check"
@@ -150,5 +150,5 @@ def report_of(plan: Plan, previous: Report | None) -> Report:
     series = attributes.get("series")
     if not series:
         # A plan whose alarm is sent has lost its label, but the id still ends with the token.
-        _, series = member(plan.name, plan.id.rpartition("~")[2][-32:])
+        _, series = value_id(plan.name, plan.id.rpartition("~")[2][-32:])
     return Report(plan.planned, plan.since, plan.gap, plan.due_at, plan.id, series, results[-RESULTS_MAX:])

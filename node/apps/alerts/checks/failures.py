@@ -20,14 +20,14 @@ def is_tolerated(before: Status | None, failures: int) -> bool:
     """Return whether the check stays up after one more failure. `before` is None for a new check."""
     if before is None:
         return failures > 1
-    return before.trouble is None and before.streak.length + 1 < failures
+    return before.open_alert is None and before.streak.length + 1 < failures
 
 
 def is_news(before: Status | None, failures: int) -> bool:
     """Return whether a failure that is not tolerated is to be posted, now or at the end of a pause."""
     if not failures or before is None:
         return True
-    return before.trouble != "failed" or before.held is not None
+    return before.open_alert != "failed" or before.held is not None
 
 
 def next_reminder_ms(status: Status) -> int | None:
@@ -50,7 +50,7 @@ def reminded(time_stamp: int) -> LastAlert:
 def _reminds(status: Status) -> bool:
     if not status.check.failures or not _remind_ms(status) or status.fault:
         return False
-    return status.trouble == "failed" and status.streak.since > 0
+    return status.open_alert == "failed" and status.streak.since > 0
 
 
 def _remind_ms(status: Status) -> int:

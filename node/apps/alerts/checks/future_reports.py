@@ -23,7 +23,7 @@ from node.apps.alerts.checks import messages
 from node.apps.alerts.checks.entries import LAST_ALERT, Check, LastAlert, Report
 from node.apps.alerts.checks.reports import Reports
 from node.apps.alerts.plans.plan import Plan
-from validator.series import member
+from validator.series import value_id
 from validator.stored_time import is_from_the_future
 
 FAULT: Final = (
@@ -117,7 +117,7 @@ class FutureReports:
                 alert = replace(alert, until=planned, time_stamp=planned)
             due_at = alert.time_stamp
             planned = due_at - 1
-        id, series = member(name, messages.token_of(planned, name))
+        id, series = value_id(name, messages.id_suffix(planned, name))
         report = replace(stored, planned=planned, since=planned, gap=0, due_at=due_at, id=id, series=series)
         return report, alert
 

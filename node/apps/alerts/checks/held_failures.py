@@ -45,7 +45,7 @@ class HeldFailures:
 
         The result is also False if the registry has no room. `before` is the status before this report.
         """
-        if before is not None and before.trouble == "failed" and before.held is None:
+        if before is not None and before.open_alert == "failed" and before.held is None:
             return False
         follows_alert = before is not None and recovery.has_open_alert(before)
         entry = self._table.edit(
@@ -102,4 +102,4 @@ class HeldFailures:
 
 
 def _text_id(name: str, planned: int) -> str:
-    return HELD_PREFIX + messages.token_of(planned, name)
+    return HELD_PREFIX + messages.id_suffix(planned, name)

@@ -16,8 +16,8 @@ from validator.series import (
     RECOVERED_TAG,
     REMINDER_TAG,
     id_under,
-    member,
     tags_in,
+    value_id,
 )
 
 
@@ -32,7 +32,7 @@ def back_text(name: str) -> str:
     return f"{name} reports again"
 
 
-def token_of(*parts: object) -> str:
+def id_suffix(*parts: object) -> str:
     """Return the end of an id, which is the same for the same parts."""
     return sha256(" ".join(map(str, parts)).encode(errors="replace")).hexdigest()[:16]
 
@@ -62,7 +62,7 @@ def plan_of(name: str, check: Check, report: Report) -> Plan:
 
 def later_alarm(name: str, check: Check, report: Report, time_stamp: int, *, is_reminder: bool) -> Draft:
     """Return a reminder, or the alarm with a time stamp after its due time."""
-    id, series = member(name, token_of(report.id, time_stamp))
+    id, series = value_id(name, id_suffix(report.id, time_stamp))
     if not is_reminder:
         return Draft(id, check.raw, _label(check, report, series), time_stamp)
     text = f"{check.raw} (late for {rough_duration_text(time_stamp - report.due_at)})"
@@ -75,7 +75,7 @@ def held_failure(name: str, check: Check, report: Report, text: str, time_stamp:
     It must not outrank its report, because a later post ends a check. So it comes just before the report, as
     every failure does. If it needs a later time stamp, it takes the report's rank, as an alarm does.
     """
-    id, series = member(name, token_of(report.planned, time_stamp, name, text))
+    id, series = value_id(name, id_suffix(report.planned, time_stamp, name, text))
     attributes = tagged(check.attributes, FAILED_TAG) | {"series": series}
     if time_stamp == report.planned:
         return Draft(id, text, join_label(attributes), time_stamp - 1)
@@ -84,7 +84,7 @@ def held_failure(name: str, check: Check, report: Report, text: str, time_stamp:
 
 def failure_reminder(name: str, check: Check, report: Report, streak: Streak, time_stamp: int) -> Draft:
     """Return the reminder of a failed check. It has no output, and ranks as its report does."""
-    id, series = member(name, token_of(streak.since, time_stamp, name))
+    id, series = value_id(name, id_suffix(streak.since, time_stamp, name))
     text = (
         f"{failure_heading(name, streak.exit)} (failed for {rough_duration_text(time_stamp - streak.since)})"
     )
@@ -94,7 +94,7 @@ def failure_reminder(name: str, check: Check, report: Report, streak: Streak, ti
 
 
 def recovery(name: str, check: Check, time_stamp: int) -> Draft:
-    id, series = member(name, token_of(time_stamp, name, check.back))
+    id, series = value_id(name, id_suffix(time_stamp, name, check.back))
     return Draft(id, check.back, join_label({"series": series, "tags": RECOVERED_TAG}), time_stamp)
 
 
@@ -103,7 +103,7 @@ def ended(name: str, text: str, wall_ms: int) -> Draft:
 
     It is no member of the series, because it would hide the value or replace the message for later.
     """
-    return Draft(id_under(name, token_of(wall_ms, name)), text, join_label({"tags": ENDED_TAG}), wall_ms)
+    return Draft(id_under(name, id_suffix(wall_ms, name)), text, join_label({"tags": ENDED_TAG}), wall_ms)
 
 
 def _label(check: Check, report: Report, series: str, *tags: str) -> str:

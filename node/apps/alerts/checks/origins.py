@@ -14,14 +14,14 @@ from typing import Final
 
 from cluster.engine.contacts import Contacts
 from node.admission import Admission, PostResult
-from node.apps.alerts.checks.messages import token_of
+from node.apps.alerts.checks.messages import id_suffix
 from node.apps.alerts.plans.plan import Draft
 from storage import Store
 from validator import Record
 from validator.series import NOTIFY_PREFIX
 
 # Like forwarding's log, these records may use the reserve of a full store. No rule has a key with a hyphen.
-_AWAY_PREFIX: Final = f"{NOTIFY_PREFIX}origin-v1/away/"
+_ROAMING_PREFIX: Final = f"{NOTIFY_PREFIX}origin-v1/away/"
 _HOME_PREFIX: Final = f"{NOTIFY_PREFIX}origin-v1/home/"
 
 
@@ -34,8 +34,8 @@ class Origins:
 
     def follow(self, contacts: Contacts) -> None:
         """Note where this node is. Call this before its timers fire."""
-        if contacts.is_away:
-            self._prefix = _AWAY_PREFIX
+        if contacts.is_roaming:
+            self._prefix = _ROAMING_PREFIX
         elif contacts.has_laptops:
             self._prefix = _HOME_PREFIX
         else:
@@ -44,21 +44,21 @@ class Origins:
     def raise_alert(self, alert: Draft, wall_ms: int) -> PostResult:
         """Store an alert, after the record of its origin, which lives at least as long."""
         if self._prefix:
-            self._admission.store_own(self._prefix + _token(alert), "raised", "", alert.time_stamp, wall_ms)
+            self._admission.store_own(self._prefix + _suffix(alert), "raised", "", alert.time_stamp, wall_ms)
         return self._admission.store_own(*alert, wall_ms).result
 
 
 def is_unconfirmed(alert: Record, store: Store, wall_ms: int) -> bool:
     """Return whether only nodes that were away have raised this record."""
-    if store.get(_AWAY_PREFIX + _token(alert), wall_ms) is None:
+    if store.get(_ROAMING_PREFIX + _suffix(alert), wall_ms) is None:
         return False
     return store.get(confirmation_id(alert), wall_ms) is None
 
 
 def confirmation_id(alert: Record) -> str:
     """Return the id of the record which says that a node at home has raised this alert."""
-    return _HOME_PREFIX + _token(alert)
+    return _HOME_PREFIX + _suffix(alert)
 
 
-def _token(alert: Draft | Record) -> str:
-    return token_of(alert.id, alert.time_stamp)
+def _suffix(alert: Draft | Record) -> str:
+    return id_suffix(alert.id, alert.time_stamp)

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.machines import TimeMs
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from cluster.registry.table import RegistryTable, read_value
 from node.apps.alerts.checks.entries import CHECK, OUTPUT, Check
 from node.apps.alerts.checks.reports import Reports
@@ -85,7 +85,7 @@ class Outputs:
             self._write([entry])
             return ""
         self._erase(name)
-        return f"{limit}, so this output is not kept; {SHARES[OUTPUT].fix}" if text else ""
+        return f"{limit}, so this output is not kept; {QUOTAS[OUTPUT].fix}" if text else ""
 
     def note_posted(self, name: str, id: str) -> None:
         """Note the id under which a failure was posted after a pause."""

@@ -3,7 +3,7 @@
 from typing import Final
 
 from cluster.protocol.table_messages import RegistryEntry
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from cluster.registry.table import RegistryTable, read_value
 from node.apps.alerts.checks.entries import PAUSE, Pause
 from validator.stored_time import is_from_the_future
@@ -70,7 +70,7 @@ class Pauses:
         """Return whether this pause may be written."""
         if self._table.fits(entry.key, len(entry.value)):
             return True
-        return is_admin and len(self._table.of_kind(PAUSE)) < SHARES[PAUSE].entries + ADMIN_EXTRA_PAUSES
+        return is_admin and len(self._table.of_kind(PAUSE)) < QUOTAS[PAUSE].entries + ADMIN_EXTRA_PAUSES
 
     def to_resume(self, name: str, wall_ms: int) -> list[RegistryEntry]:
         """Return the tombstones for the pause of this name, and for all pauses under a prefix."""

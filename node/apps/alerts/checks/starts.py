@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from node.admission import Admission
 from node.apps.alerts.checks.entries import GivenRun
 from node.apps.alerts.checks.history import History, Run, dated_ids, short_id
-from node.apps.alerts.checks.messages import token_of
+from node.apps.alerts.checks.messages import id_suffix
 from node.apps.alerts.checks.reports import Reports
 from node.apps.alerts.checks.state import Status
 from node.apps.alerts.plans.plan import Lifetimes
@@ -152,8 +152,8 @@ def _is_end(start: Start, run: Run, sender: str) -> bool:
 
 
 def _unnamed_id(name: str, run_id: str, at_ms: int) -> str:
-    return _UNNAMED_PREFIX + token_of(at_ms, name, run_id)
+    return _UNNAMED_PREFIX + id_suffix(at_ms, name, run_id)
 
 
 def _named_id(name: str, run_id: str) -> str:
-    return START_PREFIX + token_of(run_id, name)
+    return START_PREFIX + id_suffix(run_id, name)

@@ -18,7 +18,7 @@ class Status(NamedTuple):
         last_alert: None until the alarm of this report is stored.
         paused_until: 0 if it is not paused.
         fault: what is wrong with the time of its last report, if anything.
-        trouble: "late" or "failed" if that is its state, or would be without a pause.
+        open_alert: "late" or "failed" if that is its state, or would be without a pause.
         held: its newest report is a failure that a pause has held back, and that is not posted yet.
         streak: its failures since the last success.
         alerted_until: the time of the last alert of any report, if the last one is a failure; else 0.
@@ -31,7 +31,7 @@ class Status(NamedTuple):
     last_alert: LastAlert | None
     paused_until: int
     fault: str
-    trouble: Literal["late", "failed"] | None
+    open_alert: Literal["late", "failed"] | None
     held: HeldFailure | None = None
     streak: Streak = Streak()
     alerted_until: int = 0
@@ -72,5 +72,5 @@ def status_of(
     state = state_of(report, last_alert, paused_until, wall_ms, lead_ms)
     fault = _FROM_THE_FUTURE if is_from_the_future(report.planned, wall_ms) else ""
     unpaused = state_of(report, last_alert, 0, wall_ms, lead_ms)
-    trouble = unpaused if unpaused in ("late", "failed") else None
-    return Status(name, state, check, report, last_alert, paused_until, fault, trouble)
+    open_alert = unpaused if unpaused in ("late", "failed") else None
+    return Status(name, state, check, report, last_alert, paused_until, fault, open_alert)

@@ -11,7 +11,7 @@ from node.apps.alerts.plans.plan import Draft
 from node.inputs.duration import rough_duration_text
 from node.names.new_id import has_entropy, make_id
 from validator import FUTURE_MS_MAX, write_label
-from validator.series import DOWN_TAG, RECOVERED_TAG, member
+from validator.series import DOWN_TAG, RECOVERED_TAG, value_id
 from validator.stored_time import is_from_the_future
 
 PREFIX: Final = "nodes/"
@@ -95,5 +95,5 @@ def _draft(
     member_id: str, name: str, id_ms: int, text: str, attributes: dict[str, str], time_stamp: int
 ) -> Draft:
     token = make_id(id_ms, _entropy(member_id))
-    id, series = member(series_name(name), token)
+    id, series = value_id(series_name(name), token)
     return Draft(id, text, write_label(attributes | {"series": series}), time_stamp)

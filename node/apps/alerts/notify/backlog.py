@@ -1,13 +1,13 @@
 """Which records wait for one rule. Every node keeps this, since any may become the sender.
 
-An item waits from its record's arrival until a receipt has it, or until it is expired, retracted, or older
-than a value of its series that was sent. While it waits, it is in one of two places:
+An item waits from its record's arrival until a `Delivered` has it, or until it is expired, retracted, or
+older than a value of its series that was sent. While it waits, it is in one of two places:
 
     late       for `LATE_WAIT_S` after a late arrival; then it is queued
     queued     in the heap of its category, from which it can be sent
 
 For people, an alert that only an absent laptop has raised does not wait (`alerts.checks.origins`). It gets no
-receipt, because a node at home may raise the same record. It then waits again.
+`Delivered`, because a node at home may raise the same record. It then waits again.
 
 An item that stops waiting leaves `_items` at once, and its place only when it is next met there.
 """
@@ -33,7 +33,7 @@ from validator.series import (
     MISSING_TAG,
     RECOVERED_TAG,
     ending_of,
-    is_member,
+    has_series,
     is_notice,
     is_planned,
     name_of,
@@ -42,7 +42,7 @@ from validator.series import (
 )
 from validator.stored_time import is_from_the_future
 
-# A record that arrives later than `LATE_MS` waits a while, because its receipt may be behind it.
+# A record that arrives later than `LATE_MS` waits a while, because its `Delivered` may be behind it.
 LATE_MS: Final = 2_000
 LATE_WAIT_S: Final = 3.0
 
@@ -50,7 +50,7 @@ LATE_WAIT_S: Final = 3.0
 REFUSALS_MAX: Final = 3
 
 
-class Series(NamedTuple):
+class SeriesKey(NamedTuple):
     """The records that can outdate each other: the values of one name, or its notices."""
 
     name: str
@@ -76,7 +76,7 @@ class Item(NamedTuple):
     """A record to send, or with `is_correction` a message of `open_alerts` in the form of one.
 
     Attributes:
-        key: stands for it in a receipt.
+        key: stands for it in a `Delivered`.
         series: None if no other record can outdate it.
         change: None if it is no notice.
     """
@@ -85,7 +85,7 @@ class Item(NamedTuple):
     key: bytes
     record: Record
     category: str
-    series: Series | None
+    series: SeriesKey | None
     rank: Rank
     priority: int
     is_alarm: bool = False
@@ -129,8 +129,8 @@ class Backlog:
         self._queues: dict[str, list[Place]] = {category: [] for category in CATEGORIES}
         self._unanswered = set[bytes]()  # the keys among `_refusals` whose last request got no answer
         self._unconfirmed: dict[str, Item] = {}  # by the id of the record that would confirm each
-        self._receipts_ms: dict[bytes, int] = {}  # the time stamp of the receipt, by the item's key
-        self._newest_sent: dict[Series, _NewestSent] = {}
+        self._delivered_ms: dict[bytes, int] = {}  # the time stamp of the `Delivered`, by the item's key
+        self._newest_sent: dict[SeriesKey, _NewestSent] = {}
 
     def __len__(self) -> int:
         return len(self._items)
@@ -138,8 +138,8 @@ class Backlog:
     def __iter__(self) -> Iterator[Item]:
         return iter(self._items.values())
 
-    def items_in(self, receipt: Delivered) -> list[Item]:
-        return [self._items[key] for key in _split_keys(receipt.keys) if key in self._items]
+    def items_in(self, delivered: Delivered) -> list[Item]:
+        return [self._items[key] for key in _split_keys(delivered.keys) if key in self._items]
 
     # --- what happens -----------------------------------------------------------------------------------
 
@@ -161,10 +161,10 @@ class Backlog:
         if item := self._unconfirmed.pop(id, None):
             self._add(item, now, is_late=True)
 
-    def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
-        """Remove the items that were sent, and remember them, since a receipt may precede its records."""
-        for key in _split_keys(receipt.keys):
-            self._receipts_ms[key] = time_stamp
+    def apply_delivered(self, delivered: Delivered, time_stamp: int, now: Now) -> None:
+        """Remove the items that were sent, and remember them, since a `Delivered` may precede its records."""
+        for key in _split_keys(delivered.keys):
+            self._delivered_ms[key] = time_stamp
             if item := self._items.get(key):
                 self.discard(item)
                 self._note_sent(item, now)
@@ -180,7 +180,7 @@ class Backlog:
             record.digest[:KEY_BYTES],
             record,
             self._categories.category_of(name, self._priority_for_category(priority)),
-            Series(name, is_notice=True),
+            SeriesKey(name, is_notice=True),
             Rank(record.time_stamp, record.time_stamp),
             priority,
             change=change,
@@ -226,7 +226,7 @@ class Backlog:
         self._unanswered &= self._refusals.keys()
         floor_ms = wall_ms - self._ttl_ms
         self._unconfirmed = {id: item for id, item in self._unconfirmed.items() if item.time_stamp > floor_ms}
-        self._receipts_ms = {key: at for key, at in self._receipts_ms.items() if at > floor_ms}
+        self._delivered_ms = {key: at for key, at in self._delivered_ms.items() if at > floor_ms}
         self._newest_sent = {
             series: sent for series, sent in self._newest_sent.items() if sent.time_stamp > floor_ms
         }
@@ -304,8 +304,8 @@ class Backlog:
             category = self._categories.category_of(name, category_priority)
         series = None
         # A webhook gets every value, and can order them by their time stamps.
-        if is_member(record) and (notice or not self._rule.is_webhook):
-            series = Series(name, notice)
+        if has_series(record) and (notice or not self._rule.is_webhook):
+            series = SeriesKey(name, notice)
         planned, _ = rank_of(record)
         rank = Rank(planned, record.time_stamp)
         key = record.digest[:KEY_BYTES]
@@ -334,7 +334,7 @@ class Backlog:
         return HIGHEST_PRIORITY  # the alarm's priority is unknown
 
     def _add(self, item: Item, now: Now, *, is_late: bool) -> None:
-        if item.key in self._receipts_ms:
+        if item.key in self._delivered_ms:
             self._note_sent(item, now)
         elif item.key not in self._items:
             self._items[item.key] = item

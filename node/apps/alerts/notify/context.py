@@ -35,10 +35,10 @@ class ClusterState(NamedTuple):
     Attributes:
         reached: the ids of the other nodes that run, in hex.
         is_ready: this node has caught up after its start.
-        is_away: see `Machines.is_away`. It describes this node, while `Failure.away` describes a service.
+        is_roaming: see `Machines.is_roaming`.
     """
 
     contacts: Contacts
     reached: Collection[str]
     is_ready: bool
-    is_away: bool
+    is_roaming: bool

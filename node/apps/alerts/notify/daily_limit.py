@@ -1,7 +1,8 @@
 """Stay under the 250 messages that ntfy.sh takes in a day, by holding back what matters least.
 
 ntfy.sh counts all topics of a client together, from midnight UTC. So all rules that name it share one count,
-which each node makes from their receipts. A day's heartbeats are set aside first, and never held back.
+which each node makes from their `Delivered` entries. A day's heartbeats are set aside first, and never held
+back.
 
 The rest is the *budget*. Each category must leave a share of it, its *reserve*, to those that matter more.
 A reserve shrinks to half in the course of the day, so a flood that has met it still gets a summary now and
@@ -19,7 +20,7 @@ from node.apps.alerts.notify.notification_log import Delivered
 from node.apps.alerts.notify.rate_limit import BURST, MACHINES, NOTICES, LeakyBucket, kind_and_priority
 from node.apps.alerts.notify.rule import HIGHEST_PRIORITY, MACHINE_DOWN_PRIORITY, Rule
 
-# The other ten are for requests that leave no receipt, such as the test of `notify add`.
+# The other ten are for requests that leave no `Delivered`, such as the test of `notify add`.
 REQUESTS_MAX: Final = 240
 
 # Heartbeats that leave less need a paid plan anyway, whose limit is unknown. Then nothing is held back.
@@ -56,7 +57,7 @@ class DailyCount:
     def __init__(self, rule: Rule) -> None:
         self.is_limited = is_ntfy_sh(rule.url)
         self._every_ms = rule.every_ms
-        # A receipt can be applied twice, and a large summary has several, so the key is node and time.
+        # A `Delivered` can be applied twice, and a large summary has several, so the key is node and time.
         self._requests: dict[int, dict[tuple[str, int], int]] = {}
 
     @property
@@ -64,11 +65,13 @@ class DailyCount:
         """How many heartbeats a day has."""
         return ceil(DAY_MS / self._every_ms) if self._every_ms else 0
 
-    def apply_receipt(self, receipt: Delivered, wall_ms: int) -> None:
-        is_heartbeat = self._every_ms and not receipt.test
+    def apply_delivered(self, delivered: Delivered, wall_ms: int) -> None:
+        is_heartbeat = self._every_ms and not delivered.test
         if not self.is_limited or is_heartbeat:
             return
-        self._requests.setdefault(receipt.at // DAY_MS, {})[receipt.node, receipt.at] = receipt.requests
+        self._requests.setdefault(delivered.at // DAY_MS, {})[delivered.node, delivered.at] = (
+            delivered.requests
+        )
         self._requests = {day: made for day, made in self._requests.items() if day >= wall_ms // DAY_MS}
 
     def today(self, wall_ms: int) -> int:

@@ -88,7 +88,7 @@ async def run_forwarder(
             if not forwarder.senders:
                 continue
             now = clock()
-            away = cluster.registry.machines.is_away
+            away = cluster.registry.machines.is_roaming
             state = ClusterState(cluster.contacts(now), cluster.reached(), cluster.ready, away)
             jobs, probe = forwarder.tick(state, now)
             for sender, job in jobs:

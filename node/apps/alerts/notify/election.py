@@ -3,10 +3,11 @@
 There is no vote. Each node forms the line from the tickets that it has read.
 
 **If the sender dies,** the others stop reaching it as soon as their links to it end or time out.
-`update_line` then leaves its ticket out, so the next node is first. That node waits for receipts that are on
-their way (`settling`), and sends all that is in no receipt, because every node keeps the same backlog. A
-message that the service took, but whose receipt had not left the dead node, is thus sent twice. A record is
-lost only if the dead node held its only copy. When that node returns, it goes to the end of the line.
+`update_line` then leaves its ticket out, so the next node is first. That node waits for `Delivered` entries
+that are on their way (`settling`), and sends all that is in no `Delivered`, because every node keeps the same
+backlog. A message that the service took, but whose `Delivered` had not left the dead node, is thus sent
+twice. A record is lost only if the dead node held its only copy. When that node returns, it goes to the end
+of the line.
 
 A sender whose request fails takes a new ticket too, so the next node tries, as soon as `retry` lets it. In a
 split, each side has a sender of its own.
@@ -27,7 +28,7 @@ from node.apps.alerts.notify.context import ClusterState, NodeContext
 from node.apps.alerts.notify.notification_log import Delivered, Ticket
 from node.replication.capacity import is_store_full
 
-# A node sends out of turn if its oldest item gets no receipt for so long, times its place in line.
+# A node sends out of turn if its oldest item gets no `Delivered` for so long, times its place in line.
 TURN_S: Final = 30.0
 
 # A node keeps a ticket that says "full" at least this long, so that a store at its limit causes few tickets.
@@ -50,7 +51,7 @@ class Election:
         self._context = context
         self._awake_s = -inf  # when this node last started or woke
         self._stalled_s = inf  # since when this node has waited for another one to send
-        self._awaited_key = b""  # of the item that it waits for; empty if any receipt will do
+        self._awaited_key = b""  # of the item that it waits for; empty if any `Delivered` will do
         self._is_sender_linked = True
 
     @property
@@ -62,8 +63,8 @@ class Election:
         if held is None or held.issued < ticket.issued:
             self.tickets[ticket.node] = ticket
 
-    def apply_receipt(self, receipt: Delivered) -> None:
-        if receipt.node != self._context.node_id and self._awaited_key in receipt.keys:
+    def apply_delivered(self, delivered: Delivered) -> None:
+        if delivered.node != self._context.node_id and self._awaited_key in delivered.keys:
             self.reset_stall()
 
     def prune(self, wall_ms: int) -> None:
@@ -99,7 +100,7 @@ class Election:
         if place == 0 or not (self._is_full() or self._may_be_behind_full_node()):
             self.reset_stall()
             return place == 0
-        # Each node makes its own corrections, so no receipt of another node need have their keys.
+        # Each node makes its own corrections, so no `Delivered` of another node need have their keys.
         records = [(item.time_stamp, item.key) for item in due if not item.is_correction]
         self._awaited_key = min(records)[1] if records else b""
         self._stalled_s = min(self._stalled_s, now.s)
@@ -160,7 +161,7 @@ class Election:
     def renewed(self, own: Ticket, now: Now, last_success_ms: int) -> Ticket:
         """Return a ticket with the same place as `own`, and a new lifetime.
 
-        It drops an error from before the last success, which would otherwise outlive that receipt.
+        It drops an error from before the last success, which would otherwise outlive that `Delivered`.
         """
         ticket = replace(own, issued=max(now.wall_ms, own.issued + 1))
         if own.failed_at < last_success_ms:

@@ -13,10 +13,10 @@ from cluster.registry.table import read_value
 from node.apps.alerts.notify.context import ClusterState, NodeContext
 from node.apps.alerts.notify.daily_limit import DailyLimit
 from node.apps.alerts.notify.jobs import Job
+from node.apps.alerts.notify.last_sent import forget_removed_rules
 from node.apps.alerts.notify.reasons import Reason
 from node.apps.alerts.notify.rule import DEFAULT_PREFIX, RULE, Rule
 from node.apps.alerts.notify.sender import RuleSender
-from node.apps.alerts.notify.told import forget_removed_rules
 from node.apps.alerts.notify.troubles import Troubles
 from node.apps.alerts.plans import firing
 from validator import FUTURE_MS_MAX, Record

@@ -9,8 +9,8 @@ from node.apps.alerts.notify.backlog import Backlog, Item
 from node.apps.alerts.notify.context import NodeContext
 from node.apps.alerts.notify.message import Message, own_message, summary
 from node.apps.alerts.notify.notification_log import (
-    RECEIPT_ALARMS_MAX,
-    RECEIPT_KEYS_MAX,
+    DELIVERED_ALARMS_MAX,
+    DELIVERED_KEYS_MAX,
     Delivered,
     SentState,
 )
@@ -99,19 +99,19 @@ def _heartbeat(context: NodeContext, id: str) -> Message:
     return Message(f"heartbeat-{id}", "", f"no word from {context.cluster}", priority=MACHINE_DOWN_PRIORITY)
 
 
-def receipts_for(
+def delivered_for(
     job: Job, node_id: str, bucket: LeakyBucket, states: tuple[SentState, ...]
 ) -> Iterator[tuple[Delivered, int]]:
-    """Yield the receipts for a job that was accepted, each with the latest time stamp among its items."""
-    for start in range(0, max(len(job.items), 1), RECEIPT_KEYS_MAX):
-        items = job.items[start : start + RECEIPT_KEYS_MAX]
+    """Yield the `Delivered` entries for an accepted job, each with the latest time stamp among its items."""
+    for start in range(0, max(len(job.items), 1), DELIVERED_KEYS_MAX):
+        items = job.items[start : start + DELIVERED_KEYS_MAX]
         keys = b"".join(item.key for item in items)
         alarms = tuple((item.record.id, item.name, item.rank.planned) for item in items if item.is_alarm)
-        receipt = Delivered(
+        delivered = Delivered(
             node_id,
             bucket.at,
             keys,
-            alarms[:RECEIPT_ALARMS_MAX],
+            alarms[:DELIVERED_ALARMS_MAX],
             bucket.category,
             bucket.level,
             job.test,
@@ -120,13 +120,13 @@ def receipts_for(
             states=tuple(sent for sent in states if not is_about_health(sent.name)),
             health_states=tuple(sent for sent in states if is_about_health(sent.name)),
         )
-        states = ()  # Only the first receipt has them.
-        yield receipt, max((item.time_stamp for item in items), default=0)
+        states = ()  # Only the first `Delivered` has them.
+        yield delivered, max((item.time_stamp for item in items), default=0)
 
 
-def receipts_without_request(items: Sequence[Item], node_id: str) -> Iterator[tuple[Delivered, int]]:
-    """Like `receipts_for`, for items that no node is to send. With the time 0, they are no success."""
-    for start in range(0, len(items), RECEIPT_KEYS_MAX):
-        some = items[start : start + RECEIPT_KEYS_MAX]
-        receipt = Delivered(node_id, 0, b"".join(item.key for item in some), is_remembered=True)
-        yield receipt, max(item.time_stamp for item in some)
+def delivered_without_request(items: Sequence[Item], node_id: str) -> Iterator[tuple[Delivered, int]]:
+    """Like `delivered_for`, for items that no node is to send. With the time 0, they are no success."""
+    for start in range(0, len(items), DELIVERED_KEYS_MAX):
+        some = items[start : start + DELIVERED_KEYS_MAX]
+        delivered = Delivered(node_id, 0, b"".join(item.key for item in some), is_remembered=True)
+        yield delivered, max(item.time_stamp for item in some)

@@ -21,11 +21,11 @@ from validator import FUTURE_MS_MAX, Record
 from validator.series import NOTIFY_PREFIX
 from validator.stored_time import is_from_the_future
 
-# A receipt has so many bytes of each digest, and at most so many digests, alarms and states.
+# A `Delivered` has so many bytes of each digest, and at most so many digests, alarms and states.
 KEY_BYTES: Final = 12
-RECEIPT_KEYS_MAX: Final = 2_000
-RECEIPT_ALARMS_MAX: Final = 1_000
-RECEIPT_STATES_MAX: Final = 500
+DELIVERED_KEYS_MAX: Final = 2_000
+DELIVERED_ALARMS_MAX: Final = 1_000
+DELIVERED_STATES_MAX: Final = 500
 
 _PAGE_RECORDS: Final = 1_000
 
@@ -79,7 +79,7 @@ class SentState(Struct, frozen=True, array_like=True):
 
 
 class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
-    """The receipt for a request that the service has accepted.
+    """The entry for a request that the service has accepted.
 
     Attributes:
         keys: the beginnings of the digests that were sent, joined.
@@ -88,8 +88,8 @@ class Delivered(Struct, frozen=True, omit_defaults=True, tag="receipt"):
         category, level: the `LeakyBucket` after this request; empty if no rate limit counts it.
             The category is the kind of record, with a priority other than 3 as in `others-5`.
         test: the id of the `TestRequest` that this success answers.
-        is_remembered: its node has written the entries of `told`. Earlier releases do not.
-        states: what the message has said, for `crossings`.
+        is_remembered: its node has written the entries of `last_sent`. Earlier releases do not.
+        states: what the message has said, for `concurrent_sends`.
         health_states: the same for the troubles of running nodes, which release 0.4.0 would take for checks.
         missed: why some recipient of the URL has not got the message; empty if all have.
         requests: 2 if an earlier alarm was deleted at ntfy too.
@@ -126,8 +126,8 @@ class NotificationLog:
 
     Args:
         created_ms: when the rule was made. No node reads a record that is stamped earlier.
-        apply: gets each entry with its record's time stamp. It gets this node's tickets and receipts twice:
-            when they are appended, and when they are read.
+        apply: gets each entry with its record's time stamp. It gets this node's tickets and `Delivered`
+            entries twice: when they are appended, and when they are read.
     """
 
     def __init__(
@@ -168,7 +168,7 @@ class NotificationLog:
         """Store an entry. It counts on this node at once, even if the store has no room for it yet.
 
         The entry is stamped no earlier than `outlives_ms`. A record from a node whose clock is ahead would
-        otherwise outlive its receipt, and be sent again.
+        otherwise outlive its `Delivered`, and be sent again.
         """
         wanted_ms = (now.wall_ms, self._created_ms, outlives_ms)
         time_stamp = max(ms for ms in wanted_ms if ms <= now.wall_ms + FUTURE_MS_MAX)  # or it is refused

@@ -2,8 +2,8 @@
 
 Notices are records, and go out as they come. But a record can expire unsent, be withdrawn after it was sent,
 cross another in a split, or never be posted. So every node compares the current state (`troubles`) with
-what the destination last heard (`told`). Where they differ, it adds a *correction* to the backlog: a message
-that is no record, and goes to this destination alone.
+what the destination last heard (`last_sent`). Where they differ, it adds a *correction* to the backlog: a
+message that is no record, and goes to this destination alone.
 
 Invariants:
 
@@ -22,16 +22,16 @@ from cachetools import LRUCache
 from msgspec.structs import replace
 
 from cluster.protocol.engine_io import Now
-from node.apps.alerts.checks.messages import token_of
+from node.apps.alerts.checks.messages import id_suffix
 from node.apps.alerts.members.notices import NEW_DISK
 from node.apps.alerts.notify import delay_notes
 from node.apps.alerts.notify.backlog import LATE_MS, Backlog, Item
+from node.apps.alerts.notify.concurrent_sends import ConcurrentSends
 from node.apps.alerts.notify.context import NodeContext
-from node.apps.alerts.notify.crossings import Crossings
+from node.apps.alerts.notify.last_sent import LastSentEntries
 from node.apps.alerts.notify.message import Message, message_of, with_note
 from node.apps.alerts.notify.notification_log import KEY_BYTES, Delivered, SentState
 from node.apps.alerts.notify.rule import Rule
-from node.apps.alerts.notify.told import ToldEntries
 from node.apps.alerts.notify.troubles import (
     CurrentState,
     State,
@@ -42,7 +42,7 @@ from node.apps.alerts.notify.troubles import (
 )
 from node.delivery.failure import Failure
 from validator import Record, write_label
-from validator.series import RECOVERED_TAG, member, tags_in
+from validator.series import RECOVERED_TAG, tags_in, value_id
 from validator.stored_time import is_from_the_future
 
 # Entries overtake records, so a notice may be on its way for a while after the state has changed.
@@ -66,9 +66,11 @@ class OpenAlerts:
         self._context = context
         self._troubles = troubles
         self._backlog = backlog
-        self._told = ToldEntries(key, context)
-        self._untracked_alarms = LRUCache[str, str](_UNTRACKED_MAX)  # for names without an entry in `told`
-        self.crossings = Crossings(context.node_id, context.ttl_ms)
+        self._last_sent = LastSentEntries(key, context)
+        self._untracked_alarms = LRUCache[str, str](
+            _UNTRACKED_MAX
+        )  # for names without an entry in `last_sent`
+        self.concurrent_sends = ConcurrentSends(context.node_id, context.ttl_ms)
         self._scans = 0  # `Troubles.scans` at the last comparison
         self._differs_since_s: dict[str, float] = {}
         self._has_earlier_sender = False
@@ -78,14 +80,14 @@ class OpenAlerts:
 
     # --- comparing --------------------------------------------------------------------------------------
 
-    def compare(self, now: Now, *, is_away: bool) -> None:
+    def compare(self, now: Now, *, is_roaming: bool) -> None:
         """Add and remove corrections, once after each scan. Call this only when the node has caught up."""
         if self._scans == self._troubles.scans:
             return
         self._scans = self._troubles.scans
         self._note_earlier_releases(now)
-        self._told.mistrust(self.crossings.take(now))
-        differing = {} if is_away else self._differences(now)
+        self._last_sent.mark_conflict(self.concurrent_sends.take(now))
+        differing = {} if is_roaming else self._differences(now)
         if self._context.admission.clock_error(now.wall_ms):  # Such a node can judge only its own health.
             differing = {name: current for name, current in differing.items() if is_about_health(name)}
         self._differs_since_s = {name: self._differs_since_s.get(name, now.s) for name in differing}
@@ -99,12 +101,12 @@ class OpenAlerts:
                 self._backlog.add_correction(self._correction(name, current, now), change, now)
 
     def prune(self, now: Now) -> None:
-        self.crossings.prune(now)
+        self.concurrent_sends.prune(now)
 
     def _differences(self, now: Now) -> dict[str, CurrentState]:
         """Return the current state for each name that needs a message, and for which none waits."""
         states = dict(self._troubles.found)
-        for name in self._told.names():
+        for name in self._last_sent.names():
             if name not in states:
                 states[name] = self._troubles.current_state(name, now.wall_ms)
         waiting = self._names_that_wait()
@@ -115,7 +117,7 @@ class OpenAlerts:
         }
 
     def _needs_message(self, name: str, current: CurrentState, now: Now) -> bool:
-        heard = self._told.heard(name)
+        heard = self._last_sent.heard(name)
         if current.is_pending or heard == current.state:
             return False
         if current.state == "up":
@@ -125,7 +127,7 @@ class OpenAlerts:
         if heard != "up":
             return True
         # Without an entry, the same correction would be sent again and again.
-        return self._told.has_room(name) and not self._is_older_than_rule(name, current, now)
+        return self._last_sent.has_room(name) and not self._is_older_than_rule(name, current, now)
 
     def _is_older_than_rule(self, name: str, current: CurrentState, now: Now) -> bool:
         created = self._rule.created
@@ -142,7 +144,9 @@ class OpenAlerts:
 
     def _correction(self, name: str, current: CurrentState, now: Now) -> Record:
         """Return the correction in the form of a record, which is never stored. All nodes give it one id."""
-        id, series = member(name, token_of(name, current.state, current.since_ms, self._told.version(name)))
+        id, series = value_id(
+            name, id_suffix(name, current.state, current.since_ms, self._last_sent.version(name))
+        )
         attributes = {key: text for key, text in current.attributes.items() if key != "ttl"}
         return Record.of(id, current.text, "", now.wall_ms, write_label(attributes | {"series": series}))
 
@@ -165,19 +169,19 @@ class OpenAlerts:
         current = self._troubles.current_state(item.name, now.wall_ms)
         return item.change != (item.name, current.state) or not self._needs_message(item.name, current, now)
 
-    def drop_told_notices(self, last_receipt_ms: int, now: Now) -> None:
-        """Remove the notices that another node has sent or overtaken, although no receipt says so here.
+    def drop_told_notices(self, last_delivered_ms: int, now: Now) -> None:
+        """Remove the notices that another node has sent or overtaken, although no `Delivered` says so here.
 
-        A full store may have no room for receipts. An entry of `told` that is clearly newer than the last
-        receipt then shows that another node has sent a message about its name.
+        A full store may have no room for `Delivered` entries. An entry of `last_sent` that is clearly newer
+        than the last `Delivered` then shows that another node has sent a message about its name.
         """
         for item in self._backlog.notices(now):
-            told_ms = self._told.version(item.name)
-            is_newer = max(item.time_stamp, last_receipt_ms + LATE_MS) <= told_ms <= now.wall_ms
-            if is_newer and self._told.heard(item.name) != "maybe":
+            sent_ms = self._last_sent.version(item.name)
+            is_newer = max(item.time_stamp, last_delivered_ms + LATE_MS) <= sent_ms <= now.wall_ms
+            if is_newer and self._last_sent.heard(item.name) != "maybe":
                 self._backlog.discard(item)
 
-    def review(self, now: Now, *, is_away: bool) -> tuple[list[Item], list[Item]]:
+    def review(self, now: Now, *, is_roaming: bool) -> tuple[list[Item], list[Item]]:
         """Return the notices that people are never to get, and the recoveries that cannot go yet.
 
         They never get that a machine is down which has run all along, nor a recovery from trouble of which
@@ -200,7 +204,7 @@ class OpenAlerts:
                 early.append(item)
             elif item.key in late or not self._is_unheard_recovery(item, now):
                 continue
-            elif is_away:  # The nodes at home may have told of the trouble.
+            elif is_roaming:  # The nodes at home may have told of the trouble.
                 early.append(item)
             elif trouble is None:
                 untrue.append(item)
@@ -217,10 +221,10 @@ class OpenAlerts:
     def _is_unheard_recovery(self, item: Item, now: Now) -> bool:
         if RECOVERED_TAG not in tags_in(item.record.attributes) or item.record.raw.endswith(NEW_DISK):
             return False
-        if self._has_earlier_sender or self._told.may_have_heard_trouble(item.name):
+        if self._has_earlier_sender or self._last_sent.may_have_open_alert(item.name):
             return False
-        # The receipts may know more than a registry that was damaged.
-        return not self.crossings.ends_on_trouble(item.name) and self._is_tracked(item.name, now)
+        # The `Delivered` entries may know more than a registry that was damaged.
+        return not self.concurrent_sends.ends_on_open_alert(item.name) and self._is_tracked(item.name, now)
 
     def message_of(self, item: Item, now: Now) -> Message:
         """Return the message for an item. If it is late, it says so, and how long the trouble has lasted."""
@@ -231,7 +235,7 @@ class OpenAlerts:
         if current is None or not item.is_correction:
             return with_note(message, delay_notes.for_record(item, current, now.wall_ms))
         # A webhook finds the name in the id.
-        message = replace(message, id=f"{item.name}~{token_of(message.id)}", record=None)
+        message = replace(message, id=f"{item.name}~{id_suffix(message.id)}", record=None)
         cut_off = self._context.name if self._context.machines.reaches_no_watched else ""
         return with_note(message, delay_notes.for_correction(current, cut_off, now.wall_ms))
 
@@ -239,7 +243,7 @@ class OpenAlerts:
         """Return the message with the keys by which trouble sounds on ntfy, and its end replaces it."""
         if item.change is None:
             return message
-        shown = self._told.alarm(item.name)
+        shown = self._last_sent.alarm(item.name)
         if shown is None:
             shown = self._untracked_alarms.get(item.name)
         if alarm := self._new_alarm([item]):
@@ -251,30 +255,30 @@ class OpenAlerts:
         if len(items) != 1 or not self._rule.url.lower().startswith("ntfy+"):
             return ""
         (item,) = items
-        return token_of(item.record.id) if item.change and item.change.state != "up" else ""
+        return id_suffix(item.record.id) if item.change and item.change.state != "up" else ""
 
     def begin(self, items: Sequence[Item], now: Now) -> None:
         """Note that a request for these items is about to be made."""
         states = self._states_in(items, now)
-        self._told.begin(states, self._new_alarm(items))
+        self._last_sent.begin(states, self._new_alarm(items))
 
     def succeed(self, items: Sequence[Item], now: Now) -> tuple[SentState, ...]:
-        """Note that the service has accepted the request. Return the states for its receipt."""
+        """Note that the service has accepted the request. Return the states for its `Delivered`."""
         states = self._states_in(items, now)
         alarm = self._new_alarm(items)
-        self._told.confirm(states, now.wall_ms, alarm)
+        self._last_sent.confirm(states, now.wall_ms, alarm)
         for item in items:
             self._untracked_alarms.pop(item.name, None)
-            if alarm and self._told.alarm(item.name) is None:
+            if alarm and self._last_sent.alarm(item.name) is None:
                 self._untracked_alarms[item.name] = alarm
-        return self.crossings.sent_states(states, now.wall_ms)
+        return self.concurrent_sends.sent_states(states, now.wall_ms)
 
     def fail(self, failure: Failure, now: Now) -> None:
         """Note that the request has failed, and whether it may have arrived all the same."""
         if failure.unconnected or 0 < failure.status < 500 or failure.status == _UNAVAILABLE:
-            self._told.undo()
+            self._last_sent.undo()
         else:
-            self._told.doubt(now.wall_ms)
+            self._last_sent.mark_unknown(now.wall_ms)
 
     def _states_in(self, items: Iterable[Item], now: Now) -> dict[str, State]:
         """Return the last state that these items give each check and machine."""
@@ -282,26 +286,28 @@ class OpenAlerts:
         return {name: state for name, state in states.items() if self._is_tracked(name, now)}
 
     def _is_tracked(self, name: str, now: Now) -> bool:
-        return self._told.heard(name) != "up" or self._troubles.was_watched(name, now.wall_ms)
+        return self._last_sent.heard(name) != "up" or self._troubles.was_watched(name, now.wall_ms)
 
-    def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
-        """Note what some node has sent. The backlog must get the receipt after this."""
-        self.crossings.apply_receipt(receipt, time_stamp, now)
-        if not receipt.is_remembered:
+    def apply_delivered(self, delivered: Delivered, time_stamp: int, now: Now) -> None:
+        """Note what some node has sent. The backlog must get the `Delivered` after this."""
+        self.concurrent_sends.apply_delivered(delivered, time_stamp, now)
+        if not delivered.is_remembered:
             self._has_earlier_sender = True
-            self._infer_from(receipt, time_stamp)
+            self._infer_from(delivered, time_stamp)
 
     # --- earlier releases -------------------------------------------------------------------------------
 
-    def _infer_from(self, receipt: Delivered, time_stamp: int) -> None:
+    def _infer_from(self, delivered: Delivered, time_stamp: int) -> None:
         """Note what a sender that writes no entries has sent."""
         sent = [
-            StateChange(name, "up") for name, key in self._earlier_corrections.items() if key in receipt.keys
+            StateChange(name, "up")
+            for name, key in self._earlier_corrections.items()
+            if key in delivered.keys
         ]
-        for _, name, planned in receipt.alarms:  # This node may have refused the record as a false alarm.
+        for _, name, planned in delivered.alarms:  # This node may have refused the record as a false alarm.
             sent.append(StateChange(name, "late"))
             self._earlier_corrections[name] = _correction_key(name, planned)
-        items = sorted(self._backlog.items_in(receipt), key=lambda item: item.rank)
+        items = sorted(self._backlog.items_in(delivered), key=lambda item: item.rank)
         sent += [item.change for item in items if item.change]
         self._inferred += [(StateChange(name, state), time_stamp) for name, state in dict(sent).items()]
 
@@ -311,10 +317,10 @@ class OpenAlerts:
             if state == "up":
                 self._earlier_corrections.pop(name, None)
             if self._is_tracked(name, now):
-                self._told.infer(name, state, time_ms)
-        if not self._told.has_begun:
+                self._last_sent.infer(name, state, time_ms)
+        if not self._last_sent.has_begun:
             waiting = self._names_that_wait()
-            self._told.assume(
+            self._last_sent.assume(
                 {
                     name: current.state
                     for name, current in self._troubles.found.items()
@@ -326,5 +332,5 @@ class OpenAlerts:
 
 
 def _correction_key(name: str, planned: int) -> bytes:
-    """Return the key by which a receipt of release 0.3.0 says that it has taken back this alarm."""
+    """Return the key by which a `Delivered` of release 0.3.0 says that it has taken back this alarm."""
     return sha256(f"correction {planned} {name}".encode()).digest()[:KEY_BYTES]

@@ -3,8 +3,8 @@
 Records are of four kinds. A *category* is a kind and a priority, and has a leaky bucket of its own. Each
 request adds 1 to its bucket's level, and 1 leaks away in the kind's `LEAK_MS`. Up to `BURST`, requests go at
 once. Beyond it, the gap between them is `FIRST_GAP_MS` for first alarms and machines. For the other kinds it
-grows with the level, up to `LEAK_MS`. The level travels in the receipts, so a new sender goes on where the
-last one was. `daily_limit` adds the limit of ntfy.sh.
+grows with the level, up to `LEAK_MS`. The level travels in the `Delivered` entries, so a new sender goes on
+where the last one was. `daily_limit` adds the limit of ntfy.sh.
 """
 
 from typing import Final, NamedTuple
@@ -35,7 +35,7 @@ _EXPONENT_MAX: Final = 50
 
 
 def category_for(kind: str, priority: int) -> str:
-    """Return the name of a category, such as `others-5`. Receipts hold it.
+    """Return the name of a category, such as `others-5`. `Delivered` entries hold it.
 
     Earlier releases know only the plain kinds, and ignore the buckets of other names.
     """
@@ -90,11 +90,11 @@ class RateLimit:
     def __init__(self) -> None:
         self._buckets = {category: LeakyBucket(category) for category in CATEGORIES}
 
-    def apply_receipt(self, receipt: Delivered) -> None:
-        """Take the receipt's bucket if it is the latest of its category."""
-        if receipt.category in self._buckets:
-            bucket = LeakyBucket(receipt.category, receipt.at, receipt.level)
-            self._buckets[receipt.category] = max(self._buckets[receipt.category], bucket)
+    def apply_delivered(self, delivered: Delivered) -> None:
+        """Take the entry's bucket if it is the latest of its category."""
+        if delivered.category in self._buckets:
+            bucket = LeakyBucket(delivered.category, delivered.at, delivered.level)
+            self._buckets[delivered.category] = max(self._buckets[delivered.category], bucket)
 
     def bucket(self, category: str) -> LeakyBucket:
         return self._buckets[category]

@@ -76,10 +76,10 @@ class RetryState:
             self._last_connected = ticket
         self._retry_after_ms = max(self._retry_after_ms, ticket.retry_at)
 
-    def apply_receipt(self, receipt: Delivered) -> None:
-        if receipt.at >= self.last_success_ms:
-            self.last_success_ms = receipt.at
-            self.missed = receipt.missed
+    def apply_delivered(self, delivered: Delivered) -> None:
+        if delivered.at >= self.last_success_ms:
+            self.last_success_ms = delivered.at
+            self.missed = delivered.missed
 
     def is_refused(self, ticket: Ticket | None) -> bool:
         """Return whether the ticket's node was refused at its last try, and no node has succeeded since."""
@@ -95,7 +95,7 @@ class RetryState:
         return now.wall_ms < self._retry_after_ms
 
     def success_time_ms(self, now: Now) -> int:
-        """Return the time for a new receipt. It follows the last failure, even if that clock was ahead."""
+        """Return the time of a new `Delivered`. It follows the last failure, even if that clock was ahead."""
         if self.last_failure is None:
             return now.wall_ms
         return max(now.wall_ms, self.last_failure.failed_at + 1)

@@ -21,7 +21,7 @@ from node.apps.alerts.notify.delivery_tests import DeliveryTests
 from node.apps.alerts.notify.election import Election
 from node.apps.alerts.notify.jobs import Job
 from node.apps.alerts.notify.notification_log import (
-    RECEIPT_KEYS_MAX,
+    DELIVERED_KEYS_MAX,
     Delivered,
     Entry,
     NotificationLog,
@@ -114,7 +114,7 @@ class RuleSender:
         `may_beat` is False while heartbeats are to stop, because alarms cannot be raised or sent.
         """
         self._log.flush(now)
-        self._home_s = inf if cluster.is_away else min(self._home_s, now.s)
+        self._home_s = inf if cluster.is_roaming else min(self._home_s, now.s)
         is_caught_up = cluster.is_ready and firing.is_awake(cluster.contacts, now) and not self.is_behind
         if is_caught_up and now.s >= self._pruned_s + PRUNE_S:
             self._pruned_s = now.s
@@ -122,7 +122,7 @@ class RuleSender:
             self._open_alerts.prune(now)
             self._election.prune(now.wall_ms)
         if is_caught_up and not self.rule.every_ms:
-            self._open_alerts.compare(now, is_away=cluster.is_away)
+            self._open_alerts.compare(now, is_roaming=cluster.is_roaming)
         self._stand_in_line(cluster, now, is_caught_up=is_caught_up)
         decision = self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
         if isinstance(decision, Reason):
@@ -175,9 +175,9 @@ class RuleSender:
         # A webhook is to get every record, and can tell a repeat by its id.
         if self._context.health.is_full and not self.rule.is_webhook:
             self._open_alerts.drop_told_notices(self._retry.last_success_ms, now)
-        untrue, early = self._open_alerts.review(now, is_away=now.s < self._home_s + LATE_WAIT_S)
-        for receipt, newest_ms in jobs.receipts_without_request(untrue, self._context.node_id):
-            self._log.append(receipt, now, outlives_ms=newest_ms)
+        untrue, early = self._open_alerts.review(now, is_roaming=now.s < self._home_s + LATE_WAIT_S)
+        for delivered, newest_ms in jobs.delivered_without_request(untrue, self._context.node_id):
+            self._log.append(delivered, now, outlives_ms=newest_ms)
         held = self._held(early, now, has_turn=has_turn)
         free = self._within_limits(self.backlog.heads(now, held), now)
         self._open_alerts.drop_needless_corrections(free, now)
@@ -193,13 +193,13 @@ class RuleSender:
     def _held(self, early: list[Item], now: Now, *, has_turn: bool) -> dict[bytes, Reason]:
         """Return why each item must wait while the others go, by its key. The last reason counts."""
         backlog = self.backlog
-        is_away = now.s < self._home_s + LATE_WAIT_S
-        held = {item.key: Reason.AWAY if is_away else Reason.LATE_RECORD for item in early}
+        is_roaming = now.s < self._home_s + LATE_WAIT_S
+        held = {item.key: Reason.AWAY if is_roaming else Reason.LATE_RECORD for item in early}
         if not self.rule.is_webhook and self._cut_off.gathers(now):
             held |= {item.key: Reason.GATHERING for item in backlog if says_down(item)}
         if in_doubt := self._relinking.names_in_doubt(backlog, now):
             held |= {item.key: Reason.RELINKING for item in backlog if item.name in in_doubt}
-        if is_away:
+        if is_roaming:
             held |= {item.key: Reason.AWAY for item in backlog if item.is_alarm}
         if not has_turn:
             held |= {item.key: Reason.NOT_SENDER for item in backlog if not is_about_health(item.name)}
@@ -221,7 +221,7 @@ class RuleSender:
         if self.rule.every_ms:
             if now.wall_ms < self._next_heartbeat_ms():
                 return Reason.IDLE
-            if cluster.is_away:
+            if cluster.is_roaming:
                 return Reason.AWAY
             if not may_beat:
                 return Reason.OTHER_FAILING
@@ -281,7 +281,7 @@ class RuleSender:
     # --- writing the log --------------------------------------------------------------------------------
 
     def done(self, job: Job, failure: Failure | None, now: Now) -> None:
-        """Record the result of a job: receipts after a success, and a new ticket after a failure."""
+        """Record a job's result: `Delivered` entries after a success, and a new ticket after a failure."""
         self.is_busy = False
         self._relinking.note_result(failure, now)
         if failure is None:
@@ -297,8 +297,8 @@ class RuleSender:
         self._retry.reset_backoff()
         at = self._retry.success_time_ms(now)
         bucket = self._rate_limit.after_request(job.category, at) if job.category else LeakyBucket("", at)
-        for receipt, newest_ms in jobs.receipts_for(job, self._context.node_id, bucket, states):
-            self._log.append(replace(receipt, missed=missed), now, outlives_ms=newest_ms)
+        for delivered, newest_ms in jobs.delivered_for(job, self._context.node_id, bucket, states):
+            self._log.append(replace(delivered, missed=missed), now, outlives_ms=newest_ms)
         own = self._election.own_ticket
         if own is not None and own.error:  # tell the others that this node can send again
             self._renew_ticket(own, now)
@@ -313,7 +313,7 @@ class RuleSender:
         else:
             ticket = election.among_refused(ticket, retry.is_refused)
         if job.items and (ticket.is_unanswered or not failure.away):
-            blamed_max = RECEIPT_KEYS_MAX if ticket.is_unanswered else 1
+            blamed_max = DELIVERED_KEYS_MAX if ticket.is_unanswered else 1
             blamed = nsmallest(blamed_max, job.items, key=self.backlog.place_of)
             count = self.backlog.refusals_of(blamed[0])
             # The first tries of all nodes count as one, for the item too.
@@ -371,15 +371,15 @@ class RuleSender:
     def continue_from(self, replaced: "RuleSender") -> None:
         """Keep what the store cannot tell again: the count of expired records, and the sent states."""
         self.backlog.expired = replaced.backlog.expired
-        self._open_alerts.crossings = replaced._open_alerts.crossings
+        self._open_alerts.concurrent_sends = replaced._open_alerts.concurrent_sends
 
     def read_expired(self, records: Iterable[Record], now: Now) -> None:
         """Take in the records that expired while this node was off, to count those that were never sent."""
         for record in records:
             if is_reserved(record):
-                receipt = self._log.entry_in(record)
-                if isinstance(receipt, Delivered):
-                    self.backlog.apply_receipt(receipt, record.time_stamp, now)
+                delivered = self._log.entry_in(record)
+                if isinstance(delivered, Delivered):
+                    self.backlog.apply_delivered(delivered, record.time_stamp, now)
             elif record.time_stamp >= self.rule.created:
                 self.backlog.apply_record(record, now)
 
@@ -409,8 +409,8 @@ class RuleSender:
                 self.has_skipped = True
             case Delivered() if is_from_the_future(entry.at, now.wall_ms):
                 self.has_skipped = True
-                self._open_alerts.apply_receipt(entry, time_stamp, now)
-                self.backlog.apply_receipt(entry, time_stamp, now)
+                self._open_alerts.apply_delivered(entry, time_stamp, now)
+                self.backlog.apply_delivered(entry, time_stamp, now)
             case TestRequest() if is_from_the_future(time_stamp, now.wall_ms):
                 pass
             case Ticket():
@@ -421,14 +421,14 @@ class RuleSender:
                 )
                 self._tests.apply_result(entry.test, entry.node, entry.error)
             case Delivered():
-                self._open_alerts.apply_receipt(entry, time_stamp, now)
-                self.backlog.apply_receipt(entry, time_stamp, now)
+                self._open_alerts.apply_delivered(entry, time_stamp, now)
+                self.backlog.apply_delivered(entry, time_stamp, now)
                 if entry.node != self._context.node_id:
                     self._relinking.reset()
-                self._election.apply_receipt(entry)
-                self._rate_limit.apply_receipt(entry)
-                self.daily_count.apply_receipt(entry, now.wall_ms)
-                self._retry.apply_receipt(entry)
+                self._election.apply_delivered(entry)
+                self._rate_limit.apply_delivered(entry)
+                self.daily_count.apply_delivered(entry, now.wall_ms)
+                self._retry.apply_delivered(entry)
                 self._tests.apply_result(entry.test, entry.node, entry.missed)
             case TestRequest():
                 self._tests.apply_request(entry, time_stamp, now)

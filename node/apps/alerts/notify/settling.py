@@ -1,4 +1,4 @@
-"""How long a sender waits for receipts that may be on their way. Without them, it would repeat messages."""
+"""How long a sender waits for `Delivered` entries on their way. Without them, it would repeat messages."""
 
 from math import inf
 from typing import Final
@@ -28,7 +28,7 @@ class Settling:
         return now.s >= self._settled_s
 
     def waits_for_comparison(self, contacts: Contacts, now: Now) -> bool:
-        """Return whether a peer may hold receipts that this node has yet to fetch.
+        """Return whether a peer may hold `Delivered` entries that this node has yet to fetch.
 
         The first True starts the timer for `COMPARING_S_MAX`. It starts again after a sleep.
         """

@@ -30,7 +30,7 @@ from validator.series import (
     FAILED_TAG,
     MISSING_TAG,
     RECOVERED_TAG,
-    is_member,
+    has_series,
     name_of,
     tags_in,
 )
@@ -104,7 +104,7 @@ def change_in(record: Record, *, is_alarm: bool) -> StateChange | None:
     """Return what a record says, or None if it is no notice."""
     tags = tags_in(record.attributes)
     name = name_of(record)
-    if ENDED_TAG in tags and not is_member(record):
+    if ENDED_TAG in tags and not has_series(record):
         name = record.id.rpartition("~")[0]
     for tag, state in _STATES_BY_TAG.items():
         if tag in tags:
@@ -138,7 +138,7 @@ class Troubles:
             return False
         checks = self._context.checks
         statuses = list(islice(checks.under("", self._last_name, now.wall_ms), SCAN_CHECKS))
-        self._finding |= {status.name: self._state_of(status) for status in statuses if status.trouble}
+        self._finding |= {status.name: self._state_of(status) for status in statuses if status.open_alert}
         if len(statuses) == SCAN_CHECKS:
             self._last_name = statuses[-1].name
             return False
@@ -168,7 +168,7 @@ class Troubles:
     def count_for(self, rule: Rule, wall_ms: int) -> int:
         """Return how much trouble passes a rule's filters, and is not paused. This reads all checks."""
         statuses = self._context.checks.under("", "", wall_ms)
-        states = {status.name: self._state_of(status) for status in statuses if status.trouble}
+        states = {status.name: self._state_of(status) for status in statuses if status.open_alert}
         states.update(self._down(wall_ms))
         return len(
             [name for name, current in states.items() if takes(rule, name, current) and not current.is_paused]
@@ -258,7 +258,7 @@ class Troubles:
 def _of_check(status: Status) -> CurrentState:
     name, report = status.name, status.report
     is_paused = bool(status.paused_until)
-    if status.trouble == "late":
+    if status.open_alert == "late":
         alert = status.last_alert
         attributes = tagged(status.check.attributes, MISSING_TAG)
         posted_ms = report.due_at if alert is None else alert.time_stamp
@@ -266,7 +266,7 @@ def _of_check(status: Status) -> CurrentState:
         return CurrentState(
             "late", status.check.raw, attributes, report.due_at, posted_ms, is_paused, is_pending
         )
-    if status.trouble == "failed":
+    if status.open_alert == "failed":
         attributes = tagged(status.check.attributes, FAILED_TAG)
         is_pending = status.held is not None
         since_ms = status.streak.since or report.planned

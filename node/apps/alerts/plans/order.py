@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from node.apps.alerts.plans.plan import Plan
 from validator import Record
-from validator.series import ending_of, is_member, is_planned
+from validator.series import ending_of, has_series, is_planned
 
 
 def outranks(new: Plan, old: Plan) -> bool:
@@ -24,7 +24,7 @@ def replaces_plans(record: Record) -> bool:
     A new value in the series does, and so do a delete and the message of a plan. A clear only dismisses a
     notification, so an alarm stays set. A plain record whose id is the name leaves the plan alone too.
     """
-    return is_planned(record) or (is_member(record) and ending_of(record) != "clear")
+    return is_planned(record) or (has_series(record) and ending_of(record) != "clear")
 
 
 def continuity(previous: Plan | None, planned: int) -> tuple[int, int]:

@@ -58,7 +58,7 @@ class FalseAlarms:
         if report is None and self._checks.definition(name) is not None:
             return [], None  # The last report is from the future, and nothing has come since.
         plans = [plan for plan in self._index.evidence(name) if not is_from_the_future(plan.planned, wall_ms)]
-        post = self._values.last_member(name)
+        post = self._values.last_in_series(name)
         if report is not None and is_notice(message):
             # Only a report disproves the alarm of a check. One after the newest is from a wrong clock.
             reports = [plan for plan in plans if plan.expects and plan.planned <= report.planned]

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from node.admission import PostedRecord
 from node.apps.alerts.checks.entries import CHECK
 from node.apps.alerts.checks.schedule import Schedule
@@ -34,8 +34,8 @@ def of_name(name: str) -> Verdict | None:
     return _reject("bad-id", f"a name has 1 to {ID_BYTES_MAX} bytes of UTF-8, and no control characters")
 
 
-def of_message(posted: PostedRecord, back: str) -> Verdict | None:
-    for what, text in (("the text", posted.raw), ("back", back)):
+def of_message(posted: PostedRecord, recovery_text: str) -> Verdict | None:
+    for what, text in (("the text", posted.raw), ("back", recovery_text)):
         size = len(text.encode(errors="replace"))
         if size > TEXT_BYTES_MAX:
             most = f"a message for later may have at most {TEXT_BYTES_MAX}"
@@ -61,7 +61,7 @@ def of_delay(delay_ms: int, delay_ms_max: int) -> Verdict | None:
 
 def of_room(limit: str) -> Verdict | None:
     """Refuse a new check if it meets this limit of the registry."""
-    return _reject("bad-request", f"{limit}; {SHARES[CHECK].fix}") if limit else None
+    return _reject("bad-request", f"{limit}; {QUOTAS[CHECK].fix}") if limit else None
 
 
 def of_delay_without_room(delay_ms: int, delay_ms_max: int, limit: str) -> Verdict | None:
@@ -69,7 +69,7 @@ def of_delay_without_room(delay_ms: int, delay_ms_max: int, limit: str) -> Verdi
     if delay_ms <= delay_ms_max:
         return of_delay(delay_ms, delay_ms_max)
     longest = f"a further one can wait at most {duration_text(delay_ms_max)}"
-    return _reject("bad-delay", f"{limit}, so {longest}; {SHARES[CHECK].fix}")
+    return _reject("bad-delay", f"{limit}, so {longest}; {QUOTAS[CHECK].fix}")
 
 
 def of_schedule(schedule: Schedule, wall_ms: int) -> Verdict | None:

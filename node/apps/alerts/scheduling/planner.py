@@ -13,20 +13,20 @@ from node.admission import Admission, PostedRecord, PostResult, Submission
 from node.apps.alerts.checks import failures, recovery
 from node.apps.alerts.checks.entries import NO_OPTIONS, UNKNOWN_RUN, Check, GivenRun, Options
 from node.apps.alerts.checks.history import short_id
-from node.apps.alerts.checks.messages import own_attributes, tagged, token_of
+from node.apps.alerts.checks.messages import id_suffix, own_attributes, tagged
 from node.apps.alerts.checks.schedule import Schedule
 from node.apps.alerts.checks.state import Status
 from node.apps.alerts.plans import order
 from node.apps.alerts.plans.plan import Plan, RunNote
 from node.apps.alerts.scheduling import plan_errors
 from node.apps.alerts.scheduling.repeats import Repeats
-from node.apps.alerts.scheduling.results import Scheduled, Stated
+from node.apps.alerts.scheduling.results import Defined, Scheduled
 from node.apps.alerts.scheduling.scheduler import Scheduler
 from node.apps.values.values import Values
 from storage import Store
 from validator import Outcome, Record, Verdict
 from validator.label import join_label
-from validator.series import FAILED_TAG, MISSING_TAG, RECOVERED_TAG, member, rank_of
+from validator.series import FAILED_TAG, MISSING_TAG, RECOVERED_TAG, rank_of, value_id
 
 CLAIM_PREFIX = ".later/claim-v1/"
 
@@ -41,7 +41,7 @@ class _Request(NamedTuple):
     name: str
     posted: PostedRecord
     due_ms: int
-    back: str
+    recovery_text: str
     failure: str
     report_id: str | None
     schedule: Schedule | None
@@ -55,7 +55,7 @@ class _Request(NamedTuple):
 #   continues  the check is failed already, and nothing is posted
 #   paused     it is held back until the pause ends
 #   posted     it is posted now
-_Fate = Literal["tolerated", "continues", "paused", "posted"]
+_FailureAction = Literal["tolerated", "continues", "paused", "posted"]
 
 
 class Planner:
@@ -121,7 +121,7 @@ class Planner:
         name: str,
         posted: PostedRecord,
         due_ms: int,
-        back: str = "",
+        recovery_text: str = "",
         failure: str = "",
         report_id: str | None = None,
         check_schedule: Schedule | None = None,
@@ -134,10 +134,11 @@ class Planner:
 
         Args:
             posted: the message. Without an id it gets one, and `series`. With an id it must belong to `name`.
-            back: makes the plan a report. Posted first if `alerts.checks.recovery` says so.
-            failure: posted first in place of `back`, with the attributes of the message.
-            report_id: the id for `back` or `failure`. It must belong to `name`, with the message's `series`.
-            check_schedule: with `back`, defines the check. `due_ms` must follow from it.
+            recovery_text: makes the plan a report. Posted first if `alerts.checks.recovery` says so.
+            failure: posted first in place of `recovery_text`, with the attributes of the message.
+            report_id: the id for `recovery_text` or `failure`. It must belong to `name`, with the
+                message's `series`.
+            check_schedule: with `recovery_text`, defines the check. `due_ms` must follow from it.
             options: the rest of that definition.
             run: what a report says about its run. One with the id and the outcome of a known run is a repeat.
             is_guess: the client has not stated that definition (see `Checks.define`).
@@ -146,7 +147,7 @@ class Planner:
         status = self._checks.status(name, wall_ms)
         verdict = (
             plan_errors.of_name(name)
-            or plan_errors.of_message(posted, back)
+            or plan_errors.of_message(posted, recovery_text)
             or self._time_error(name, status, due_ms, check_schedule, wall_ms)
             or self._order_error(name, wall_ms, of_check=check_schedule is not None)
         )
@@ -158,15 +159,15 @@ class Planner:
             return repeated
         if self._checks.limit_met(name):
             options = NO_OPTIONS  # Without a definition, nothing counts the failures.
-        fate = self._fate_of(name, status, options, run, wall_ms) if failure else None
+        action = self._failure_action(name, status, options, run, wall_ms) if failure else None
         request = _Request(
-            name, posted, due_ms, back, failure, report_id, check_schedule, options, run, is_guess
+            name, posted, due_ms, recovery_text, failure, report_id, check_schedule, options, run, is_guess
         )
-        return self._carry_out(request, status, fate, wall_ms)
+        return self._carry_out(request, status, action, wall_ms)
 
-    def _fate_of(
+    def _failure_action(
         self, name: str, before: Status | None, options: Options, run: GivenRun, wall_ms: int
-    ) -> _Fate:
+    ) -> _FailureAction:
         """Return what becomes of a failure."""
         if failures.is_tolerated(before, options.failures):
             return "tolerated"
@@ -177,7 +178,7 @@ class Planner:
         return "paused" if self._checks.pauses.until(name, wall_ms) else "posted"
 
     def _carry_out(
-        self, request: _Request, before: Status | None, fate: _Fate | None, wall_ms: int
+        self, request: _Request, before: Status | None, action: _FailureAction | None, wall_ms: int
     ) -> Scheduled | Submission:
         """Store the plan, then write the check's entries, and then store the recovery or the failure.
 
@@ -191,42 +192,42 @@ class Planner:
         while planned in taken_ms or planned + 1 in taken_ms:
             planned += 1
         notice = None
-        if fate == "posted":
+        if action == "posted":
             notice = _failure_notice(posted, request.report_id, request.failure)
-        elif request.back and fate is None and self._is_recovery_due(name, before, planned):
-            notice = _recovery_notice(posted, request.report_id, request.back)
+        elif request.recovery_text and action is None and self._is_recovery_due(name, before, planned):
+            notice = _recovery_notice(posted, request.report_id, request.recovery_text)
         notice_record: Record | None = None
         if notice is not None:
-            checked = self._admission.dry_run(_as_member(name, notice, planned), wall_ms, is_alert=True)
+            checked = self._admission.dry_run(_as_value(name, notice, planned), wall_ms, is_alert=True)
             if isinstance(checked, Submission):
                 return checked
             notice_record = checked
             planned += 1  # The plan ranks after the notice, which would otherwise replace it.
 
-        if request.back:
+        if request.recovery_text:
             # Under the tombstone of a check, only a report without a definition rings (`LegacyPlans`).
             stays_ended = self._checks.was_ended(name) and bool(self._checks.limit_met(name))
             is_defined = request.schedule is not None and not stays_ended
-            posted = _as_alarm(posted, is_defined=is_defined, has_failed=fate is not None)
-        plan = self._make(name, posted, planned, request.due_ms, wall_ms, expects=bool(request.back))
+            posted = _as_alarm(posted, is_defined=is_defined, has_failed=action is not None)
+        plan = self._make(name, posted, planned, request.due_ms, wall_ms, expects=bool(request.recovery_text))
         if isinstance(plan, Submission):
             return plan
         if plan.expects:
-            note = self._note_of(before, request.run, fate, wall_ms)
+            note = self._note_of(before, request.run, action, wall_ms)
             plan = replace(plan, run=note, sender=request.run.sender)
         stored = self.scheduler.store(plan, wall_ms)
         if stored.verdict is not None or stored.record is None:
             return stored
-        warnings = self._write_entries(request, plan, before, fate, notice_record, wall_ms)
+        warnings = self._write_entries(request, plan, before, action, notice_record, wall_ms)
         self._checks.warn(stored.record, "; ".join(filter(None, warnings)))
-        return self._store_notice(plan, stored.record, notice_record, wall_ms, is_failure=fate is not None)
+        return self._store_notice(plan, stored.record, notice_record, wall_ms, is_failure=action is not None)
 
     def _write_entries(
         self,
         request: _Request,
         plan: Plan,
         before: Status | None,
-        fate: _Fate | None,
+        action: _FailureAction | None,
         notice: Record | None,
         wall_ms: int,
     ) -> list[str]:
@@ -235,20 +236,20 @@ class Planner:
         warnings: list[str] = []
         if request.schedule is not None:
             attributes = own_attributes(plan.attributes)
-            check = Check(request.schedule, plan.raw, request.back, attributes, *request.options)
+            check = Check(request.schedule, plan.raw, request.recovery_text, attributes, *request.options)
             warnings.append(checks.define(plan, check, wall_ms, is_guess=request.is_guess))
         elif before is not None and not plan.expects:
             warnings.append(checks.end_by_post(before, "a message for later has replaced its alarm", wall_ms))
             self.scheduler.next_tick.wake()
-        if fate != "paused":
+        if action != "paused":
             checks.held_failures.release(name, wall_ms)
         elif request.schedule is not None and checks.held_failures.hold(plan, failure, before, wall_ms):
             warnings.append(_HELD)
         else:
             warnings.append(_PAUSED)
         if failure and request.options.keep_output:
-            id = notice.id if notice else member(name, token_of(plan.planned, name, failure))[0]
-            continues = fate in ("continues", "paused")
+            id = notice.id if notice else value_id(name, id_suffix(plan.planned, name, failure))[0]
+            continues = action in ("continues", "paused")
             warnings.append(checks.outputs.keep(name, plan.planned, failure, id, continues=continues))
         return warnings
 
@@ -267,14 +268,14 @@ class Planner:
         return Scheduled(plan, (plan_record,))
 
     def _note_of(
-        self, before: Status | None, run: GivenRun, fate: _Fate | None, wall_ms: int
+        self, before: Status | None, run: GivenRun, action: _FailureAction | None, wall_ms: int
     ) -> RunNote | None:
         """Return what the plan of a report carries for the history, or None for a bare success."""
         took_ms = run.took_ms
         if took_ms is None and before is not None:
             took_ms = self._checks.starts.took_ms(before, run.id, wall_ms)
-        if fate is not None:
-            return RunNote(run.exit or "", took_ms, short_id(run.id), is_tolerated=fate == "tolerated")
+        if action is not None:
+            return RunNote(run.exit or "", took_ms, short_id(run.id), is_tolerated=action == "tolerated")
         if took_ms is None and not run.id:
             return None
         return RunNote(0, took_ms, short_id(run.id), is_tolerated=False)
@@ -287,7 +288,7 @@ class Planner:
         status = self._checks.status(name, wall_ms)
         if run.is_id_reusable:
             run = self.repeats.with_dated_id(name, status, run, failure, wall_ms)
-        id, series = member(name, token_of(run.id, name, failure))
+        id, series = value_id(name, id_suffix(run.id, name, failure))
         posted = PostedRecord(check.raw, attributes=check.attributes | {"series": series})
         due_ms = check.schedule.due_ms(wall_ms)
         report_id = id if run.id and failure else None
@@ -314,8 +315,8 @@ class Planner:
             self._checks.starts.add(status, run, self._rank(name, wall_ms), wall_ms)
 
     def define(
-        self, name: str, alarm: PostedRecord, back: str, schedule: Schedule, options: Options
-    ) -> Stated | Submission:
+        self, name: str, alarm: PostedRecord, recovery_text: str, schedule: Schedule, options: Options
+    ) -> Defined | Submission:
         """State a check, and report nothing. Return what that has done, or the refusal.
 
         Whatever would refuse a report refuses this too, so that the check can both ring and be reported to.
@@ -323,7 +324,7 @@ class Planner:
         wall_ms = self._wall_ms()
         verdict = (
             plan_errors.of_name(name)
-            or plan_errors.of_message(alarm, back)
+            or plan_errors.of_message(alarm, recovery_text)
             or plan_errors.of_schedule(schedule, wall_ms)
             or self._order_error(name, wall_ms, of_check=True)
             or plan_errors.of_room(self._checks.limit_met(name))
@@ -336,20 +337,20 @@ class Planner:
         if isinstance(plan, Submission):
             return plan
         before = self._checks.status(name, wall_ms)
-        given = Check(schedule, plan.raw, back, own_attributes(plan.attributes), *options)
+        given = Check(schedule, plan.raw, recovery_text, own_attributes(plan.attributes), *options)
         check, warning = self._checks.fit(name, given)
         keys = self._checks.define_without_report(name, check, at_ms, wall_ms)
         if not keys:
-            return Stated("unchanged", keys, plan.id, warning)
+            return Defined("unchanged", keys, plan.id, warning)
         # Nodes prefer the alarm in the last report's plan, which has the former text and time.
         last = self._index.get(name)
         if last is not None and last.expects and last.raw:
             self.scheduler.store(order.sent(last), wall_ms)
         if before is None:
-            return Stated("created", keys, plan.id, warning)
+            return Defined("created", keys, plan.id, warning)
         if before.report.due_at <= wall_ms < schedule.due_ms(before.report.planned):
             warning = "; ".join(filter(None, (warning, _STAYS_LATE)))
-        return Stated("changed", keys, plan.id, warning)
+        return Defined("changed", keys, plan.id, warning)
 
     def cancel_refusal(self, name: str) -> Submission | None:
         """Return the refusal that `cancel` would meet after `end_check`, unless the store is full."""
@@ -420,7 +421,7 @@ class Planner:
         self, name: str, posted: PostedRecord, planned: int, due_ms: int, wall_ms: int, *, expects: bool
     ) -> Plan | Submission:
         """Return the plan for a message, or the refusal. Nothing is stored."""
-        message = self._admission.dry_run(_as_member(name, posted, planned), wall_ms, is_alert=expects)
+        message = self._admission.dry_run(_as_value(name, posted, planned), wall_ms, is_alert=expects)
         if isinstance(message, Submission):
             if message.verdict is not None and message.verdict.code == "unsigned":
                 return replace(message, verdict=plan_errors.UNSIGNED)
@@ -504,9 +505,9 @@ def _as_alarm(posted: PostedRecord, *, is_defined: bool, has_failed: bool) -> Po
     return replace(posted, attributes=tagged(untagged | own_attributes(given), *tags))
 
 
-def _as_member(name: str, posted: PostedRecord, planned: int) -> PostedRecord:
+def _as_value(name: str, posted: PostedRecord, planned: int) -> PostedRecord:
     """Return `posted` with an id and the attribute `series` that make it a member, unless it has an id."""
     if posted.id is not None:
         return posted
-    id, series = member(name, token_of(planned, name, posted.raw))
+    id, series = value_id(name, id_suffix(planned, name, posted.raw))
     return replace(posted, id=id, attributes={**(posted.attributes or {}), "series": series})

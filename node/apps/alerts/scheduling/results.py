@@ -22,7 +22,7 @@ class Scheduled(NamedTuple):
     failure_refused: Verdict | None = None
 
 
-class Stated(NamedTuple):
+class Defined(NamedTuple):
     """A definition without a report. Acknowledge it only when the entries of `keys` are saved."""
 
     result: Literal["created", "changed", "unchanged"]

@@ -186,7 +186,7 @@ class PlanTracker(AdmissionHooks):
         """End the plan if its message, that message's tombstone or a newer value has arrived before it."""
         if not plan.raw:
             return
-        for other in (self._store.get(plan.id, wall_ms), self._values.last_member(plan.name)):
+        for other in (self._store.get(plan.id, wall_ms), self._values.last_in_series(plan.name)):
             if other is not None and not is_set_back(rank_of(other)[0], plan.planned, wall_ms):
                 self._note_other(other, wall_ms)
 

@@ -2,8 +2,8 @@
 
 from typing import Final
 
+from cluster.registry.quotas import QUOTAS
 from cluster.registry.service import Registry
-from cluster.registry.shares import SHARES
 from cluster.registry.table import RegistryTable
 from node.schema.notify import WarningView
 
@@ -25,10 +25,10 @@ def registry_warnings(registry: Registry) -> list[WarningView]:
 def room_warnings(table: RegistryTable) -> list[WarningView]:
     """Return a warning for each share that is full, and one if the node ignores entries of its peers."""
     found = [
-        WarningView(f"the registry is full: {limit}", SHARES[kind].fix)
+        WarningView(f"the registry is full: {limit}", QUOTAS[kind].fix)
         for kind, limit in table.limits_met().items()
     ]
     if table.is_ignoring:
         ignores = "the registry is full: this node ignores entries that its peers have"
-        found.append(WarningView(ignores, SHARES["check"].fix))
+        found.append(WarningView(ignores, QUOTAS["check"].fix))
     return found

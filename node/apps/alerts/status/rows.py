@@ -29,7 +29,7 @@ def check_row(status: check_state.Status, failure: str, history: History) -> Che
         # A ping to `/fail` names no reason. It sends the job's log, which usually ends with the reason.
         failure = failure.rstrip().rpartition("\n")[2]
     late_periods = [LatePeriod(period.since, period.until) for period in history.late]
-    if status.trouble == "late":
+    if status.open_alert == "late":
         late_periods.append(LatePeriod(status.report.due_at, None))
     last_runs = _taking_turns(history)
     if status.state == "late":

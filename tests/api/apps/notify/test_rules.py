@@ -68,7 +68,7 @@ async def test_a_rule_that_waits_for_an_absent_machine_neither_fails_nor_is_fine
         (sender,) = forwarder.senders.values()
         sender.cannot_send = cannot_send
         contacts = Contacts(now.s - awake_s, now.s - awake_s, [], unheard=True, relayed=False)
-        forwarder.tick(ClusterState(contacts, (), is_ready=True, is_away=False), now)
+        forwarder.tick(ClusterState(contacts, (), is_ready=True, is_roaming=False), now)
         status = await it.get_json(ADMIN, "/v1/status")
         assert (status["ok"], status["summary"], status["destinations"][0]["state"]) == expected
         assert all("up to 60 s" in each["fix"] for each in status["warnings"]) == (awake_s < WAKING_S)

@@ -5,7 +5,7 @@ import threading
 import pytest
 import trio
 
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from node.apps.alerts.checks import pauses
 from tests.api.access.endpoints import ADMIN, private_node
 
@@ -46,7 +46,7 @@ async def test_a_value_stays_hidden_from_a_token_whose_prefix_matches_only_its_i
 
 
 async def test_the_administrator_can_pause_when_a_token_has_used_up_the_pauses(monkeypatch):
-    monkeypatch.setitem(SHARES, "pause", SHARES["pause"]._replace(entries=1))
+    monkeypatch.setitem(QUOTAS, "pause", QUOTAS["pause"]._replace(entries=1))
     monkeypatch.setattr(pauses, "ADMIN_EXTRA_PAUSES", 1)
     async with private_node() as it:
         token = await it.token(retract=("a/",))

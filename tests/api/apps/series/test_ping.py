@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 from api.access.rules import Credentials
 from api.http.body import PING_BYTES_MAX
 from api.http.state import ServerState
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from cluster.tokens.entry import key_of
 from node.admission import PostedRecord
 from node.apps.alerts.checks.schedule import Schedule
@@ -131,7 +131,7 @@ async def test_a_check_that_has_only_started_rings_and_recovers(monkeypatch):
 
 
 async def test_start_is_refused_if_the_check_cannot_be_made(monkeypatch):
-    monkeypatch.setitem(SHARES, "check", SHARES["check"]._replace(entries=0))
+    monkeypatch.setitem(QUOTAS, "check", QUOTAS["check"]._replace(entries=0))
     async with private_node() as it:
         answer = await it.ask("POST /v1/ping/a/start?create=1", ADMIN)
         assert answer.status == 400

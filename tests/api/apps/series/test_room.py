@@ -2,13 +2,13 @@
 
 import pytest
 
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from tests.api.access.endpoints import ADMIN, private_node
 
 
 @pytest.fixture
 def share(monkeypatch):
-    return lambda kind, **limits: monkeypatch.setitem(SHARES, kind, SHARES[kind]._replace(**limits))
+    return lambda kind, **limits: monkeypatch.setitem(QUOTAS, kind, QUOTAS[kind]._replace(**limits))
 
 
 async def expect(it, name, text=b"silent", within="1h"):

@@ -4,7 +4,7 @@ from uuid import UUID
 
 import pytest
 
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from tests.api.access.endpoints import ADMIN, ALL, private_node
 from tests.api.apps.series.checks import ping, posted
 
@@ -232,7 +232,7 @@ async def test_kept_output_is_erased(line):
 
 
 async def test_past_its_share_no_output_is_kept_and_the_client_is_warned(monkeypatch):
-    monkeypatch.setitem(SHARES, "output", SHARES["output"]._replace(entries=1))
+    monkeypatch.setitem(QUOTAS, "output", QUOTAS["output"]._replace(entries=1))
     async with private_node() as it:
         for name in ("a/b", "a/c"):
             await define(it, "in=1h&keep_output=1", name=name)
@@ -243,7 +243,7 @@ async def test_past_its_share_no_output_is_kept_and_the_client_is_warned(monkeyp
 
 
 async def test_past_the_share_of_reports_a_long_row_of_failures_still_rings(monkeypatch):
-    monkeypatch.setitem(SHARES, "report", SHARES["report"]._replace(bytes=1))
+    monkeypatch.setitem(QUOTAS, "report", QUOTAS["report"]._replace(bytes=1))
     async with private_node() as it:
         await define(it, "in=1h&failures=15")
         for _ in range(14):

@@ -8,7 +8,7 @@ from urllib.parse import quote
 import pytest
 
 from node.client.signing import KeyFileSigner
-from node.names.new_id import new_member
+from node.names.new_id import new_value_id
 from node.settings.signing_keys import new_keys
 from tests.api.nodes import lone_node
 from tests.hub import states
@@ -80,7 +80,7 @@ def test_a_refused_value_stores_nothing(node, target, headers, expected, says):
 
 
 def test_a_value_with_the_clients_id_is_stored_once(node):
-    id, series = new_member("once/x", 1)
+    id, series = new_value_id("once/x", 1)
     answers = [node.ask("PUT", path("once/x"), "1", dayfly_id=id, dayfly_series=series) for _ in range(2)]
     assert ([answer.status for answer in answers], history(node, "once/x")) == ([201, 200], ["1"])
 
@@ -288,7 +288,10 @@ def test_with_ed25519_only_signed_values_work(tmp_path):
             )
 
         node.wait_ready()
-        assert [signed("home/temp", *new_member("home/temp", 1), text).status for text in "12"] == [201, 201]
+        assert [signed("home/temp", *new_value_id("home/temp", 1), text).status for text in "12"] == [
+            201,
+            201,
+        ]
         assert signed("other/temp", "home/1", "//other/temp", "3").status == 400
         unsigned = [node.ask("PUT", path("home/temp"), "3"), node.ask("DELETE", path("home/temp"))]
         unsigned.append(node.ask("PUT", "/v1/files/home/temp?version=1", "3"))

@@ -8,10 +8,10 @@ from eventbus import RecordExpired
 from node.admission import PostedRecord, is_hidden
 from node.apps.values import values as module
 from node.apps.values.values import Values
-from node.names.new_id import new_member
+from node.names.new_id import new_value_id
 from tests.node.admissions import T0, Replica
 from validator import ID_BYTES_MAX, Record, sign, write_label
-from validator.series import member, name_in, name_of, rank_of
+from validator.series import name_in, name_of, rank_of, value_id
 
 
 class Indexed(Replica):
@@ -25,7 +25,7 @@ class Indexed(Replica):
     def set(self, name, raw="x", count=1, **attributes):
         posts = []
         for _ in range(count):
-            id, series = new_member(name, self.wall_ms)
+            id, series = new_value_id(name, self.wall_ms)
             posts.append(PostedRecord(raw, f"{id}{len(posts)}", None, {"series": series, **attributes}))
         return [each.record for each in self.admission.submit_many(posts, self.wall_ms)]
 
@@ -45,7 +45,7 @@ class Indexed(Replica):
 @example(" " * ID_BYTES_MAX)
 @example("a//%20")
 def test_any_id_can_be_a_name(name):
-    id, series = member(name, "0123456789ab")
+    id, series = value_id(name, "0123456789ab")
     assert name_in(id, series) == name
     assert len(id.encode()) <= ID_BYTES_MAX
     write_label({"series": series})
@@ -73,7 +73,7 @@ def test_the_index_agrees_with_the_store(steps):
         if step in ("set", "short", "delete"):
             node.set(name, count=2, **{"short": {"ttl": "10"}, "delete": {"ends": "delete"}}.get(step, {}))
         elif step == "peer":  # few ids, so that some are superseded
-            node.from_peer(*member(name, f"p{number % 2}"), node.wall_ms - number * 999, f"peer {number}")
+            node.from_peer(*value_id(name, f"p{number % 2}"), node.wall_ms - number * 999, f"peer {number}")
         elif step == "plain":
             node.post_any(name)
         elif step == "retract" and (history := node.values.history(name)):

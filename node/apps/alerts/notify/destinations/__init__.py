@@ -22,7 +22,7 @@ from node.delivery.signing import signing_key
 SEND_TIMEOUT_S = 30.0
 """For one message as a whole. With Apprise, it counts from when that is loaded."""
 
-# The receipt of an alarm waits at most so long for the deletion of the alarm before it.
+# The `Delivered` of an alarm waits at most so long for the deletion of the alarm before it.
 _DELETE_S = 3.0
 
 # healthchecks.io answers 200 to a ping that it ignores. These are its bodies, and what they mean.

@@ -8,14 +8,14 @@ import msgspec
 import pytest
 
 from cluster.protocol.table_messages import RegistryEntry
-from cluster.registry.shares import CHECKS_MAX, SHARES
+from cluster.registry.quotas import CHECKS_MAX, QUOTAS
 from cluster.registry.table import REPORT, RegistryTable, read_value
 from node.apps.alerts.checks.entries import Check, Report
 from node.apps.alerts.checks.history import History, Run, joined, short_id
 from node.apps.alerts.checks.outputs import Output
 from node.apps.alerts.checks.reports import Reports
 from node.apps.alerts.plans.plan import Plan, RunNote
-from validator.series import member
+from validator.series import value_id
 
 NOW_MS = 1_800_000_000_000
 SAMPLES = Path(__file__).parents[4] / "releases/data/runs-v1.json"
@@ -56,7 +56,7 @@ def test_a_full_history_fits_into_a_checks_part_of_the_share():
     reports = Reports(table)
     for number in range(31):
         at_ms = NOW_MS + number * 86_400_000
-        id, series = member(name, "0123456789abcdef")
+        id, series = value_id(name, "0123456789abcdef")
         note = RunNote(127 if number else 0, 3_599_000, short_id(f"{number}"), is_tolerated=False)
         plan = Plan(
             name, at_ms, NOW_MS, 86_400_000, at_ms + 93_600_000, id, "x", f"series: {series}\n", True, note
@@ -65,7 +65,7 @@ def test_a_full_history_fits_into_a_checks_part_of_the_share():
         entry = reports.with_newest(plan, read_value(table.get(f"{REPORT}/{name}"), Report))
         reports.merge(entry)
     assert len(reports.history(name).runs) == 30
-    assert CHECKS_MAX * (len(entry.key) + len(entry.value)) <= SHARES[REPORT].bytes
+    assert CHECKS_MAX * (len(entry.key) + len(entry.value)) <= QUOTAS[REPORT].bytes
 
 
 def test_the_first_formats_are_read():
@@ -91,7 +91,7 @@ def test_the_second_format_has_senders_and_late_periods():
 
 
 def test_past_the_share_a_history_loses_its_senders_before_its_runs(monkeypatch):
-    monkeypatch.setitem(SHARES, REPORT, SHARES[REPORT]._replace(bytes=1_800))
+    monkeypatch.setitem(QUOTAS, REPORT, QUOTAS[REPORT]._replace(bytes=1_800))
     table = RegistryTable()
     reports = Reports(table)
     for at_ms in range(NOW_MS, NOW_MS + 40):

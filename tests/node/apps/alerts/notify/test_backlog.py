@@ -38,7 +38,7 @@ def backlog_of(*records, retracted=(), url="ntfy+https://ntfy.example/topic", **
 
 
 def mark_sent(backlog, sent):
-    backlog.apply_receipt(Delivered("node", START_MS, sent.digest[:KEY_BYTES]), START_MS, at(0))
+    backlog.apply_delivered(Delivered("node", START_MS, sent.digest[:KEY_BYTES]), START_MS, at(0))
 
 
 def next_records(backlog, seconds=2, held=()):

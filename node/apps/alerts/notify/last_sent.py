@@ -47,7 +47,7 @@ class Told(Struct, frozen=True, omit_defaults=True):
     alarm: str = ""
 
 
-class ToldEntries:
+class LastSentEntries:
     """The entries of one rule."""
 
     def __init__(self, key: str, context: NodeContext) -> None:
@@ -58,15 +58,15 @@ class ToldEntries:
         self._before: dict[str, Heard] = {}  # what the open request has replaced with `maybe`
 
     def heard(self, name: str) -> Heard:
-        told = read_value(self._entry(name), Told)
-        return "up" if told is None else told.state
+        last_sent = read_value(self._entry(name), Told)
+        return "up" if last_sent is None else last_sent.state
 
     def alarm(self, name: str) -> str | None:
         """Return the key of the alarm that a phone may still show, or None if there is no entry."""
-        told = read_value(self._entry(name), Told)
-        return None if told is None else told.alarm
+        last_sent = read_value(self._entry(name), Told)
+        return None if last_sent is None else last_sent.alarm
 
-    def may_have_heard_trouble(self, name: str) -> bool:
+    def may_have_open_alert(self, name: str) -> bool:
         """Return False if the entries are complete, and have none for this name."""
         return self.heard(name) != "up" or not self.has_begun or self.heard("") != "up"
 
@@ -100,7 +100,7 @@ class ToldEntries:
             {name: state for name, state in self._before.items() if self.heard(name) == "maybe"}, _LEAST
         )
 
-    def doubt(self, wall_ms: int) -> None:
+    def mark_unknown(self, wall_ms: int) -> None:
         """Confirm `begin`, because the request may have arrived."""
         self._set(dict.fromkeys(self._before, "maybe"), wall_ms)
 
@@ -108,7 +108,7 @@ class ToldEntries:
         """Note that the service has accepted the request."""
         self._set(states, wall_ms, alarm)
 
-    def mistrust(self, names: Iterable[str]) -> None:
+    def mark_conflict(self, names: Iterable[str]) -> None:
         """Note that the last messages about these names have crossed. All nodes write the same entry."""
         self._set({name: "maybe" for name in names if self.heard(name) != "maybe"}, _LEAST)
 

@@ -1,8 +1,9 @@
 """Find messages that have crossed: two senders said different things of one name, and neither knew of it.
 
-That happens in a split. The entry with the later clock then wins in `told`, but clocks cannot say which
-message came last. So a receipt lists the states that were sent, each with the ids of those that it follows.
-The states that no other follows are the last ones. If they differ, nobody knows which the destination shows.
+That happens in a split. The entry with the later clock then wins in `last_sent`, but clocks cannot say which
+message came last. So a `Delivered` lists the states that were sent, each with the ids of those that it
+follows. The states that no other follows are the last ones. If they differ, nobody knows which the
+destination shows.
 """
 
 from collections import defaultdict
@@ -12,8 +13,8 @@ from itertools import islice
 from math import inf
 
 from cluster.protocol.engine_io import Now
-from node.apps.alerts.checks.messages import token_of
-from node.apps.alerts.notify.notification_log import RECEIPT_STATES_MAX, Delivered, SentState
+from node.apps.alerts.checks.messages import id_suffix
+from node.apps.alerts.notify.notification_log import DELIVERED_STATES_MAX, Delivered, SentState
 
 
 @dataclass(slots=True)
@@ -26,13 +27,13 @@ class _LastState:
     """
 
     state: str
-    receipt_ms: int
+    delivered_ms: int
     kept_until_s: float
     is_settled: bool = False
 
 
-class Crossings:
-    """The last states of one rule, for as long as their receipts live. Receipts may arrive in any order."""
+class ConcurrentSends:
+    """The last states of one rule, while their `Delivered` entries live. Those may arrive in any order."""
 
     def __init__(self, node_id: str, ttl_ms: int) -> None:
         self._node_id = node_id
@@ -40,20 +41,20 @@ class Crossings:
         self._last: dict[str, dict[str, _LastState]] = defaultdict(dict)  # by name, and then by id
         self._followed_ms: dict[
             str, int
-        ] = {}  # the time stamp of the receipt that follows a state, by its id
+        ] = {}  # the time stamp of the `Delivered` that follows a state, by its id
         self._suspected = set[str]()  # the names that had crossed at the last call of `take`
 
     def sent_states(self, states: Mapping[str, str], wall_ms: int) -> tuple[SentState, ...]:
-        """Return the states for the receipt of a message that says this."""
+        """Return the states for the `Delivered` of a message that says this."""
         sent: list[SentState] = []
-        for name, state in islice(states.items(), RECEIPT_STATES_MAX):
+        for name, state in islice(states.items(), DELIVERED_STATES_MAX):
             follows = tuple(self._last.get(name, ()))
-            sent.append(SentState(name, state, token_of(name, self._node_id, wall_ms, follows), follows))
+            sent.append(SentState(name, state, id_suffix(name, self._node_id, wall_ms, follows), follows))
         return tuple(sent)
 
-    def apply_receipt(self, receipt: Delivered, time_stamp: int, now: Now) -> None:
-        kept_until_s = now.s + self._ttl_ms / 1000 if receipt.node == self._node_id else -inf
-        for sent in (*receipt.states, *receipt.health_states):
+    def apply_delivered(self, delivered: Delivered, time_stamp: int, now: Now) -> None:
+        kept_until_s = now.s + self._ttl_ms / 1000 if delivered.node == self._node_id else -inf
+        for sent in (*delivered.states, *delivered.health_states):
             last = self._last[sent.name]
             for id in sent.follows:
                 last.pop(id, None)
@@ -61,13 +62,13 @@ class Crossings:
             if sent.id not in self._followed_ms:
                 last.setdefault(sent.id, _LastState(sent.state, time_stamp, kept_until_s))
 
-    def ends_on_trouble(self, name: str) -> bool:
+    def ends_on_open_alert(self, name: str) -> bool:
         return any(sent.state != "up" for sent in self._last.get(name, {}).values())
 
     def take(self, now: Now) -> list[str]:
         """Return the names whose states have crossed, each once.
 
-        A receipt between two states may be on its way, so a crossing must last from one call to the next.
+        A `Delivered` between two states may be on its way, so a crossing must last from one call to the next.
         """
         crossed = {name for name, last in self._last.items() if len(last) > 1 and self._differ(last, now)}
         names = sorted(crossed & self._suspected)
@@ -78,7 +79,7 @@ class Crossings:
         return names
 
     def prune(self, now: Now) -> None:
-        """Forget the receipts that have expired."""
+        """Forget the `Delivered` entries that have expired."""
         floor_ms = now.wall_ms - self._ttl_ms
         self._followed_ms = {id: at for id, at in self._followed_ms.items() if at > floor_ms}
         for name, last in list(self._last.items()):
@@ -92,4 +93,4 @@ class Crossings:
         )
 
     def _lives(self, sent: _LastState, now: Now) -> bool:
-        return sent.receipt_ms > now.wall_ms - self._ttl_ms or now.s < sent.kept_until_s
+        return sent.delivered_ms > now.wall_ms - self._ttl_ms or now.s < sent.kept_until_s

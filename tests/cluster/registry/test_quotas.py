@@ -1,4 +1,4 @@
-"""The shares of the registry, and the tombstones that it keeps beside a node from before 0.4.0."""
+"""The quotas of the registry, and the tombstones that it keeps beside a node from before 0.4.0."""
 
 from random import Random
 
@@ -6,9 +6,9 @@ import pytest
 
 from cluster.protocol.table_messages import VALUE_BYTES_MAX
 from cluster.protocol.table_messages import RegistryEntry as Entry
-from cluster.registry import shares, table, tombstones
+from cluster.registry import quotas, table, tombstones
 from cluster.registry.machines import MEMBERS_MAX
-from cluster.registry.shares import SHARES
+from cluster.registry.quotas import QUOTAS
 from cluster.registry.table import RegistryTable
 from node.apps.alerts.notify.rule import RULES_MAX
 from node.apps.alerts.status.registry import room_warnings
@@ -25,12 +25,12 @@ def old(tmp_path):
 
 
 def test_the_shares_add_up_to_what_the_earlier_release_merges(old):
-    assert old["TOMBSTONES_MAX"] == shares.TOMBSTONES_MAX
-    assert sum(share.entries for share in SHARES.values()) + shares.TOMBSTONES_MAX <= old["MERGED_MAX"]
-    assert sum(share.bytes for share in SHARES.values()) + shares.TOMBSTONE_BYTES <= old["MERGED_BYTES_MAX"]
-    assert SHARES["member"].entries == MEMBERS_MAX
-    assert SHARES["rule"].entries == RULES_MAX
-    assert SHARES["rule"].bytes > RULES_MAX * VALUE_BYTES_MAX
+    assert old["TOMBSTONES_MAX"] == quotas.TOMBSTONES_MAX
+    assert sum(quota.entries for quota in QUOTAS.values()) + quotas.TOMBSTONES_MAX <= old["MERGED_MAX"]
+    assert sum(quota.bytes for quota in QUOTAS.values()) + quotas.TOMBSTONE_BYTES <= old["MERGED_BYTES_MAX"]
+    assert QUOTAS["member"].entries == MEMBERS_MAX
+    assert QUOTAS["rule"].entries == RULES_MAX
+    assert QUOTAS["rule"].bytes > RULES_MAX * VALUE_BYTES_MAX
 
 
 def test_a_table_that_checks_have_filled_takes_a_peers_destination_member_and_pause(monkeypatch):
