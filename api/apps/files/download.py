@@ -173,7 +173,9 @@ def text_response(text: str) -> Response:
 
 def _headers(manifest: Manifest) -> dict[str, str]:
     is_shown = _SHOWN.fullmatch(manifest.type) is not None
-    type = manifest.type + f"; charset={manifest.charset or 'utf-8'}" * (manifest.type == "text/plain")
+    type = manifest.type
+    if type == "text/plain":
+        type += f"; charset={manifest.charset or 'utf-8'}"
     name = base_name(manifest.name)  # a client may have posted the manifest itself
     plain = _NOT_PLAIN.sub("_", name)
     names = f"filename=\"{plain}\"; filename*=UTF-8''{quote(name, '')}"  # RFC 6266

@@ -76,7 +76,10 @@ class Encoder:
             indexes, is_damaged = await self._encode(probed, steps)
         duration_s = round(max(index.duration_s for index in indexes), 3)
         renditions = [_rendition(step, index) for step, index in zip(steps, indexes, strict=True)]
-        warning = "; ".join([*[_PALE] * (is_hdr and not tone_map), *[_DAMAGED] * is_damaged, *notes])
+        flaws = [_PALE] if is_hdr and not tone_map else []
+        if is_damaged:
+            flaws.append(_DAMAGED)
+        warning = "; ".join([*flaws, *notes])
         return Encoded(duration_s, renditions, await self._poster(steps, indexes[0].duration_s), warning)
 
     async def _probe(self) -> tuple[ProbedFile, list[str]]:

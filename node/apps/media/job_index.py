@@ -116,7 +116,10 @@ class Encoded(msgspec.Struct, frozen=True, tag="done"):
     @property
     def names(self) -> list[str]:
         """All output files."""
-        return [r.name for r in self.renditions] + [self.poster] * bool(self.poster)
+        names = [rendition.name for rendition in self.renditions]
+        if self.poster:
+            names.append(self.poster)
+        return names
 
 
 class Again(msgspec.Struct, frozen=True, tag="again"):

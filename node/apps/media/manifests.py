@@ -45,9 +45,11 @@ def hls_master(video: Encoded, bases: Sequence[str], query: str) -> str:
                 f"BANDWIDTH={sum(part.bandwidth for part in parts)}",
                 f"AVERAGE-BANDWIDTH={sum(part.average_bandwidth for part in parts)}",
                 f'CODECS="{",".join(part.codecs for part in parts)}"',
-                *[f"RESOLUTION={main.width}x{main.height}"] * bool(main.width),
-                *[f'AUDIO="a{number}"'] * bool(sounds),
             ]
+            if main.width:
+                facts.append(f"RESOLUTION={main.width}x{main.height}")
+            if sounds:
+                facts.append(f'AUDIO="a{number}"')
             lines += [f"#EXT-X-STREAM-INF:{','.join(facts)}", f"{base}{main.stem}.m3u8{query}"]
     return "\n".join([*lines, ""])
 

@@ -107,7 +107,9 @@ def plan_steps(probe: ProbedFile, *, copy: bool, tone_map: bool, lead_s: float =
             steps.append(PlannedFile(f"v{number}.mp4", width, height, arguments))
     if probe.sound is not None:
         # Gaps become silence, because a player stops where one of its files has nothing.
-        fill = "aresample=async=1:first_pts=0" + f",apad=pad_dur={lead_s}" * (lead_s > 0)
+        fill = "aresample=async=1:first_pts=0"
+        if lead_s > 0:
+            fill += f",apad=pad_dur={lead_s}"
         steps.append(PlannedFile(SOUND_NAME, 0, 0, ("-map", f"0:{probe.sound.index}", "-af", fill, *_SOUND)))
     return steps
 
@@ -151,26 +153,24 @@ def _fit(picture: ProbedStream, width: int, height: int, *, tone_map: bool) -> l
     fitted_height = f"if(gt(dar,{shape * 1.01:.6f}),max(2,2*round({height / 2 * shape:.6f}/dar)),{height})"
     scale = f"scale=w='{fitted_width}':h='{fitted_height}':eval=frame:out_range=tv"
     # Players believe the container. Some decoders, such as VP8's, label their frames otherwise.
-    labels = [f"setparams=range={picture.color_range}"] * (picture.color_range in ("tv", "pc"))
+    labels = []
+    if picture.color_range in ("tv", "pc"):
+        labels.append(f"setparams=range={picture.color_range}")
     if picture.color_space in _MATRICES:
         labels.append(f"setparams=colorspace={picture.color_space}")
     elif any(letters in picture.pix_fmt for letters in ("rgb", "bgr", "gbr", "pal8")):
         scale += ":out_color_matrix=bt709,format=yuv420p,setparams=colorspace=bt709"
-    return [
-        *["bwdif"] * picture.is_interlaced,
-        *labels,
-        scale,
-        *[_TONE_MAP] * tone_map,
-        "format=yuv420p",
-        f"pad={width}:{height}:-1:-1:eval=frame",
-        "setsar=1",
-    ]
+    filters = ["bwdif"] if picture.is_interlaced else []
+    filters += [*labels, scale]
+    if tone_map:
+        filters.append(_TONE_MAP)
+    return [*filters, "format=yuv420p", f"pad={width}:{height}:-1:-1:eval=frame", "setsar=1"]
 
 
 def _hold(picture: ProbedStream, still: tuple[float, float] | None, more_s: float) -> list[str]:
     """Return the filters that show the last frame for its own time, and for `more_s` longer."""
     if still is None:
-        return [f"tpad=stop_mode=clone:stop_duration={more_s}"] * (more_s > 0)
+        return [f"tpad=stop_mode=clone:stop_duration={more_s}"] if more_s > 0 else []
     from_s, until_s = still[0], still[1] + more_s
     # Depending on codec and release, `tpad` begins one frame after the last or after its whole duration.
     # `fps` fills the gap, and `trim` cuts the excess.

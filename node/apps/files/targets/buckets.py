@@ -45,7 +45,9 @@ def send_to_bucket(url: SplitResult, outgoing: OutgoingFile | ArrivingFile) -> N
 def object_key(id: str, name: str) -> str:
     """The key stays inside the target's prefix, whatever the id."""
     parts = id.split("/")
-    return "/".join(part if part.strip(".") else f"_{part}" for part in parts + [name] * (parts[-1] != name))
+    if parts[-1] != name:
+        parts.append(name)
+    return "/".join(part if part.strip(".") else f"_{part}" for part in parts)
 
 
 @cache
