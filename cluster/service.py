@@ -291,7 +291,15 @@ class ClusterService:
             self.is_leaving = True  # from now on no link is opened or accepted
             self.feed(io.Stopping())
             nothing = fingerprint(self._replica.window(0, 0), 0, 0)
-            last = Ping(0, self._clock().wall_ms, 0, len(self._replica), 0, 0, nothing)  # compares no records
+            last = Ping(
+                seq=0,
+                wall_ms=self._clock().wall_ms,
+                lag_ms=0,
+                records=len(self._replica),
+                lower_age_ms=0,
+                upper_age_ms=0,
+                fingerprint=nothing,
+            )  # compares no records
             for link in self.links.values():
                 link.leave("leaving", LEAVING, last)
             with trio.move_on_after(GOODBYE_S_MAX):
@@ -504,22 +512,22 @@ class ClusterService:
             features.append(TOKENS_FEATURE)
         features.append(REGISTRY_FEATURE)
         return Hello(
-            protocol_needed(self._replica),
-            PROTOCOL_MAX,
-            features,
-            self.node_id,
-            self._incarnation,
-            self._config.cluster,
-            self._config.name,
-            self.port,
-            self.http,
-            self._config.rules,
-            len(self._replica),
-            now.wall_ms,
-            host,
-            self.engine.hyparview.size_hint,
-            len(self.links),
-            self._config.version,
+            protocol_min=protocol_needed(self._replica),
+            protocol_max=PROTOCOL_MAX,
+            features=features,
+            node_id=self.node_id,
+            incarnation=self._incarnation,
+            cluster=self._config.cluster,
+            name=self._config.name,
+            port=self.port,
+            http=self.http,
+            rules=self._config.rules,
+            records=len(self._replica),
+            wall_ms=now.wall_ms,
+            seen=host,
+            size=self.engine.hyparview.size_hint,
+            links=len(self.links),
+            version=self._config.version,
             public_url=self._config.public_url,
             access=self._config.access.bits,
             tokens=self.engine.token_table.hashes,

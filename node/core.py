@@ -123,7 +123,13 @@ class Core(StoreReplica):
         self.cluster.on_forget = self._saved_peers.forget
         self.waiters = Waiters(self.cluster, clock)
         self.clock_watch = ClockWatch(
-            clock, self._store, self.admission, self.cluster, self.bus, config.ttl_ms, self._on_dropped
+            clock=clock,
+            store=self._store,
+            admission=self.admission,
+            cluster=self.cluster,
+            bus=self.bus,
+            ttl_ms=config.ttl_ms,
+            on_drop=self._on_dropped,
         )
         self.admission.clock_error = self.clock_watch.error_at
 
@@ -404,16 +410,18 @@ class Core(StoreReplica):
             host=c.peer[0],
             port=c.peer[1],
             engine=EngineConfig(
-                c.ttl_ms,
-                c.sync_interval_s,
-                c.join,
-                c.mesh_max,
-                c.mesh_max * 3 // 4,
-                self._saved_peers.read(),
-                c.join_timeout_s,
-                f"{socket.gethostname()} {c.http}" if c.http[1] else "",  # several nodes can ask for port 0
-                self._saved_peers.had_callers(),
-                self.enrolment,
+                ttl_ms=c.ttl_ms,
+                sync_interval_s=c.sync_interval_s,
+                join=c.join,
+                mesh_max=c.mesh_max,
+                mesh_back=c.mesh_max * 3 // 4,
+                saved=self._saved_peers.read(),
+                join_timeout_s=c.join_timeout_s,
+                machine=f"{socket.gethostname()} {c.http}"
+                if c.http[1]
+                else "",  # several nodes can ask for port 0
+                had_callers=self._saved_peers.had_callers(),
+                enrolment=self.enrolment,
                 waits_to_be_found=c.waits_to_be_found,
             ),
             group=c.multicast,

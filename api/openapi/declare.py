@@ -104,15 +104,15 @@ def operation(
     for code in problems:
         STATUS_BY_CODE[code]
     declared = Operation(
-        responses,
-        problems,
-        parameters,
-        body,
-        client_messages,
-        server_messages,
-        refusal,
-        example,
-        optional_body,
+        responses=responses,
+        problems=problems,
+        parameters=parameters,
+        body=body,
+        client_messages=client_messages,
+        server_messages=server_messages,
+        refusal=refusal,
+        example=example,
+        optional_body=optional_body,
     )
 
     def declare(view: _View) -> _View:

@@ -272,13 +272,13 @@ def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
         ids = {peer.id for peer in peers}
         former = {id: name for id, name in feeds.source_names.items() if id not in ids}
         shown = PeersView(
-            str(status.links),
-            peers,
-            status.other_clusters,
-            status.heard_in_vain,
-            status.isolated,
-            former,
-            status.optional_joins,
+            links=str(status.links),
+            peers=peers,
+            other_clusters=status.other_clusters,
+            heard_in_vain=status.heard_in_vain,
+            isolated=status.isolated,
+            former_names=former,
+            optional_joins=status.optional_joins,
         )
         return json_response(shown, _HEADERS)
 

@@ -89,18 +89,18 @@ def make_blueprint(node: Core) -> Blueprint:
 
 def _token_view(entry: Entry, node: Core) -> TokenView:
     return TokenView(
-        entry.name,
-        "anonymous" if entry.anonymous else "account" if entry.password_hash else "token",
-        "revoked" if entry.revoked else "expired" if entry.is_expired(node.wall_ms()) else "valid",
-        [format_prefix(prefix) for prefix in entry.read],
-        [format_prefix(prefix) for prefix in entry.post],
-        [format_prefix(prefix) for prefix in entry.retract],
-        entry.encode,
-        entry.expires_ms,
-        entry.created_ms,
-        entry.added_on,
-        node.tokens.is_local(entry.key),
-        entry.is_unifiedpush,
+        name=entry.name,
+        kind="anonymous" if entry.anonymous else "account" if entry.password_hash else "token",
+        state="revoked" if entry.revoked else "expired" if entry.is_expired(node.wall_ms()) else "valid",
+        read=[format_prefix(prefix) for prefix in entry.read],
+        post=[format_prefix(prefix) for prefix in entry.post],
+        retract=[format_prefix(prefix) for prefix in entry.retract],
+        encode=entry.encode,
+        expires_at=entry.expires_ms,
+        created_at=entry.created_ms,
+        added_on=entry.added_on,
+        local=node.tokens.is_local(entry.key),
+        unifiedpush=entry.is_unifiedpush,
     )
 
 

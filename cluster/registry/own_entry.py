@@ -82,14 +82,14 @@ class OwnEntry:
             earlier = tuple(node for node in (*held.earlier, held.node) if node != self._node)
             self._candidates.make_optional((), held.optional_joins)
         return MemberValue(
-            enrolment.name,
-            self._node,
-            started,
-            own_address or (held.address if held else ""),
-            enrolment.down_after_ms,
-            earlier[-EARLIER_MAX:],
-            tuple(sorted(self._candidates.optional))[:JOINS_MAX],
-            held.enrolled if held and held.address else started,
+            name=enrolment.name,
+            node=self._node,
+            started=started,
+            address=own_address or (held.address if held else ""),
+            down_after_ms=enrolment.down_after_ms,
+            earlier=earlier[-EARLIER_MAX:],
+            optional_joins=tuple(sorted(self._candidates.optional))[:JOINS_MAX],
+            enrolled=held.enrolled if held and held.address else started,
         )
 
     def _has_room(self, held: MemberValue | None) -> bool:

@@ -112,7 +112,16 @@ def bridge(
 
     receives = only_in or not only_out
     sends = only_out or not only_in
-    options = _Options(url, topics, receives, sends, password, broker_ca, name, client_id)
+    options = _Options(
+        url=url,
+        topics=topics,
+        receives=receives,
+        sends=sends,
+        password=password,
+        ca=broker_ca,
+        name=name,
+        client_id=client_id,
+    )
     connect = _connect_nats if protocol == "nats" else _connect_mqtt
     try:
         address, sink, carry_in = connect(options, client)

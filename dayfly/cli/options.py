@@ -127,7 +127,12 @@ def node_settings_options(command: Command) -> Command:
         only_given = _is_given("user") or _is_given("token")
         # A command that takes the node's settings, as `doctor` does, is about that node.
         or_demo = "flags" not in options
-        command(settings=NodeSettings(node, user, token, ca, named, only_given, or_demo), **options)
+        command(
+            settings=NodeSettings(
+                node=node, user=user, token=token, ca=ca, named=named, only_given=only_given, or_demo=or_demo
+            ),
+            **options,
+        )
 
     return with_settings
 

@@ -30,14 +30,14 @@ def wait_query(
 def held_line(id: str, manifest: Manifest, attributes: Mapping[str, str], renew: bool = False) -> BatchFile:
     """Describe a file whose bytes do not follow."""
     return BatchFile(
-        id,
-        manifest.size,
-        manifest.sha256,
-        manifest.name,
-        manifest.type,
-        manifest.mode,
-        manifest.mtime_ms,
-        {name: text for name, text in attributes.items() if name != "type"} or None,
+        id=id,
+        size=manifest.size,
+        sha256=manifest.sha256,
+        name=manifest.name,
+        type=manifest.type,
+        mode=manifest.mode,
+        mtime_ms=manifest.mtime_ms,
+        attributes={name: text for name, text in attributes.items() if name != "type"} or None,
         renew=renew,
         held=True,
     )

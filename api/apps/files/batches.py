@@ -123,13 +123,13 @@ def _posted(line: BatchFile) -> PostedFile:
     attributes = dict(line.attributes or {})
     name, type, charset = described(line.name or line.id, attributes.pop("type", line.type), line.signature)
     posted = PostedFile(
-        name,
-        type,
-        line.id,
-        line.signature,
-        attributes,
-        line.ttl,
-        line.sha256,
+        name=name,
+        type=type,
+        id=line.id,
+        signature=line.signature,
+        attributes=attributes,
+        ttl=line.ttl,
+        sha256=line.sha256,
         charset=charset,
         mode=None if line.mode is None else line.mode & MODE_BITS,
         mtime_ms=line.mtime_ms,

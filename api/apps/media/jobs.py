@@ -140,7 +140,22 @@ def _may_read(view: VideoView) -> bool:
 
 def _shown(view: VideoView) -> VideoView:
     """Blank all but the state for a client that may write but not read. The shape stays, for its decoder."""
-    return view if _may_read(view) else VideoView("", "", 0, "", view.state, 0, 0, "", "", [])
+    return (
+        view
+        if _may_read(view)
+        else VideoView(
+            id="",
+            name="",
+            size=0,
+            key="",
+            state=view.state,
+            time_stamp=0,
+            expires_at=0,
+            original="",
+            play="",
+            tries=[],
+        )
+    )
 
 
 async def _describe(node: Node, state: str | None, count_max: int) -> list[VideoView]:

@@ -95,7 +95,14 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
     away = away_among(node, done.unconfirmed)
     in_trouble = node.forwarder.troubles.count_for(rule, node.wall_ms()) if is_new else 0
     return AddedRuleView(
-        view, is_new, is_tested, list(done.unconfirmed), list(done.unable), found, away, in_trouble
+        rule=view,
+        new=is_new,
+        tested=is_tested,
+        unconfirmed=list(done.unconfirmed),
+        unable=list(done.unable),
+        warnings=found,
+        away=away,
+        in_trouble=in_trouble,
     )
 
 
@@ -133,7 +140,15 @@ def _parse(name: str, new: NewRule) -> Rule:
     if wrong:
         fix = "give the plain beginning of the names, such as alerts/, or '' for all"
         raise Problem("bad-request", f"the prefix {wrong[:80]!r} has a * or a control character; {fix}")
-    rule = Rule(name, new.url.strip(), 0, prefixes, level, round(every_s * 1000), new.secret)
+    rule = Rule(
+        name=name,
+        url=new.url.strip(),
+        created=0,
+        prefixes=prefixes,
+        min_priority=level,
+        every_ms=round(every_s * 1000),
+        secret=new.secret,
+    )
     # The size comes first, because the patterns that judge a URL take quadratic time.
     if len(msgspec.json.encode(rule)) + len(str(2**63)) > VALUE_BYTES_MAX:  # `created` is still 0
         raise Problem("bad-request", f"the URL and the prefixes must fit into {VALUE_BYTES_MAX} bytes")

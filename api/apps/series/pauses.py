@@ -174,7 +174,15 @@ async def _pause(node: Node, name: str, query: Query) -> PausedView:
     confirmation = await node.cluster.registry.confirm(keys, [PAUSES_EVERYTHING] if is_everything else [])
     unconfirmed = sorted((*confirmation.unconfirmed, *confirmation.unable))
     away = away_among(node, unconfirmed)
-    return PausedView(name or _ALL, now_ms + length_ms, checks, machines, unconfirmed, away, is_everything)
+    return PausedView(
+        name=name or _ALL,
+        until=now_ms + length_ms,
+        checks=checks,
+        machines=machines,
+        unconfirmed=unconfirmed,
+        away=away,
+        everything=is_everything,
+    )
 
 
 async def _resume(node: Node, name: str) -> ResumedView:

@@ -205,5 +205,11 @@ class Board:
 def _destination(rule: RuleView, grant: Grant) -> DestinationStatus:
     url = rule.url if grant.is_admin else ""
     return DestinationStatus(
-        rule.name, rule.state, url, rule.last_success, rule.last_error, rule.last_error_at, rule.waiting
+        name=rule.name,
+        state=rule.state,
+        url=url,
+        last_success=rule.last_success,
+        last_error=rule.last_error,
+        last_error_at=rule.last_error_at,
+        waiting=rule.waiting,
     )

@@ -74,7 +74,17 @@ class _SmallFiles:
 
 
 def _view(file: IndexedFile) -> FileView:
-    return FileView(file.id, file.path, file.size, "", file.sha256, 0, 0, 0, 0)
+    return FileView(
+        id=file.id,
+        name=file.path,
+        size=file.size,
+        type="",
+        sha256=file.sha256,
+        time_stamp=0,
+        expires_at=0,
+        chunks=0,
+        chunks_here=0,
+    )
 
 
 class _Downloads:

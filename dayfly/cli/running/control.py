@@ -142,7 +142,15 @@ class Control:
             c = node.config
             guarded = bool(c.private or certificate or c.auth_password or c.write_token or c.read_token)
             entry = LocalNode(
-                VERSION, id, node.name, os.getpid(), url, self.token, certificate, guarded, c.private
+                version=VERSION,
+                id=id,
+                name=node.name,
+                pid=os.getpid(),
+                url=url,
+                token=self.token,
+                certificate=certificate,
+                guarded=guarded,
+                private=c.private,
             )
             self._file.enter_context(registered(entry))
             self._entry = entry

@@ -87,7 +87,13 @@ class Alerts:
         self.plans = Planner(self.scheduler, store, admission, values, env.wall_ms)
         self.monitor = Monitor(table, env.machines, admission, env.ttl_ms)
         self.health = Health(
-            env.node_id, env.name, table, env.write, env.machines, env.reached, env.bus.guard.failures
+            node_id=env.node_id,
+            name=env.name,
+            table=table,
+            write=env.write,
+            machines=env.machines,
+            reached=env.reached,
+            failed_parts=env.bus.guard.failures,
         )
         self.health.checks += [
             lambda: disk_finding(store.trouble, env.save_error()),

@@ -31,7 +31,15 @@ class ReplicaMap:
         def view(node: bytes, name: str, http: str, unheard: str, via: str = "") -> CopyView:
             report = reports.get(node) or CopyReport(node, unheard)
             barrier = names[barriers[node]] if node in barriers else ""
-            return CopyView(name, http, report.state, report.chunks, report.rate, via, barrier)
+            return CopyView(
+                name=name,
+                http=http,
+                state=report.state,
+                chunks=report.chunks,
+                rate=report.rate,
+                via=via,
+                blocked_by=barrier,
+            )
 
         views = [view(me, cluster.name, cluster.http, OFF if self._is_off else NO_ROOM)]
         views += [view(p.id, p.name, p.http, WAITING if p.keeps_files else OFF) for p in cluster.linked()]

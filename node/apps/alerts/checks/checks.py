@@ -192,7 +192,15 @@ class Checks:
             return report
         defined_ms = self._table.of_kind(CHECK)[name].version
         id, series = value_id(name, messages.id_suffix(defined_ms, name))
-        return Report(defined_ms, defined_ms, 0, check.schedule.due_ms(defined_ms), id, series, [])
+        return Report(
+            planned=defined_ms,
+            since=defined_ms,
+            gap=0,
+            due_at=check.schedule.due_ms(defined_ms),
+            id=id,
+            series=series,
+            results=[],
+        )
 
     def _alerted_until(self, name: str, wall_ms: int) -> int:
         alert = read_value(self._table.of_kind(LAST_ALERT).get(name), LastAlert)
@@ -325,7 +333,15 @@ class Checks:
         planned = value.time_stamp + 1
         since, gap = order.continuity(self.last_plan(name, wall_ms), planned)
         id, series = value_id(name, messages.id_suffix(planned, name, check.raw))
-        report = Report(planned, since, gap, check.schedule.due_ms(value.time_stamp), id, series, [])
+        report = Report(
+            planned=planned,
+            since=since,
+            gap=gap,
+            due_at=check.schedule.due_ms(value.time_stamp),
+            id=id,
+            series=series,
+            results=[],
+        )
         return messages.plan_of(name, check, report)
 
     def warn(self, record: Record, warning: str) -> None:

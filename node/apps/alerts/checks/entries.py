@@ -151,4 +151,12 @@ def report_of(plan: Plan, previous: Report | None) -> Report:
     if not series:
         # A plan whose alarm is sent has lost its label, but the id still ends with the token.
         _, series = value_id(plan.name, plan.id.rpartition("~")[2][-32:])
-    return Report(plan.planned, plan.since, plan.gap, plan.due_at, plan.id, series, results[-RESULTS_MAX:])
+    return Report(
+        planned=plan.planned,
+        since=plan.since,
+        gap=plan.gap,
+        due_at=plan.due_at,
+        id=plan.id,
+        series=series,
+        results=results[-RESULTS_MAX:],
+    )

@@ -182,7 +182,16 @@ def joined(first: History, second: History, newest_ms: int, runs_max: int = RUNS
 
     periods = (period for period in (*first.late, *second.late) if period.until in valid_ms)
     late = _late_periods(periods, runs, runs_max)
-    history = History(runs[-runs_max:], success, failure, failed_since, after, later, replaced, late=late)
+    history = History(
+        runs=runs[-runs_max:],
+        success=success,
+        failure=failure,
+        failed_since=failed_since,
+        after=after,
+        later=later,
+        replaced=replaced,
+        late=late,
+    )
     if not first.senders and not second.senders:
         return history
     senders = first.sender_by_run()

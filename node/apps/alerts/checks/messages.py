@@ -56,7 +56,15 @@ def plan_of(name: str, check: Check, report: Report) -> Plan:
     """Return the plan that the report was made from, if the definition has not changed since."""
     label = _label(check, report, report.series)
     return Plan(
-        name, report.planned, report.since, report.gap, report.due_at, report.id, check.raw, label, True
+        name=name,
+        planned=report.planned,
+        since=report.since,
+        gap=report.gap,
+        due_at=report.due_at,
+        id=report.id,
+        raw=check.raw,
+        label=label,
+        expects=True,
     )
 
 

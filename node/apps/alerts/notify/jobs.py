@@ -108,13 +108,13 @@ def delivered_for(
         keys = b"".join(item.key for item in items)
         alarms = tuple((item.record.id, item.name, item.rank.planned) for item in items if item.is_alarm)
         delivered = Delivered(
-            node_id,
-            bucket.at,
-            keys,
-            alarms[:DELIVERED_ALARMS_MAX],
-            bucket.category,
-            bucket.level,
-            job.test,
+            node=node_id,
+            at=bucket.at,
+            keys=keys,
+            alarms=alarms[:DELIVERED_ALARMS_MAX],
+            category=bucket.category,
+            level=bucket.level,
+            test=job.test,
             is_remembered=True,
             requests=1 if job.message.outdated_alarm is None else 2,
             states=tuple(sent for sent in states if not is_about_health(sent.name)),

@@ -264,7 +264,13 @@ def _of_check(status: Status) -> CurrentState:
         posted_ms = report.due_at if alert is None else alert.time_stamp
         is_pending = alert is None
         return CurrentState(
-            "late", status.check.raw, attributes, report.due_at, posted_ms, is_paused, is_pending
+            state="late",
+            text=status.check.raw,
+            attributes=attributes,
+            since_ms=report.due_at,
+            posted_ms=posted_ms,
+            is_paused=is_paused,
+            is_pending=is_pending,
         )
     if status.open_alert == "failed":
         attributes = tagged(status.check.attributes, FAILED_TAG)
@@ -273,6 +279,12 @@ def _of_check(status: Status) -> CurrentState:
         # With a number of failures, only the one that makes the check failed is posted.
         posted_ms = since_ms if status.check.failures else report.planned
         return CurrentState(
-            "failed", f"{name} failed", attributes, since_ms, posted_ms, is_paused, is_pending
+            state="failed",
+            text=f"{name} failed",
+            attributes=attributes,
+            since_ms=since_ms,
+            posted_ms=posted_ms,
+            is_paused=is_paused,
+            is_pending=is_pending,
         )
     return CurrentState("up", back_text(name), {"tags": RECOVERED_TAG})

@@ -161,7 +161,16 @@ class Planner:
             options = NO_OPTIONS  # Without a definition, nothing counts the failures.
         action = self._failure_action(name, status, options, run, wall_ms) if failure else None
         request = _Request(
-            name, posted, due_ms, recovery_text, failure, report_id, check_schedule, options, run, is_guess
+            name=name,
+            posted=posted,
+            due_ms=due_ms,
+            recovery_text=recovery_text,
+            failure=failure,
+            report_id=report_id,
+            schedule=check_schedule,
+            options=options,
+            run=run,
+            is_guess=is_guess,
         )
         return self._carry_out(request, status, action, wall_ms)
 
@@ -439,7 +448,17 @@ class Planner:
         if expects and self._checks.definition(name) is not None:
             previous = self._checks.last_plan(name, wall_ms)
         since, gap = order.continuity(previous, planned)
-        return Plan(name, planned, since, gap, due_ms, message.id, message.raw, label, expects)
+        return Plan(
+            name=name,
+            planned=planned,
+            since=since,
+            gap=gap,
+            due_at=due_ms,
+            id=message.id,
+            raw=message.raw,
+            label=label,
+            expects=expects,
+        )
 
     def _rank(self, name: str, wall_ms: int) -> int:
         """Return `planned` for a new plan: now, or just after the name's last post if that is later."""

@@ -59,7 +59,16 @@ class Repeats:
         if held.raw != posted.raw or name_of(held) != name or not is_planned(held):
             return self._admission.refuse(plan_errors.ID_TAKEN)
         planned = rank_of(held)[0]
-        plan = Plan(name, planned, planned, 0, held.time_stamp, held.id, held.raw, held.label)
+        plan = Plan(
+            name=name,
+            planned=planned,
+            since=planned,
+            gap=0,
+            due_at=held.time_stamp,
+            id=held.id,
+            raw=held.raw,
+            label=held.label,
+        )
         return Scheduled(plan, (held,))
 
     def _of_failure(

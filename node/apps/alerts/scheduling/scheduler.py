@@ -68,15 +68,15 @@ class Scheduler:
         self.alarms = Alarms(checks, index, store, admission, ttl_ms)
         self._false_alarms = FalseAlarms(index, values, checks, admission, self.next_tick, self.totals)
         self.tracker = PlanTracker(
-            store,
-            index,
-            values,
-            checks,
-            self.alarms,
-            self._false_alarms,
-            self.next_tick,
-            self.lifetimes,
-            wall_ms,
+            store=store,
+            index=index,
+            values=values,
+            checks=checks,
+            alarms=self.alarms,
+            false_alarms=self._false_alarms,
+            next_tick=self.next_tick,
+            lifetimes=self.lifetimes,
+            wall_ms=wall_ms,
         )
         self._admission = admission
         # The monotonic time since which something has been due while the node waits for its peers, or

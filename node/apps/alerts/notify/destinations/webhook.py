@@ -29,15 +29,15 @@ def _received(message: Message, ttl_ms: int, wall_ms: int) -> ReceivedRecord:
     record = message.record
     if record is not None:
         return ReceivedRecord(
-            record.id,
-            record.raw,
-            record.signature,
-            record.time_stamp,
-            record.ends_at(ttl_ms),
-            record.digest.hex(),
-            len(record.raw.encode()),
-            "",
-            record.attributes,
+            id=record.id,
+            raw=record.raw,
+            signature=record.signature,
+            time_stamp=record.time_stamp,
+            expires_at=record.ends_at(ttl_ms),
+            digest=record.digest.hex(),
+            size=len(record.raw.encode()),
+            cursor="",
+            attributes=record.attributes,
         )
     attributes = {"title": message.title, "tags": ",".join(message.tags), "click": message.click}
     attributes = {name: text for name, text in attributes.items() if text}
@@ -46,5 +46,13 @@ def _received(message: Message, ttl_ms: int, wall_ms: int) -> ReceivedRecord:
     digest = sha256(message.id.encode()).hexdigest()
     size = len(message.text.encode())
     return ReceivedRecord(
-        message.id, message.text, "", wall_ms, wall_ms + ttl_ms, digest, size, "", attributes
+        id=message.id,
+        raw=message.text,
+        signature="",
+        time_stamp=wall_ms,
+        expires_at=wall_ms + ttl_ms,
+        digest=digest,
+        size=size,
+        cursor="",
+        attributes=attributes,
     )
