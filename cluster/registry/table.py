@@ -4,7 +4,7 @@ Of two entries with one key, the greater in (version, value) stays. The merge lo
 at a clock, so kinds and fields of later releases pass through. A writer takes its wall clock as the version,
 or the held version plus one if that is greater. Facts that different nodes write at once need separate keys.
 
-A writer keeps to its kind's share (`shares.py`). No node drops an entry that it has merged, since the tables
+A writer keeps to its kind's quota (`quotas.py`). No node drops an entry that it has merged, since the tables
 would then never become equal. Only tombstones go (`tombstones.py`).
 """
 
@@ -30,8 +30,8 @@ from cluster.registry.quotas import BYTES_MAX, ENTRIES_MAX, QUOTAS, kind_of
 from cluster.registry.tombstones import Tombstones
 from cluster.tables.table import Table
 
-# Beyond these, a node ignores what peers add to a kind that is past its share. They exceed the sum of the
-# shares, because nodes write at the same time, and release 0.3.0 knows no shares.
+# Beyond these, a node ignores what peers add to a kind that is past its quota. They exceed the sum of the
+# quotas, because nodes write at the same time, and release 0.3.0 knows no quotas.
 MERGED_MAX = 2 * ENTRIES_MAX
 MERGED_BYTES_MAX = 2 * BYTES_MAX
 
@@ -74,7 +74,7 @@ class RegistryTable(Table[RegistryEntry]):
         self._kinds: dict[str, dict[str, RegistryEntry]] = {}  # without tombstones
         self._tombstones = Tombstones()
         self._bytes = 0
-        self._used = Counter[str]()  # by kind, the bytes that count against its share
+        self._used = Counter[str]()  # by kind, the bytes that count against its quota
         self.is_ignoring = False
         self.has_removed_texts = False
         super().__init__(entries)
@@ -84,7 +84,7 @@ class RegistryTable(Table[RegistryEntry]):
         return self._kinds.get(kind, {})
 
     def fits(self, key: str, value_bytes: int) -> bool:
-        """Return whether its kind's share has room for a value of this size. One that does not grow has."""
+        """Return whether its kind's quota has room for a value of this size. One that does not grow has."""
         return not self.limit_met(key, value_bytes)
 
     def limit_met(self, key: str, value_bytes: int) -> str:
@@ -213,6 +213,6 @@ def _size(entry: RegistryEntry) -> int:
 
 
 def _charge(entry: RegistryEntry) -> int:
-    """Return the bytes that an entry takes of its kind's share."""
+    """Return the bytes that an entry takes of its kind's quota."""
     quota = QUOTAS.get(kind_of(entry.key))
     return max(_size(entry), 0 if quota is None else quota.entry_bytes_min)

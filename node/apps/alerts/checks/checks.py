@@ -252,7 +252,7 @@ class Checks:
         return replace(held, schedule=schedule, stated=0, calendar_since=0) == check
 
     def fit(self, name: str, check: Check) -> tuple[Check, str]:
-        """Return a definition that fits into an entry and into the checks' share, and a warning, if any.
+        """Return a definition that fits into an entry and into the checks' quota, and a warning, if any.
 
         The schedule is always taken.
         """
@@ -352,7 +352,7 @@ class Checks:
                 del self.warnings[next(iter(self.warnings))]
 
     def pause(self, name: str, until_ms: int, wall_ms: int, *, is_admin: bool = False) -> list[str]:
-        """Pause a name or a prefix. Return the written keys, or none if the pauses' share is full."""
+        """Pause a name or a prefix. Return the written keys, or none if the pauses' quota is full."""
         *ended, pause = self.pauses.to_pause(name, until_ms, wall_ms)
         if ended:
             self._write(ended)

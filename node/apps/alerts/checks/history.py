@@ -85,7 +85,7 @@ class History(Struct, frozen=True, omit_defaults=True):
         replaced: the times of reports that lay in the future when an earlier time took their place
             (`future_reports`).
         senders: for each host or token, a bit set of its runs. The bits count `success`, `failure`, `runs`
-            and `later`, in this order. A field in each run would not fit into the registry's share.
+            and `later`, in this order. A field in each run would not fit into the registry's quota.
         late: the periods that one of `runs` has ended, with the newest last.
     """
 

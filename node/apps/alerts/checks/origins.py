@@ -4,8 +4,8 @@ A laptop that is away misses reports, pauses and new definitions, so its alarms,
 prove nothing. It stores them all the same, and they spread when it returns. An alert is the same record
 whoever raises it, so its origin stands beside it, in up to two hidden records:
 
-    away/TOKEN   a node has raised it while it was away
-    home/TOKEN   a node has raised it that was not. It notes that only if the cluster has a laptop.
+    away/SUFFIX   a node has raised it while it was away
+    home/SUFFIX   a node has raised it that was not. It notes that only if the cluster has a laptop.
 
 An alert that has only the first is *unconfirmed*, and `alerts.notify` forwards it to no person.
 """

@@ -11,7 +11,7 @@ from validator.stored_time import is_from_the_future
 # Pauses that are over are deleted only beyond this number. To a clock that is ahead, every pause is over.
 ENDED_KEPT_MAX = 100
 
-# The administrator may add this many pauses beyond their share, so that no token can lock it out.
+# The administrator may add this many pauses beyond their quota, so that no token can lock it out.
 ADMIN_EXTRA_PAUSES = 100
 
 # A pause that is stamped in the future was written by a clock that was ahead, or the clock is behind now. Its

@@ -127,7 +127,7 @@ class Reports:
         if ahead_ms and is_from_the_future(max(ahead_ms), wall_ms):
             former = replace(former, replaced=[*former.replaced, *ahead_ms])
         entry = self._entry(name, report, _history_in(held), former)
-        # Past the share, each node may keep another part of the history. They must not take turns.
+        # Past the quota, each node may keep another part of the history. They must not take turns.
         if _content(entry) != _content(held) and self._table.fits(key, len(entry.value)):
             self.merge(entry)
 
@@ -136,7 +136,7 @@ class Reports:
     ) -> RegistryEntry:
         """Return the entry with both histories.
 
-        Past the share of reports, it first loses the senders and late periods, and then the older runs.
+        Past the quota of reports, it first loses the senders and late periods, and then the older runs.
         """
         check = check or self._definition(name)
         report = _with_due_time(report, check)

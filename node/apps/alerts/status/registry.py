@@ -23,7 +23,7 @@ def registry_warnings(registry: Registry) -> list[WarningView]:
 
 
 def room_warnings(table: RegistryTable) -> list[WarningView]:
-    """Return a warning for each share that is full, and one if the node ignores entries of its peers."""
+    """Return a warning for each quota that is full, and one if the node ignores entries of its peers."""
     found = [
         WarningView(f"the registry is full: {limit}", QUOTAS[kind].fix)
         for kind, limit in table.limits_met().items()
