@@ -17,15 +17,8 @@ PLANTED = "-n 3 tests/planted"
 
 @pytest.fixture
 def run(tmp_path):
-    for folder in (".ci", ".venv/bin", "scripts/benches", "tests/planted", "tests/scripts"):
+    for folder in (".venv/bin", "scripts"):
         (tmp_path / folder).mkdir(parents=True)
-    for file in (
-        "scripts/bench.py",
-        "scripts/compare.py",
-        "tests/planted/bug.py",
-        "tests/scripts/test_bench.py",
-    ):
-        (tmp_path / file).touch()
     for script in ("scripts/test", "scripts/environment.sh"):
         shutil.copy(ROOT / script, tmp_path / script)
     (tmp_path / ".venv/bin/python").write_text(PYTHON)
@@ -47,10 +40,8 @@ def test_a_long_run_goes_on_after_a_failed_step_and_names_it_last(run, fails, st
     assert done.stderr.splitlines()[-1] == f"== FAILED: {step}"
 
 
-def test_the_tests_of_a_tool_run_until_they_have_passed_with_its_present_files(run, tmp_path):
-    assert run("--all", fails=PLANTED).returncode == 1
-    assert PLANTED in run("--all").stdout
+def test_the_tests_of_the_tools_run_on_request_and_before_a_release(run):
     assert PLANTED not in run("--all").stdout
-    assert PLANTED in run("--release").stdout
-    (tmp_path / "tests/planted/bug.py").write_text("# changed")
-    assert PLANTED in run("--all").stdout
+    for task in ("--tools", "--release"):
+        assert run(task).returncode == 0
+        assert run(task, fails=PLANTED).returncode == 1

@@ -5,7 +5,7 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta, timezone
 from io import BytesIO
 from unittest.mock import patch
@@ -68,15 +68,23 @@ def repeated_late(node):
             """A short `timeout_s` of the client would also give up on the real node."""
             return connection(address, 0.5 if address.node == first else timeout_s)
 
-        with patch.object(NodeAddress, "connection", impatient_with_first):
+        # After a probe, the frozen node would never get the request.
+        with (
+            patch.object(NodeAddress, "connection", impatient_with_first),
+            patch("node.client.health.NodeHealth.check_best"),
+        ):
             yield Client(first, node.url)
         held, _ = frozen.accept()
         with (
             held,
-            held.makefile("rb") as request,
             socket.create_connection(("127.0.0.1", node.port)) as again,
         ):
-            again.sendall(request.read())
+            request = b""
+            with suppress(ConnectionResetError):  # The client resets a connection that it abandons.
+                while data := held.recv(65536):
+                    request += data
+            assert request.startswith((b"PUT ", b"POST "))
+            again.sendall(request)
             assert again.recv(12) in (b"HTTP/1.1 200", b"HTTP/1.1 201")
 
 
