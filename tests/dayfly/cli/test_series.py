@@ -15,7 +15,7 @@ import pytest
 from dayfly.cli.series.folding import fold
 from dayfly.cli.series.wrapped import TAIL_BYTES_MAX, _Tail
 from node.client import BadOption, Client, NodeRefused, ReceivedRecord
-from node.client.request import NodeAddress
+from node.client.exchange import Exchange
 from node.client.trio_client import TrioClient
 from node.client.upload import FileSender
 from tests.api.nodes import lone_node
@@ -62,16 +62,16 @@ def test_histories_and_listings_go_on_after_a_page(client, monkeypatch):
 def repeated_late(node):
     """Yield a client whose first node freezes. On exit, the request that this node got reaches `node`."""
     with socket.create_server(("127.0.0.1", 0)) as frozen:
-        first, connection = f"http://127.0.0.1:{frozen.getsockname()[1]}", NodeAddress.connection
+        first = f"http://127.0.0.1:{frozen.getsockname()[1]}"
 
-        def impatient_with_first(address, timeout_s):
+        def impatient_with_first(*, address, timeout_s, **rest):
             """A short `timeout_s` of the client would also give up on the real node."""
-            return connection(address, 0.5 if address.node == first else timeout_s)
+            return Exchange(address=address, timeout_s=0.5 if address.node == first else timeout_s, **rest)
 
         # After a probe, the frozen node would never get the request.
         with (
-            patch.object(NodeAddress, "connection", impatient_with_first),
-            patch("node.client.health.NodeHealth.check_best"),
+            patch("node.client.transport.Exchange", impatient_with_first),
+            patch("node.client.health.NodeHealth.is_lost", return_value=False),
         ):
             yield Client(first, node.url)
         held, _ = frozen.accept()
