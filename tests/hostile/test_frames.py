@@ -81,6 +81,8 @@ def every_message(rng: Random) -> list[m.Message]:
         tm.RegistryPoll(id, 1, [tm.KeyVersion("member/a", now_ms)]),
         tm.RegistryAnswer(id, 1, id, "name", "saved", 0),
         m.MemberStates([m.MemberState(m.WireRecord(f"\0member/{id.hex()}", FACT, "", now_ms), 1, 1_000)]),
+        m.Full(True),
+        m.Offer(rng.randbytes(96)),
     ]
 
 
