@@ -68,5 +68,5 @@ def test_the_run_key_starts_a_node_that_keeps_its_records(wine):
     assert b"FileNotFoundError" in wine.python("-c", READ, code=1).stderr
     (local,) = wine.c.glob("users/*/AppData/Local/dayfly")
     log = (local / "Logs/dayfly.log").read_text()
-    assert (log.count('"node up"'), log.count('"stopping"')) == (3, 2)
+    assert (log.count('"node up"'), log.count('"stopping"')) == (4, 3)
     assert list((local / "node").iterdir())

@@ -71,8 +71,9 @@ class Servers:
 
         async def read(connection):
             js = connection.jetstream(timeout=30)
-            reader = await js.subscribe("", stream=STREAM, ordered_consumer=True)
-            return [await reader.next_msg(60) for _ in range(state["messages"])]
+            # The stream's leader answers these. NATS may place a new consumer on a server that was killed.
+            first = state["first_seq"]
+            return [await js.get_msg(STREAM, seq) for seq in range(first, first + state["messages"])]
 
         return self.call(read)
 

@@ -12,7 +12,7 @@ import trio
 
 from dayfly import AsyncClient, Client, run_node
 from node.node import Node
-from tests.processes import ROOT, free_port
+from tests.processes import ROOT
 
 UNTOUCHED = """
 import gc, logging, os, resource, signal, sys, threading
@@ -81,8 +81,8 @@ def test_both_kinds_of_block_work_in_an_event_loop(run):
 
 
 async def test_a_cancelled_start_stops_the_node():
-    with trio.move_on_after(0.3) as scope:
-        async with run_node(join=f"127.0.0.1:{free_port()}"):
+    with socket.create_server(("127.0.0.1", 0)) as silent, trio.move_on_after(0.3) as scope:
+        async with run_node(join=f"127.0.0.1:{silent.getsockname()[1]}"):
             pass
     assert scope.cancelled_caught
 
