@@ -5,9 +5,9 @@ from typing import Final
 from node.apps.alerts.checks.entries import Check
 from node.apps.alerts.checks.messages import alarm_text, back_text
 from node.apps.alerts.checks.schedule import DAY_MS
-from node.apps.alerts.status.schedule_words import schedule_text
 from node.inputs.duration import duration_text
 from node.inputs.run import OPTION_OF_ATTRIBUTE
+from node.schema.schedule_words import schedule_text
 
 _TEXT_CHARS_MAX: Final = 60
 _FREE_TEXTS: Final = ("the alarm's text", "the recovery's text", "--title")

@@ -8,8 +8,8 @@ from msgspec.structs import asdict
 
 from node.apps.alerts.checks import state as check_state
 from node.apps.alerts.checks.history import History, Run
-from node.apps.alerts.status.schedule_words import schedule_text
 from node.schema.results import CheckResult
+from node.schema.schedule_words import schedule_text
 from node.schema.status import CheckStatus, DestinationStatus, LatePeriod, MachineStatus
 
 TEXT_CHARS_MAX: Final = 200

@@ -11,9 +11,9 @@ from dayfly.cli.doctor import findings
 from dayfly.cli.doctor.node_state import NodeState
 from node.admission import PostedRecord
 from node.apps.alerts.checks.schedule import Schedule
-from node.apps.alerts.status.schedule_words import schedule_text
 from node.node import Node
 from node.schema.notify import RuleView, SenderView
+from node.schema.schedule_words import schedule_text
 from tests.api.access.sites import ADMIN, ready, site  # noqa: F401 - a fixture
 
 NAS = PeerView("a" * 32, "nas", "", "", "up", member="a" * 16, down_after_s=30)
