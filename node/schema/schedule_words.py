@@ -1,13 +1,25 @@
 """A check's schedule in words. Commands import this module, so it imports nothing of the server."""
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from node.apps.alerts.checks.schedule import Schedule
-    from node.schema.results import Check
+from typing import Protocol
 
 
-def schedule_text(schedule: "Schedule | Check") -> str:
+class Scheduled(Protocol):
+    """A node's `Schedule`, or the `Check` that a client gets."""
+
+    @property
+    def within_ms(self) -> int: ...
+
+    @property
+    def cron(self) -> str: ...
+
+    @property
+    def tz(self) -> str: ...
+
+    @property
+    def grace_ms(self) -> int: ...
+
+
+def schedule_text(schedule: Scheduled) -> str:
     if not schedule.cron:
         return f"every {_span_text(schedule.within_ms)}"
     return f"{_cron_text(schedule.cron)} ({schedule.tz or 'UTC'}), {_span_text(schedule.grace_ms)} grace"
